@@ -136,6 +136,8 @@ guards! {
     ProducersRebuilt,
     /// A log may start inside of its first batch (KIP-107).
     LogStartInsideBatch,
+    /// A fetch that stops before lost records waits for news at the partition's end, not at the gap (L12).
+    WatchBehindGap,
     // -- peers
     /// Nodes of different clusters do not speak to each other.
     PeerClusterId,

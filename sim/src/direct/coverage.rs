@@ -21,6 +21,7 @@ const SILENT: &[Reason] = &[
             Guard::ReplicaPositionTaken,
             Guard::ProducersRebuilt,
             Guard::LogStartInsideBatch,
+            Guard::WatchBehindGap,
             Guard::PageCacheAfterRecovery,
             Guard::UnnamedRecordsRemoved,
             Guard::TailRenewed,

@@ -16,6 +16,7 @@ pub use session::{FetchHome, FetchSessionCell, SessionLock};
 use crate::error_code::ErrorCode;
 use crate::fetch::{Answer, Budget, FetchPartition, FetchWait, ReadLimit, Slot, WatchNumber};
 use crate::ids::{BrokerId, Offset};
+use crate::planted;
 use crate::replica::{FetchBounds, FetchFrom, Isolation};
 use crate::time::Instant;
 use std::collections::BTreeMap;
@@ -81,6 +82,17 @@ impl<R> PartitionRead<R> {
     /// Whether the client is to be told at once.
     const fn is_urgent(&self) -> bool {
         self.bounds.diverging.is_some() || self.preferred.is_some()
+    }
+}
+
+impl FetchBounds {
+    /// The offset that a waiting fetch watches. A read ends before lost records, and a watch there would fire at once, each time.
+    pub fn news_beyond(&self, isolation: Isolation) -> Offset {
+        let readable_end = match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => self.last_stable_offset,
+        };
+        planted!(WatchBehindGap, self.end, readable_end)
     }
 }
 
@@ -259,7 +271,8 @@ impl<R: Default> Found<R> {
         for (slot, wanted) in work {
             let outcome = host.find(&wanted).and_then(|partition| {
                 let read = self.read_one(host, &partition, &wanted, &mut budget)?;
-                seen.push((slot, partition, read.bounds.end.max(wanted.fetch_offset)));
+                let seen_end = read.bounds.news_beyond(self.wanted.isolation);
+                seen.push((slot, partition, seen_end.max(wanted.fetch_offset)));
                 Ok(read)
             });
             match &outcome {

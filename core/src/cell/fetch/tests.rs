@@ -37,6 +37,8 @@ struct Broker {
     locks: usize,
     session_id: i32,
     ends: BTreeMap<i32, i64>,
+    /// Where lost records begin.
+    gap: Option<Offset>,
     watches: BTreeMap<i32, Place>,
     reads: Vec<i32>,
     preferred: Option<BrokerId>,
@@ -74,13 +76,13 @@ impl Readable for Broker {
         self.reads.push(*index);
         let end = Offset(self.ends[index]);
         let bounds = FetchBounds {
-            end,
+            end: self.gap.unwrap_or(end),
             high_watermark: end,
             last_stable_offset: end,
             log_start: Offset::ZERO,
             diverging: None,
         };
-        let bytes = limit.bytes_max.min((end.0 - from.offset.0) as usize);
+        let bytes = limit.bytes_max.min((bounds.end.0 - from.offset.0) as usize);
         Ok(PartitionRead { bounds, records: (), bytes, bytes_there: bytes, preferred: None })
     }
 }
@@ -92,6 +94,7 @@ impl Broker {
             locks: 0,
             session_id: 0,
             ends: BTreeMap::from([(0, 0), (1, 0)]),
+            gap: None,
             watches: BTreeMap::new(),
             reads: Vec::new(),
             preferred: None,
@@ -262,4 +265,14 @@ fn a_client_is_sent_to_a_nearer_replica_at_once_and_without_records() {
     let mut fetch = broker.begin(0, &[0], &[], 9);
     assert_eq!(broker.advance(&mut fetch), Some(Ok(vec![(0, Ok(0))])));
     assert!(broker.watches.is_empty());
+}
+
+#[test]
+fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
+    let mut broker = Broker { ends: BTreeMap::from([(0, 9)]), gap: Some(Offset(2)), ..Broker::new() };
+    let mut fetch = broker.begin(NO_SESSION, &[0], &[], 5);
+    let step = fetch.advance(&mut broker, ());
+    assert_eq!(step.watch[0].beyond, Offset(9), "a watch below the high watermark fires at once");
+    assert_eq!(broker.carry_out(&mut fetch, step), None);
+    assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(0, Ok(2))])));
 }

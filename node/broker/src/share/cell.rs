@@ -191,7 +191,7 @@ impl ShareCell {
             });
         }
         let bytes = if batches.is_empty() { 0 } else { fetched.plan.bytes_there };
-        Ok(Look { at: Some(at), end: fetched.bounds.end, batches, bytes })
+        Ok(Look { at: Some(at), end: fetched.bounds.news_beyond(isolation), batches, bytes })
     }
 
     /// The records at `at` are lost. The group goes on behind them, as behind those that compaction has taken.

@@ -24,6 +24,9 @@ use highwater_core::quorum;
 use highwater_core::registration::{Effect, Input, Standing, isr};
 use highwater_core::replica::FetcherInput;
 
+/// A step with more turns is a livelock.
+const TURNS_MAX: usize = 20_000;
+
 /// What only a process has, and the disk while it runs.
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -208,7 +211,7 @@ impl Process {
 
     /// Does what the steps so far have left to do, until nothing is left.
     pub(crate) fn settle(&mut self, env: &mut Env) {
-        loop {
+        for _ in 0..TURNS_MAX {
             if let Some(local) = env.local.pop_front() {
                 self.take(env, local);
             } else if let Some(answer) = self.meta.answered.pop_front() {
@@ -225,6 +228,11 @@ impl Process {
                 return;
             }
         }
+        let (node, next) = (env.here.broker(), env.local.front());
+        let what =
+            format!("a step of node {node} does not end; after {TURNS_MAX} turns the next is {next:?}");
+        env.truth.complain("L12", what);
+        env.local.clear();
     }
 
     /// Lets the broker take the controller's seat or leave it, and hear who has it. Whether that was news.

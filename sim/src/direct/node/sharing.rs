@@ -290,7 +290,7 @@ impl Shares {
                 let batches = fetched.records.iter().map(ends).collect();
                 Ok(Look {
                     at: Some(at),
-                    end: fetched.bounds.end,
+                    end: fetched.bounds.news_beyond(from.isolation),
                     batches,
                     bytes: fetched.bytes_there,
                     ..nothing
