@@ -296,8 +296,8 @@ guards! {
 #[cfg(sim)]
 pub mod run {
     use super::Guard;
-    use std::cell::RefCell;
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::cell::Cell;
+    use std::collections::BTreeMap;
 
     /// How often a guard held and how often it did not.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -308,41 +308,51 @@ pub mod run {
         pub rejects: u64,
     }
 
-    #[derive(Default)]
-    struct Run {
-        off: BTreeSet<Guard>,
-        counts: BTreeMap<Guard, Count>,
+    /// One guard in one run.
+    struct Switch {
+        is_off: Cell<bool>,
+        count: Cell<Count>,
+    }
+
+    impl Switch {
+        const fn new() -> Self {
+            Self { is_off: Cell::new(false), count: Cell::new(Count { accepts: 0, rejects: 0 }) }
+        }
     }
 
     thread_local! {
-        static RUN: RefCell<Run> = RefCell::default();
+        static RUN: [Switch; Guard::ALL.len()] = const { [const { Switch::new() }; Guard::ALL.len()] };
     }
 
     /// Starts a run on this thread with these guards switched off and all counters at zero.
     pub fn begin(off: impl IntoIterator<Item = Guard>) {
-        RUN.with_borrow_mut(|run| *run = Run { off: off.into_iter().collect(), counts: BTreeMap::new() });
+        RUN.with(|run| {
+            for switch in run {
+                switch.is_off.set(false);
+                switch.count.take();
+            }
+            off.into_iter().for_each(|guard| run[guard as usize].is_off.set(true));
+        });
     }
 
     /// What each guard of this thread's run has counted so far.
     pub fn counts() -> BTreeMap<Guard, Count> {
-        RUN.with_borrow(|run| run.counts.clone())
+        let all = Guard::ALL.iter().map(|guard| (*guard, RUN.with(|run| run[*guard as usize].count.get())));
+        all.filter(|(_, count)| *count != Count::default()).collect()
     }
 
     /// Whether this thread's run switched the guard off.
     pub fn is_off(guard: Guard) -> bool {
-        RUN.with_borrow(|run| run.off.contains(&guard))
+        RUN.with(|run| run[guard as usize].is_off.get())
     }
 
     /// Counts a check and applies the switch. Called by `guard!`.
     pub fn check(guard: Guard, holds: bool) -> bool {
-        RUN.with_borrow_mut(|run| {
-            let count = run.counts.entry(guard).or_default();
-            if holds {
-                count.accepts += 1;
-            } else {
-                count.rejects += 1;
-            }
-            holds || run.off.contains(&guard)
+        RUN.with(|run| {
+            let Switch { is_off, count } = &run[guard as usize];
+            let Count { accepts, rejects } = count.get();
+            count.set(Count { accepts: accepts + u64::from(holds), rejects: rejects + u64::from(!holds) });
+            holds || is_off.get()
         })
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Truth {
     leaders: BTreeMap<(PartitionKey, i32), i32>,
     /// The newest epoch of each broker, and where in the metadata log it was seen.
     broker_epochs: BTreeMap<BrokerId, (Offset, i64)>,
+    /// The image of each node at the last look. An image never changes, so it is judged once.
+    judged: BTreeMap<i32, Arc<MetadataImage>>,
     topics: KnownTopics,
     quorum: QuorumLedger,
     /// The newest metadata that any node had applied so far. Those who had may be down, and those who run behind.
@@ -44,7 +46,7 @@ pub(crate) struct Truth {
 
 /// One partition: its name, and its replicas on nodes that run and whose disk still takes what they write.
 struct Seen {
-    topic: String,
+    topic: Arc<str>,
     views: Vec<ReplicaView>,
     /// Replicas may be elected that lack records.
     is_expendable: bool,
@@ -92,8 +94,8 @@ impl Truth {
     pub(crate) fn look(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let seen = see(world, machines);
         for (key, Seen { topic, views, is_expendable }) in &seen {
+            let mut history = world.history();
             for view in views {
-                let mut history = world.history();
                 history.judge("O13", replication::bounds_are_in_order(topic, view));
                 history.judge("O8", replication::one_leader_per_epoch(topic, *key, view, &mut self.leaders));
                 if view.leads_in.is_some() && !is_expendable {
@@ -121,7 +123,11 @@ impl Truth {
 
     fn look_at_metadata(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let images: Vec<_> = sound(machines).map(|(machine, node)| (machine.id(), node.image())).collect();
-        for (at, (node, image)) in images.iter().enumerate() {
+        for (node, image) in &images {
+            let before = self.judged.insert(*node, image.clone());
+            if before.is_some_and(|before| Arc::ptr_eq(&before, image)) {
+                continue;
+            }
             let mut history = world.history();
             history.judge("O38", metadata::brokers_are_sound(*node, image, &mut self.broker_epochs));
             history.judge("O12", metadata::topic_ids_are_used_once(image, &mut self.topics));
@@ -131,7 +137,7 @@ impl Truth {
                     history.judge("O9", replication::isr_is_sound(&topic.name, state, min_isr));
                 }
             }
-            for (other, other_image) in &images[..at] {
+            for (other, other_image) in images.iter().filter(|(other, _)| other != node) {
                 history.judge("O37", metadata::images_are_equal((*node, image), (*other, other_image)));
             }
         }
@@ -192,19 +198,20 @@ impl Truth {
         seen: &BTreeMap<PartitionKey, Seen>,
         min_isr: usize,
     ) {
+        let active: Vec<i32> = machines.iter().filter(|m| is_active(m, image)).map(Machine::id).collect();
+        let mut history = world.history();
         for (key, Seen { topic, views, .. }) in seen {
             let Some(state) = state_of(image, *key) else { continue };
             for view in views.iter().filter(|view| view.is_online) {
                 let verdict = replication::leader_waits_for_all(topic, view, state, min_isr);
-                world.history().judge("O10", verdict);
+                history.judge("O10", verdict);
             }
             let Some(committed) = self.committed.get(key) else { continue };
             for view in views {
                 let member = BrokerId(view.node);
                 let is_member = state.isr.contains(&member) || state.elr.contains(&member);
-                let is_active = machines.iter().any(|m| m.id() == view.node && is_active(m, image));
-                if is_member && is_active && view.is_online {
-                    world.history().judge("O7", replication::member_is_complete(topic, view, *committed));
+                if is_member && active.contains(&view.node) && view.is_online {
+                    history.judge("O7", replication::member_is_complete(topic, view, *committed));
                 }
             }
         }
@@ -307,7 +314,7 @@ fn see(world: &World, machines: &[Machine]) -> BTreeMap<PartitionKey, Seen> {
         for partition in node.registry().all().iter().filter(|partition| &**partition.topic() != COMPACTED) {
             let Some(view) = ReplicaView::of(machine.id(), partition) else { continue };
             let topic = || Seen {
-                topic: partition.topic().to_string(),
+                topic: partition.topic().clone(),
                 views: Vec::new(),
                 is_expendable: is_expendable(key(partition)),
             };

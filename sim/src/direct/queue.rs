@@ -16,10 +16,11 @@ pub(crate) const SECOND: Time = 1_000_000_000;
 /// A queue of events. The heap orders small keys; the events lie still in slots.
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
-    heap: BinaryHeap<Reverse<(Time, u64, u32)>>,
+    /// Time, order of planning and slot in one number, which compares without a branch.
+    heap: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<E>>,
     free: Vec<u32>,
-    planned: u64,
+    planned: u32,
 }
 
 impl<E> Queue<E> {
@@ -39,13 +40,14 @@ impl<E> Queue<E> {
                 u32::try_from(self.slots.len() - 1).expect("a run has fewer events under way than 2^32")
             }
         };
-        self.planned += 1;
-        self.heap.push(Reverse((at, self.planned, slot)));
+        self.planned = self.planned.checked_add(1).expect("a run has fewer events than 2^32");
+        self.heap.push(Reverse(u128::from(at) << 64 | u128::from(self.planned) << 32 | u128::from(slot)));
     }
 
     /// The next event and its time.
     pub(crate) fn pop(&mut self) -> Option<(Time, E)> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
+        let Reverse(key) = self.heap.pop()?;
+        let (at, slot) = ((key >> 64) as Time, key as u32);
         self.free.push(slot);
         let event = self.slots[slot as usize].take().expect("a planned event lies in its slot");
         Some((at, event))

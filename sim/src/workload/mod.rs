@@ -5,6 +5,7 @@ pub mod consumer;
 pub mod group;
 pub mod group_reader;
 pub mod growth;
+mod letters;
 pub mod producer;
 pub mod reading;
 pub mod reshape;

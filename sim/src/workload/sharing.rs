@@ -1,14 +1,13 @@
 //! Members of a share group: they take records, finish with most of them, give some back, and forget a few (O32 to O35).
 
 use super::admin;
-use super::reading::{EARLIEST, list_offset, read_from};
+use super::letters::Letters;
 use crate::check::records;
 use crate::check::sharing::{Exchange, Place, Reign, Verdict};
 use crate::client::{Client, To, TopicInfo};
 use crate::history::PartitionKey;
 use highwater_core::batch;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::share::origin_of;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -109,7 +108,7 @@ pub async fn positions(
     Some(group.topics.into_iter().filter(|of| of.topic_name == topic).flat_map(|of| of.partitions).collect())
 }
 
-const fn place(topic: &TopicInfo, partition: i32, offset: i64) -> Place {
+pub(super) const fn place(topic: &TopicInfo, partition: i32, offset: i64) -> Place {
     let topic_id = TopicId(topic.id.0);
     (TopicPartition { topic_id, partition: PartitionIndex(partition) }, Offset(offset))
 }
@@ -374,23 +373,23 @@ impl Sharer {
     /// O35: with nothing going wrong any more, a member that works on brings every record to an end.
     pub async fn drain(mut self) {
         self.records_max = 1000;
-        let mut letters = BTreeSet::new();
+        let mut letters = Letters::of(LETTERS);
         for _ in 0..DRAIN_STEPS_MAX {
             if self.client.world.is_stopping() {
                 return;
             }
             let _ = self.turn().await;
-            if self.unfinished(&letters).is_none() && self.has_no_lag().await {
+            if self.unfinished(&letters.about).is_none() && self.has_no_lag().await {
                 return;
             }
-            self.read_letters(&mut letters).await;
+            letters.read(&mut self.client, &self.topic).await;
             self.client.rest(50, 150).await;
         }
-        if let Some((partition, offset)) = self.unfinished(&letters) {
+        if let Some((partition, offset)) = self.unfinished(&letters.about) {
             let what = format_args!(
                 "{} {partition}: offset {offset} is neither done nor among the {} dead letters",
                 self.topic.name,
-                letters.len()
+                letters.about.len()
             );
             self.client.world.history().complain("O35", what);
         } else if !self.has_no_lag().await {
@@ -422,23 +421,5 @@ impl Sharer {
             let (at, _) = place(&self.topic, partition, 0);
             history.shares.unfinished(at, offsets, letters).map(|offset| (partition, offset.0))
         })
-    }
-
-    /// Reads the dead letters that there are: each says where it comes from.
-    async fn read_letters(&mut self, letters: &mut BTreeSet<Place>) -> Option<()> {
-        let topic = admin::look_up(&mut self.client, LETTERS).await?;
-        for partition in 0..topic.partitions {
-            let mut at = list_offset(&mut self.client, &topic, partition, EARLIEST).await?.offset;
-            loop {
-                let read = read_from(&mut self.client, &topic, partition, at).await?;
-                let Some(last) = read.records.last() else { break };
-                at = last.offset.0 + 1;
-                for record in &read.records {
-                    let Some((from, _)) = origin_of(&record.headers) else { continue };
-                    letters.insert(place(&self.topic, from.partition.0, from.offset.0));
-                }
-            }
-        }
-        Some(())
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 const FIRST_PASS_AFTER: Duration = Duration::from_millis(if cfg!(sim) { 300 } else { 300_000 });
 
 /// The least time between the beginnings of two passes.
-const PASS_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 1500 } else { 24 * 3_600_000 });
+const PASS_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 5000 } else { 24 * 3_600_000 });
 
 /// How long to rest while there is nothing to do: the pace may be set meanwhile.
 const REST_MAX: Duration = Duration::from_secs(if cfg!(sim) { 1 } else { 30 });

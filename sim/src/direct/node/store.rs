@@ -143,6 +143,8 @@ pub(crate) struct SimLog<B> {
     base: Offset,
     flushed: Offset,
     epochs: Epochs,
+    /// Most logs never were, and need no search.
+    was_damaged: bool,
 }
 
 impl<B> Default for SimLog<B> {
@@ -154,6 +156,7 @@ impl<B> Default for SimLog<B> {
             base: Offset::ZERO,
             flushed: Offset::ZERO,
             epochs: Epochs::new(),
+            was_damaged: false,
         }
     }
 }
@@ -198,11 +201,15 @@ impl<B: Batch> SimLog<B> {
             return false;
         };
         batch.is_damaged = true;
+        self.was_damaged = true;
         true
     }
 
     /// The offsets of the first damaged batch at or behind `offset`.
     pub(crate) fn damage_from(&self, offset: Offset) -> Option<LostRange> {
+        if !self.was_damaged {
+            return None;
+        }
         let damaged = self.batches.iter().find(|batch| batch.is_damaged && batch.next() > offset)?;
         Some(LostRange { first: damaged.header().base_offset, next: damaged.next() })
     }
