@@ -92,7 +92,7 @@ pub struct BrokerHeartbeat {
     pub broker_epoch: BrokerEpoch,
     /// The end of the metadata that it has applied.
     pub metadata_offset: Offset,
-    /// It cannot serve, and wants to be fenced.
+    /// It cannot serve yet, and wants to stay fenced.
     pub wants_fence: bool,
     /// It wants to stop, and its partitions to be led by others first (KIP-841).
     pub wants_shutdown: bool,

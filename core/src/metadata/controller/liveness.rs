@@ -28,7 +28,8 @@ impl Controller {
         let state = self.latest.broker(id).map_or(BrokerState::Fenced, |registration| registration.state);
         let is_caught_up = guard!(UnfenceCaughtUp, heartbeat.metadata_offset.0 >= epoch.0);
         let next = match state {
-            BrokerState::Active if heartbeat.wants_fence => BrokerState::Fenced,
+            // A broker asks for the fence only before it is let in. If it is active, such a heartbeat is late, and obeying it
+            // would fence a broker that holds a lease (O48).
             BrokerState::Active if heartbeat.wants_shutdown => BrokerState::Stopping,
             BrokerState::Fenced if is_caught_up && !heartbeat.wants_fence && !heartbeat.wants_shutdown => {
                 BrokerState::Active
