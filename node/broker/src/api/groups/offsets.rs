@@ -119,8 +119,15 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
     }
     let responder = call.responder;
     let order: Vec<String> = groups.iter().map(|group| group.group_id.clone()).collect();
+    let asked_in_v1 = groups.first().filter(|_| version < 2).and_then(|group| group.topics.clone());
     let gathering = collect(groups.len(), Vec::new(), move |mut groups: Vec<OffsetFetchResponseGroup>| {
         sort_as_asked(&mut groups, &order, |group| &group.group_id);
+        if let (Some(asked), [group]) = (&asked_in_v1, &mut groups[..])
+            && group.error_code.is_error()
+        {
+            // Without partitions to carry the error, the client would take the group for one without offsets.
+            group.topics = asked.iter().map(|topic| refused_topic(topic, group.error_code)).collect();
+        }
         responder.send(&fetched(groups, version));
     });
     for mut group in groups {
@@ -176,21 +183,22 @@ fn complete(
             topic.name = known.name.to_string();
             return true;
         }
-        let refuse = |index: &i32| OffsetFetchResponsePartitions {
-            partition_index: *index,
-            committed_offset: -1,
-            committed_leader_epoch: -1,
-            metadata: Some(String::new()),
-            error_code: ErrorCode::UnknownTopicId,
-        };
-        unknown.push(OffsetFetchResponseTopics {
-            topic_id: topic.topic_id,
-            partitions: topic.partition_indexes.iter().map(refuse).collect(),
-            ..Default::default()
-        });
+        unknown.push(refused_topic(topic, ErrorCode::UnknownTopicId));
         false
     });
     unknown
+}
+
+fn refused_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
+    let refuse = |index: &i32| OffsetFetchResponsePartitions {
+        partition_index: *index,
+        committed_offset: -1,
+        committed_leader_epoch: -1,
+        metadata: Some(String::new()),
+        error_code,
+    };
+    let partitions = topic.partition_indexes.iter().map(refuse).collect();
+    OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
 }
 
 /// Whether offsets are those of the topic that has this name now (OF-06); completes the topic's id.
