@@ -99,6 +99,7 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
     let group = GroupConfig {
         session_timeout_ms_min: broker.group.session_timeout_ms_min,
         session_timeout_ms_max: broker.group.session_timeout_ms_max,
+        share_session_timeout_max: millis(i64::from(broker.share.session_timeout_ms_max)),
         initial_rebalance_delay: millis(i64::from(broker.group.initial_rebalance_delay_ms)),
         members_max: usize::try_from(broker.group.size_max).unwrap_or(usize::MAX),
         offset_metadata_max: usize::try_from(broker.offsets.metadata_bytes_max).unwrap_or(0),
