@@ -8,7 +8,7 @@ use highwater_core::time::{Instant, Now, Timestamp};
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 /// Reads the time for machines, which have no clock of their own. Clones show the same time.
 #[derive(Clone, Debug)]
@@ -21,7 +21,9 @@ pub struct Clock {
 /// Advances the clocks that it has made, all by the same time. Between two skips they run as the machine's clock does.
 #[derive(Clone, Debug, Default)]
 pub struct FastForward {
-    skipped: watch::Sender<Duration>,
+    skipped: Arc<Mutex<Duration>>,
+    /// Wakes sleepers in a fixed order. A `watch` draws that order from a generator that no seed controls.
+    skips: Arc<Notify>,
     workers: Arc<Mutex<Vec<WeakBell>>>,
 }
 
@@ -33,12 +35,15 @@ impl FastForward {
 
     /// Skips time. Deadlines within it fire, and background work that is due begins. Does not wait for either.
     pub fn advance(&self, by: Duration) {
-        self.skipped.send_modify(|skipped| *skipped = skipped.saturating_add(by));
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        *skipped = skipped.saturating_add(by);
+        drop(skipped);
+        self.skips.notify_waiters();
         self.workers.lock().unwrap_or_else(PoisonError::into_inner).retain(WeakBell::ring);
     }
 
     fn skipped(&self) -> Duration {
-        *self.skipped.borrow()
+        *self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,14 +94,15 @@ impl Clock {
 
     /// Waits until this clock has reached `at`.
     pub async fn sleep_until(&self, at: Instant) {
-        let mut skips = self.forward.as_ref().map(|(forward, _)| forward.skipped.subscribe());
         loop {
+            // Before the time is read, so that no skip falls between the two.
+            let skip = self.forward.as_ref().map(|(forward, _)| forward.skips.notified());
             let sleep = tokio::time::sleep_until(self.deadline(at));
-            match &mut skips {
+            match skip {
                 None => sleep.await,
-                Some(skips) => tokio::select! {
+                Some(skip) => tokio::select! {
                     biased;
-                    _ = skips.changed() => {}
+                    () = skip => {}
                     () = sleep => {}
                 },
             }
