@@ -177,6 +177,10 @@ guards! {
     OffsetExpiryStable,
     /// A committed offset is read only for the topic it was committed for (OF-06).
     OffsetTopicId,
+    /// A member that is loaded from the log has the time-outs that it had before (O24).
+    MemberReloadedWhole,
+    /// A heartbeat keeps its own member alive, and no other (O23).
+    HeartbeatOfOneMember,
     // -- quorum
     /// A vote, a voter and an announcement mean a disk, not only a node id (CQ-09, KIP-853).
     QuorumDirectoryId,
@@ -267,11 +271,15 @@ guards! {
     ReassignmentKeepsMinimum,
     /// The controller answers from what is committed, also where it had nothing to write (CQ-11).
     AnswerCommitted,
+    /// Committed metadata are queued before the controller unlocks, so that no later commit overtakes them (O37).
+    CommitsQueuedUnderLock,
     // -- registration
     /// A reply of the controller answers this process, not one before it (CQ-10).
     ControllerReplyOfThisLife,
     /// A reply of the controller answers the request that is waited for.
     ControllerReplyExpected,
+    /// A lease counts from its heartbeat, not from the end of the lease before (O48).
+    LeaseNotAddedUp,
     // -- share groups
     /// A request belongs to the share session's epoch that comes next (KIP-932).
     ShareSessionEpoch,
@@ -290,6 +298,10 @@ guards! {
     /// A partition that comes to a topic on which a share group works already is worked on from its first record (SH-06,
     /// KAFKA-20742).
     ShareLaterPartitionWhole,
+    /// A renewed lock counts from the renewal (O32, KIP-1222).
+    ShareRenewalFromNow,
+    /// A cell that its last member has left still tries again what has failed (O49).
+    ShareRetriesWhenLeft,
 }
 
 /// Per-run switches and counters. One run, one thread.

@@ -5,12 +5,15 @@ use crate::history::{History, PartitionKey};
 use crate::network::{NetFaults, SimDial};
 use crate::rng::Rng;
 use crate::trace::Trace;
+use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientOptions, Connection};
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
-use highwater_protocol::{ErrorCode, Request, Uuid};
+use highwater_protocol::schema::VersionRange;
+use highwater_protocol::{ApiKey, ErrorCode, Request, Uuid};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -37,6 +40,8 @@ pub struct World {
     pub net: Arc<NetFaults>,
     /// Whether records answered with acks=all survive a power cut.
     pub is_durable: bool,
+    /// Skips time for all nodes.
+    pub forward: FastForward,
     is_calm: AtomicBool,
     is_stopping: AtomicBool,
 }
@@ -50,6 +55,7 @@ impl World {
             trace: Mutex::new(Trace::new(is_printing)),
             net,
             is_durable,
+            forward: FastForward::default(),
             is_calm: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
         })
@@ -134,6 +140,23 @@ pub enum To<'a> {
     Controller,
 }
 
+/// The oldest version that has what workloads and oracles rely on. `workload::survey` speaks the older ones.
+const fn oldest_version(key: ApiKey) -> i16 {
+    match key {
+        // Topic ids tell a topic from an earlier one of its name.
+        ApiKey::Produce | ApiKey::Fetch => 13,
+        ApiKey::Metadata => 12,
+        ApiKey::DeleteTopics => 6,
+        // Leader epochs.
+        ApiKey::ListOffsets => 4,
+        // Directory ids.
+        ApiKey::DescribeQuorum => 2,
+        // Unclean elections, and the lag.
+        ApiKey::ElectLeaders | ApiKey::DescribeShareGroupOffsets => 1,
+        _ => 0,
+    }
+}
+
 /// What a client knows of the cluster.
 #[derive(Debug, Default)]
 struct Routes {
@@ -159,6 +182,8 @@ pub struct Client {
     /// what was true before (KIP-320).
     newest: BTreeMap<PartitionKey, (i32, i32)>,
     coordinators: BTreeMap<String, i32>,
+    /// The versions that it speaks, by API, where they are not the usual ones.
+    versions: BTreeMap<i16, VersionRange>,
 }
 
 impl Client {
@@ -172,12 +197,26 @@ impl Client {
             routes: None,
             newest: BTreeMap::new(),
             coordinators: BTreeMap::new(),
+            versions: BTreeMap::new(),
         }
     }
 
     /// Notes an event in the trace under this client's name.
     pub fn note(&self, event: impl Display) {
         self.world.trace().note(format_args!("{}: {event}", self.name));
+    }
+
+    /// From now on it speaks these versions of an API, as far as they exist.
+    pub fn speak(&mut self, key: ApiKey, min: i16, max: i16) {
+        self.versions.insert(key.code(), VersionRange::new(min, max));
+    }
+
+    /// Draws the version of the next request.
+    pub fn version<R: Request>(&mut self) -> i16 {
+        let usual = VersionRange::new(oldest_version(R::KEY), i16::MAX);
+        let VersionRange { min, max } = self.versions.get(&R::KEY.code()).copied().unwrap_or(usual);
+        let [min, max] = [min, max].map(|version| version.clamp(R::VERSIONS.min, R::VERSIONS.max) as u64);
+        self.rng.within(min, max) as i16
     }
 
     /// A live connection to whom the request goes, or after a pause none.
@@ -243,7 +282,8 @@ impl Client {
             let request =
                 MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
             let host = self.any_host();
-            let answer = self.ask_host(&host, &request).await?;
+            let version = self.version::<MetadataRequest>();
+            let answer = self.ask_host(&host, &request, version).await?;
             self.routes = Some(Routes::of(&answer, &mut self.newest));
         }
         self.routes.as_ref()
@@ -254,17 +294,24 @@ impl Client {
         if let Some(known) = self.coordinators.get(group) {
             return Some(*known);
         }
-        let request =
-            FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() };
+        let request = FindCoordinatorRequest {
+            key: group.to_owned(),
+            coordinator_keys: vec![group.to_owned()],
+            ..Default::default()
+        };
         let host = self.any_host();
-        let answer = self.ask_host(&host, &request).await?;
-        let found = answer.coordinators.first()?;
-        if found.error_code.is_error() {
+        let version = self.version::<FindCoordinatorRequest>();
+        let answer = self.ask_host(&host, &request, version).await?;
+        let (code, node_id) = answer
+            .coordinators
+            .first()
+            .map_or((answer.error_code, answer.node_id), |found| (found.error_code, found.node_id));
+        if code.is_error() {
             self.pause().await;
             return None;
         }
-        self.coordinators.insert(group.to_owned(), found.node_id);
-        Some(found.node_id)
+        self.coordinators.insert(group.to_owned(), node_id);
+        Some(node_id)
     }
 
     /// What is known of the cluster may be old.
@@ -286,14 +333,35 @@ impl Client {
     }
 
     /// Asks once; nothing if the answer does not come.
-    pub async fn ask<R: Request>(&mut self, to: To<'_>, request: &R) -> Option<R::Response> {
-        let host = self.host(to).await?;
-        self.ask_host(&host, request).await
+    pub async fn ask<R: Request<Response: Send> + Sync>(
+        &mut self,
+        to: To<'_>,
+        request: &R,
+    ) -> Option<R::Response> {
+        let version = self.version::<R>();
+        self.ask_in(to, request, version).await
     }
 
-    async fn ask_host<R: Request>(&mut self, host: &str, request: &R) -> Option<R::Response> {
-        let connection = self.connection_to(host).await?;
-        match connection.send(request).await {
+    /// As [`Client::ask`], in this version.
+    pub async fn ask_in<R: Request<Response: Send> + Sync>(
+        &mut self,
+        to: To<'_>,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let host = boxed(self.host(to)).await?;
+        self.ask_host(&host, request, version).await
+    }
+
+    async fn ask_host<R: Request<Response: Send> + Sync>(
+        &mut self,
+        host: &str,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let connection = boxed(self.connection_to(host)).await?;
+        let answer = boxed(async { connection.begin_in(request, version).await?.answer().await });
+        match answer.await {
             Ok(answer) => Some(answer),
             Err(error) => {
                 self.note(format_args!("{} got no answer: {error}", R::KEY));
@@ -316,6 +384,11 @@ impl Client {
         let rest = self.rng.within(ms_from, ms_to);
         tokio::time::sleep(Duration::from_millis(rest)).await;
     }
+}
+
+/// Hides the type of a large future. Otherwise the compiler copies its code into every workload that waits for it.
+fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Pin<Box<dyn Future<Output = T> + Send + 'a>> {
+    Box::pin(future)
 }
 
 impl Routes {

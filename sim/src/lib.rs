@@ -7,6 +7,7 @@
 //! `cfg(madsim)` only; the simulated disk and store are tested in the normal build, too.
 #![forbid(unsafe_code)]
 
+pub mod census;
 pub mod check;
 pub mod direct;
 pub mod disk;

@@ -224,7 +224,7 @@ impl Machine {
                 move_door: None,
                 control: tokio::runtime::Handle::current(),
             };
-            let runtime = Runtime { workers: Workers::Tasks, ..Runtime::real() };
+            let runtime = Runtime { workers: Workers::Tasks, clock: world.forward.clock() };
             let started =
                 match Broker::start_on(runtime, config, platform, vec![("PLAINTEXT".to_owned(), clients)]) {
                     Ok(broker) => {

@@ -7,8 +7,11 @@
 //! is mended; connecting over it hangs, for a handshake needs both directions. madsim's own cuts would refuse new
 //! connections at once, and let an end of stream through, so that nobody could mistake silence for death.
 
+use crate::census::Census;
+use crate::client::BROKER_PORT;
 use crate::disk::SimDisk;
 use crate::rng::Rng;
+use bytes::Bytes;
 use highwater_client::Dial;
 use highwater_net_tcp::{Listen, SocketOptions, Stream, TcpListen};
 use std::collections::BTreeSet;
@@ -38,12 +41,14 @@ struct State {
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     /// Those who wait for a cut to be mended.
     held: Vec<Waker>,
+    census: Census,
 }
 
 impl NetFaults {
     /// A network whose flushes are reset so often.
     pub fn new(rng: Rng, reset_permille: u32) -> Arc<Self> {
-        let state = State { rng, reset_permille, cuts: BTreeSet::new(), held: Vec::new() };
+        let state =
+            State { rng, reset_permille, cuts: BTreeSet::new(), held: Vec::new(), census: Census::default() };
         Arc::new(Self { state: Mutex::new(state), delivered: AtomicU64::new(0) })
     }
 
@@ -73,6 +78,11 @@ impl NetFaults {
     /// How often something arrived over a connection. What was flushed at once arrives at once.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
+    }
+
+    /// The forms of the requests that clients have sent.
+    pub fn census(&self) -> Census {
+        self.state().census.clone()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -123,6 +133,8 @@ pub struct SimStream {
     disk: Option<SimDisk>,
     unsent: Vec<u8>,
     is_reset: bool,
+    /// Whether it sends requests of the Kafka protocol.
+    is_client: bool,
 }
 
 impl SimStream {
@@ -183,7 +195,10 @@ impl AsyncWrite for SimStream {
             return Poll::Ready(Err(this.reset()));
         }
         // madsim's stream takes any amount at once and sends at its flush.
-        let unsent = std::mem::take(&mut this.unsent);
+        let unsent = Bytes::from(std::mem::take(&mut this.unsent));
+        if this.is_client {
+            this.faults.state().census.count(&unsent).expect("a client flushes whole requests");
+        }
         match Pin::new(&mut this.inner).poll_write(cx, &unsent) {
             Poll::Ready(Ok(n)) => assert_eq!(n, unsent.len(), "the simulated stream is never full"),
             other => return other.map_ok(|_| ()),
@@ -232,6 +247,7 @@ impl Listen for SimListen {
             disk: Some(self.disk.clone()),
             unsent: Vec::new(),
             is_reset: false,
+            is_client: false,
         };
         Ok((stream, peer))
     }
@@ -267,6 +283,7 @@ impl Dial for SimDial {
             disk: self.disk.clone(),
             unsent: Vec::new(),
             is_reset: false,
+            is_client: port == BROKER_PORT,
         })
     }
 }

@@ -1,5 +1,6 @@
 //! One run: a seed decides configuration, faults and what clients do; the outcome is a hash and perhaps a complaint.
 
+use crate::census::Census;
 use crate::client::{CLIENTS_HOST, World};
 use crate::disk::DiskFaults;
 use crate::history::{Complaint, Totals};
@@ -56,6 +57,8 @@ pub struct Outcome {
     pub simulated: Duration,
     /// How often something arrived over a connection.
     pub delivered: u64,
+    /// The forms of the requests that clients sent.
+    pub census: Census,
     /// What went wrong with nodes, and what they said of it.
     pub story: Vec<String>,
     /// The end of its trace.
@@ -136,6 +139,7 @@ fn run_here<F: Future<Output = ()> + 'static>(
         guards: guards::counts(),
         simulated,
         delivered: world.net.delivered(),
+        census: world.net.census(),
         story,
         tail,
         again: String::new(),

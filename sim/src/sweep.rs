@@ -3,6 +3,7 @@
 //! Which seeds, and which guard is removed, the environment may say; see `sim/tests/seeds.rs` and `sim/tests/cluster.rs`,
 //! which are the sweeps there are.
 
+use crate::census::Census;
 use crate::history::Totals;
 use crate::run::Outcome;
 use highwater_core::guard::Guard;
@@ -42,6 +43,8 @@ pub struct Summary {
     pub simulated: Duration,
     /// What arrived over connections.
     pub delivered: u64,
+    /// The forms of the requests that clients sent.
+    pub census: Census,
     /// The CPU time that it took.
     pub cpu: Duration,
 }
@@ -91,6 +94,7 @@ fn removed() -> Vec<Guard> {
 impl Summary {
     fn add(&mut self, outcome: &Outcome) {
         self.runs += 1;
+        self.census.add(&outcome.census);
         self.totals.add(&outcome.totals);
         self.simulated += outcome.simulated;
         self.delivered += outcome.delivered;
@@ -106,8 +110,11 @@ impl Summary {
         println!("seed {}: hash {:016x}, {:?}", outcome.seed, outcome.hash, outcome.totals);
     }
 
-    /// Tells what was done, how fast, and which guards rejected.
+    /// Tells what was done, how fast, what nobody sent, and which guards rejected.
     pub fn print(&self) {
+        for (key, forms) in self.census.unsent() {
+            println!("request {key}: NEVER sent: {}", forms.join(", "));
+        }
         for guard in Guard::ALL {
             let name = guard.name();
             match self.guards.get(guard) {

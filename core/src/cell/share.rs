@@ -17,6 +17,7 @@ use crate::coordinator::share_state::{Kept, Owner, ShareKey, ShareStateReply, Sh
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
+use crate::planted;
 use crate::replica::Isolation;
 use crate::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, Acquired, Bury, Effect, Holder, Input, Revision,
@@ -344,7 +345,8 @@ impl<A, F> ShareCell<A, F> {
         self.is_left
             && match &self.stage {
                 Stage::Serving(machine, _) => {
-                    machine.is_quiet() && machine.next_timeout().is_none() && machine.dying() == 0
+                    let owes_nothing = || machine.next_timeout().is_none() && machine.dying() == 0;
+                    machine.is_quiet() && planted!(ShareRetriesWhenLeft, machine.held() == 0, owes_nothing())
                 }
                 Stage::Claiming { .. } => false,
                 Stage::Over(_) => true,

@@ -203,6 +203,14 @@ impl<H: 'static> Coordinators<H> {
         self.kinds.iter().try_for_each(|kind| kind.compare_with_log(records))
     }
 
+    /// As [`Coordinator::audit`], for each.
+    ///
+    /// # Errors
+    /// The first finding.
+    pub fn audit(&self) -> Result<(), String> {
+        self.kinds.iter().try_for_each(|kind| kind.audit())
+    }
+
     /// Panics if their states contradict themselves, or the replica beside them.
     pub fn assert_invariants(&self, replica_leads_in: Option<LeaderEpoch>) {
         for kind in &self.kinds {
@@ -229,6 +237,7 @@ trait Kind<H>: fmt::Debug + Send {
     fn waiting(&self) -> usize;
     fn leads_in(&self) -> Option<LeaderEpoch>;
     fn compare_with_log(&self, records: &[Logged]) -> Result<(), String>;
+    fn audit(&self) -> Result<(), String>;
     fn assert_invariants(&self);
 }
 
@@ -386,6 +395,10 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
             return Ok(());
         }
         Err(format!("the coordinator holds {held:?}, its log gives {replayed:?}"))
+    }
+
+    fn audit(&self) -> Result<(), String> {
+        self.shard.audit()
     }
 
     fn assert_invariants(&self) {

@@ -144,6 +144,19 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     /// Turns an answer whose records were not committed into an error.
     fn fail(reply: Self::Reply, error: ErrorCode) -> Self::Reply;
 
+    /// Compares the volatile state with the one that a reload would begin with, and looks for missing deadlines (O24).
+    /// Only the simulators ask. A coordinator without volatile state has nothing to compare.
+    ///
+    /// # Errors
+    /// What a fail-over would change, or what would wait for ever.
+    fn audit(
+        _held: &Self::Volatile,
+        _reloaded: &Self::Volatile,
+        _is_armed: &dyn Fn(&Self::Timer) -> bool,
+    ) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Panics if the states contradict themselves or each other.
     fn assert_invariants(&self, volatile: &Self::Volatile, durable: &Self::Durable);
 }

@@ -24,7 +24,7 @@ use super::{Coordinator, Logged, Plan, Record, ReplayError, ReplyWhen, TimerChan
 use crate::guard;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, Timestamp};
 
 /// Names an append of this shard, over all its epochs: a late answer to an older append is known as such.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -241,6 +241,14 @@ impl<C: Coordinator> CoordinatorShard<C> {
     /// How many deadlines are armed.
     pub fn timers_len(&self) -> usize {
         self.active().map_or(0, |active| active.timers.len())
+    }
+
+    /// As [`Coordinator::audit`]. The reload gets another time, so state that comes from the clock shows as a difference.
+    pub(super) fn audit(&self) -> Result<(), String> {
+        let Some(Active { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
+        let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
+        let reloaded = self.coordinator.start(now, durable, &mut Plan::default());
+        C::audit(volatile, &reloaded, &|timer| timers.is_armed(timer))
     }
 
     fn active(&self) -> Option<&Active<C>> {

@@ -77,6 +77,10 @@ impl<T: Clone + Ord> Timers<T> {
         self.queue.first_key_value().map(|((at, _), _)| *at)
     }
 
+    pub(super) fn is_armed(&self, timer: &T) -> bool {
+        self.armed.contains_key(timer)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.armed.len()
     }

@@ -5,6 +5,7 @@
 //! is shorter than the controller waits. A process that stood still sees by its own clock that its lease is over,
 //! before it hears from anyone.
 
+use crate::planted;
 use crate::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -60,7 +61,9 @@ impl Lease {
         } else if let Some(sent) = sent {
             let until = sent + self.length;
             self.until = match self.until {
-                Until::At(before) => Until::At(before.max(until)),
+                Until::At(before) => {
+                    Until::At(planted!(LeaseNotAddedUp, before + self.length, before).max(until))
+                }
                 _ => Until::At(until),
             };
         }

@@ -7,10 +7,10 @@ use highwater_protocol::ErrorCode;
 use super::partition::{Effect, SharePartition, count};
 use super::reason::{FailureReason, Why};
 use super::runs::{Death, Fate, Holder, Run};
-use crate::guard;
 use crate::ids::{Offset, Token};
 use crate::machine::Outbox;
 use crate::time::Now;
+use crate::{guard, planted};
 
 /// What became of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,9 +133,10 @@ impl SharePartition {
             }
             Kind::Reject => self.dead(Death::Rejected),
             Kind::Renew => {
-                let until = now.mono + self.settings.lock_duration;
+                let lock_duration = self.settings.lock_duration;
                 let renewed = |run: &Run| match run.fate {
                     Fate::Acquired { by, since, .. } => {
+                        let until = planted!(ShareRenewalFromNow, since, now.mono) + lock_duration;
                         Run { fate: Fate::Acquired { by, since, until }, ..*run }
                     }
                     _ => *run,

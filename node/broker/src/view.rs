@@ -83,6 +83,8 @@ impl View {
 
     /// Puts newer metadata in force.
     pub(crate) fn publish(&self, image: Arc<MetadataImage>) {
+        let (before, next) = (self.image().offset(), image.offset());
+        assert!(before <= next, "the metadata of offset {next} are published after those of {before}");
         let broker_config = image.broker_config(self.id, &self.fixed);
         self.broker_config.send_if_modified(|now| {
             let is_other = **now != broker_config;

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// O24: the durable state of the coordinators is what replaying their log gives. Nothing to say while one loads.
 pub fn state_is_the_logs_replay(partition: &Partition) -> Result<(), String> {
     let compared = partition.inspect_coordinators(|coordinators, log| {
+        coordinators.audit()?;
         if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&records(log)?) }
     });
     // A broken cell is complained of elsewhere.

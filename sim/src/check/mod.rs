@@ -4,6 +4,7 @@
 pub mod compaction;
 #[cfg(madsim)]
 pub mod coordinator;
+pub mod lease;
 pub mod liveness;
 #[cfg(madsim)]
 pub mod log;

@@ -22,6 +22,8 @@ pub struct QuorumView {
     pub high_watermark: i64,
     /// The end of its log.
     pub end: i64,
+    /// How much of it may be on the device.
+    pub durable: i64,
     /// Who votes: by the log before the high watermark, and by the whole log.
     pub voters: [VoterSet; 2],
 }
@@ -29,10 +31,10 @@ pub struct QuorumView {
 impl QuorumView {
     /// Looks at a node's replica; none if its cell is broken.
     pub fn of(node: &Node) -> Option<Self> {
-        node.controller().inspect(|quorum, _| Self::see(quorum))
+        node.controller().inspect(Self::see)
     }
 
-    fn see(quorum: &Quorum) -> Self {
+    fn see(quorum: &Quorum, log: &Log) -> Self {
         let (vote, high_watermark) = (quorum.stored_vote(), quorum.high_watermark());
         Self {
             key: quorum.me(),
@@ -41,6 +43,7 @@ impl QuorumView {
             is_leader: matches!(quorum.role(), Role::Leader(_)),
             high_watermark: high_watermark.0,
             end: quorum.log_end().0,
+            durable: log.flushed_through().max(quorum.log_start().end).0,
             voters: [quorum.voters_at(high_watermark).clone(), quorum.voters().clone()],
         }
     }
@@ -121,14 +124,14 @@ impl QuorumLedger {
 }
 
 /// O39: what a replica knows to be committed is held by a majority of those who vote. `views` are those that can be looked
-/// at; a voter that cannot, or whose disk was lost since, may have held it. A log counts to its end: after a start nobody
-/// knows how much of it is flushed, and what a power cut has taken is not in it. Who votes is told by the log before the
+/// at; a voter that cannot, or whose disk was lost since, may have held it. A log counts as far as it is on the device.
+/// Who votes is told by the log before the
 /// high watermark, or by all of it: a leader goes by its newest set even before that is committed.
 pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), String> {
     let holds = |id: BrokerId, disk: DirectoryId| match views.iter().find(|other| other.key.id == id) {
         Some(other) => {
             let is_lost = disk != other.key.directory_id && disk != DirectoryId::UNKNOWN;
-            is_lost || other.end >= view.high_watermark
+            is_lost || other.end.min(other.durable) >= view.high_watermark
         }
         None => true,
     };
@@ -139,7 +142,8 @@ pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), Str
     if view.voters.iter().any(|voters| voters.is_empty() || is_held(voters)) {
         return Ok(());
     }
-    let ends: Vec<_> = views.iter().map(|other| format!("{} {}", other.key, other.end)).collect();
+    let ends: Vec<_> =
+        views.iter().map(|other| format!("{} {}, flushed {}", other.key, other.end, other.durable)).collect();
     let voters: Vec<_> = view.voters[1].iter().map(|(id, voter)| (id, voter.directory_id)).collect();
     Err(format!(
         "{} takes everything up to {} for committed; logs end at {ends:?}, voters are {voters:?}",
@@ -192,6 +196,7 @@ mod tests {
             is_leader: false,
             high_watermark,
             end,
+            durable: end,
             voters: [voters.clone(), voters],
         }
     }

@@ -57,7 +57,7 @@ pub struct Exchange {
 
 impl Exchange {
     /// Who led, if that is the broker that answered.
-    fn ruler(&self) -> Option<Reign> {
+    pub(crate) fn ruler(&self) -> Option<Reign> {
         self.reign.filter(|reign| reign.leader == self.broker)
     }
 }
@@ -87,6 +87,8 @@ struct Shared {
     finished: Option<(Verdict, Instant)>,
     /// Who has said that it is finished, and was not told whether that counts, or not yet.
     finishing: BTreeSet<Statement>,
+    /// How often a member gave it back untried: such a delivery does not count.
+    returns: i16,
 }
 
 /// What a group's members had, and what became of it.
@@ -140,7 +142,8 @@ impl Ledger {
         let shared = self.records.entry((partition, offset)).or_default();
         let earlier = std::mem::take(&mut shared.deliveries);
         let verdict = stays_finished(offset, shared, &by).map_err(|what| ("O34", what)).and_then(|()| {
-            count_rises(offset, &earlier, &by, (count, self.deliveries_max)).map_err(|what| ("O33", what))
+            count_rises(offset, (&earlier, shared.returns), &by, (count, self.deliveries_max))
+                .map_err(|what| ("O33", what))
         });
         shared.deliveries = earlier;
         shared.deliveries.push((by, count));
@@ -152,7 +155,12 @@ impl Ledger {
         self.records.entry(at).or_default().finishing.insert(by);
     }
 
-    /// A broker has refused that.
+    /// A member is about to give a record back untried.
+    pub fn returns(&mut self, at: Place) {
+        self.records.entry(at).or_default().returns += 1;
+    }
+
+    /// A broker has refused what a member said.
     pub fn refused(&mut self, at: Place, by: &Exchange) {
         self.records.entry(at).or_default().finishing.remove(&by.statement());
     }
@@ -224,7 +232,7 @@ fn stays_finished(offset: Offset, shared: &Shared, by: &Exchange) -> Result<(), 
 /// O33: as long as one process leads, each delivery of a record has a higher number than the one before, up to the limit.
 fn count_rises(
     offset: Offset,
-    earlier: &[(Exchange, i16)],
+    (earlier, returns): (&[(Exchange, i16)], i16),
     by: &Exchange,
     (count, deliveries_max): (i16, i16),
 ) -> Result<(), String> {
@@ -234,7 +242,7 @@ fn count_rises(
     let is_before = |other: &Exchange| {
         other.ruler().is_some() && other.ruler() == by.ruler() && other.received <= by.sent
     };
-    match earlier.iter().find(|(other, had)| is_before(other) && *had >= count) {
+    match earlier.iter().find(|(other, had)| is_before(other) && *had - returns >= count) {
         Some((_, had)) => Err(format!("offset {offset} was delivered {had} times, and now {count} times")),
         None => Ok(()),
     }

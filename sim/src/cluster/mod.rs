@@ -5,6 +5,7 @@
 
 mod budget;
 mod damage;
+mod days;
 mod liveness;
 mod run;
 mod shrink;
@@ -263,6 +264,19 @@ impl Cluster {
             tokio::time::sleep(Duration::from_millis(10)).await;
             self.observe();
         }
+    }
+
+    /// Watches until a client's task has ended. Nothing if an oracle complains first.
+    async fn watch<T>(&mut self, task: madsim::task::JoinHandle<T>) -> Option<T> {
+        while !task.is_finished() {
+            if self.world.is_stopping() {
+                return None;
+            }
+            // The faults are over, so little changes between two looks.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            self.observe();
+        }
+        Some(task.await.expect("nobody cancels a client, and its panic ends the run"))
     }
 
     /// Lets time pass until metadata counts as committed that a node has not flushed, or so long.

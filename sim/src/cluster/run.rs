@@ -9,16 +9,20 @@ use crate::network::NetFaults;
 use crate::rng::Rng;
 use crate::run::{self, Outcome, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
-use crate::workload::sharing::Sharer;
-use crate::workload::{self, told};
+use crate::workload::farewell::Leaver;
+use crate::workload::sharing::{SHARERS, Sharer};
+use crate::workload::{self, mortal, told};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
-use madsim::runtime::Handle;
+use madsim::runtime::{Handle, NodeHandle};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 /// How long clients may take to end once they are asked to.
 const CLIENTS_END_MAX: Duration = Duration::from_secs(60);
+
+/// Of a thousand runs, so many end with days that pass.
+const DAYS_PERMILLE: u32 = 200;
 
 /// Tells the draws of what was added later from those of everything else, which stay as they were.
 const SHAPE: u64 = 0x5348_4150_4500_0000;
@@ -27,8 +31,13 @@ const SHARING: u64 = 0x5348_4152_4500_0000;
 const KEEPING: u64 = 0x4b45_4550_0000_0000;
 const DAMAGE: u64 = 0x4441_4d41_4745_0000;
 
-/// Records that a member forgets come back soon.
-const SHARE_CONFIG: [(&str, &str); 3] = [
+/// Records that a member forgets come back soon, and dead members go soon.
+const SHARE_CONFIG: [(&str, &str); 8] = [
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.session.timeout.ms", "3000"),
+    ("group.share.session.timeout.ms", "3000"),
+    ("group.share.max.session.timeout.ms", "3000"),
     ("group.share.min.record.lock.duration.ms", "1000"),
     ("group.share.record.lock.duration.ms", "1000"),
     ("share.coordinator.state.topic.num.partitions", "2"),
@@ -254,17 +263,34 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     trouble.make(&mut cluster, trouble_ms).await;
     cluster.heal().await;
     cluster.await_health().await;
-    for group in std::mem::take(&mut workload.groups) {
-        let client = Client::new(&world, shape_rng.fork(), "describer");
-        let partitions = workload.topics[0].partitions;
-        let described =
-            clients.spawn(async move { liveness::await_stable_group(client, &group, partitions).await });
-        while !described.is_finished() && !world.is_stopping() {
-            cluster.pass(10).await;
-        }
-        if described.await.is_err() {
-            world.history().complain("L4", "the description of a group did not end");
-        }
+    finish(&plan, &mut cluster, &clients, rng, workload).await;
+    // Live tasks of a dropped runtime leak: end them, and let madsim notice.
+    Handle::current().kill(clients.id());
+    cluster.await_quiet().await;
+    for at in 0..nodes {
+        cluster.end(at, End::Kill);
+    }
+    tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
+/// After the faults: groups settle, clients end, and all that was promised to them is there.
+async fn finish(
+    plan: &ClusterPlan,
+    cluster: &mut Cluster,
+    clients: &NodeHandle,
+    mut rng: Rng,
+    workload: workload::Workload,
+) -> Option<()> {
+    let world = cluster.world.clone();
+    let mut client = |name| Client::new(&world, rng.fork(), name);
+    let orders = workload.topics.first()?.clone();
+    for group in workload.groups {
+        let (first, second) = (client("describer"), client("describer"));
+        let settled = clients.spawn(async move {
+            mortal::await_removal(first, &group).await;
+            liveness::await_stable_group(second, &group, orders.partitions).await;
+        });
+        cluster.watch(settled).await?;
     }
     world.note("clients are asked to end");
     world.stop();
@@ -278,30 +304,17 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     world.go_on();
     cluster.await_equality().await;
     cluster.compare();
-    if plan.shares
-        && let Some(orders) = workload.topics.first()
-    {
-        let client = Client::new(&world, sharing_rng.fork(), "drain");
-        let draining = clients.spawn(Sharer::new(client, orders.clone(), 0).drain());
-        while !draining.is_finished() && !world.is_stopping() {
-            cluster.pass(10).await;
-        }
-        if draining.await.is_err() {
-            world.history().complain("O35", "the last member of the share group did not end");
-        }
+    if plan.shares {
+        let leaving = clients.spawn(Leaver::new(client("leaver"), orders.clone()).run());
+        cluster.watch(clients.spawn(Sharer::new(client("drain"), orders.clone(), 0).drain())).await?;
+        cluster.watch(leaving).await?;
+        cluster.watch(clients.spawn(mortal::await_removal(client("describer"), SHARERS))).await?;
     }
-    let reader = Client::new(&world, rng.fork(), "fresh");
-    let reading = clients.spawn(liveness::read_everything(reader, workload.topics));
-    if reading.await.is_err() {
-        world.history().complain("L9", "the fresh reader did not end");
+    cluster.watch(clients.spawn(liveness::read_everything(client("fresh"), workload.topics))).await?;
+    if rng.happens(DAYS_PERMILLE) {
+        cluster.let_days_pass(clients, rng, &orders).await?;
     }
-    // Live tasks of a dropped runtime leak: end them, and let madsim notice.
-    Handle::current().kill(clients.id());
-    cluster.await_quiet().await;
-    for at in 0..nodes {
-        cluster.end(at, End::Kill);
-    }
-    tokio::time::sleep(Duration::from_millis(5)).await;
+    Some(())
 }
 
 /// What an operator does to the cluster's shape: in a third of the runs nothing. Voters are taken away only where none

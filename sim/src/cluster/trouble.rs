@@ -261,7 +261,7 @@ impl Trouble {
             Fault::LogError { .. } | Fault::CorruptLog { .. } | Fault::DamageLog { .. } => {
                 unreachable!("a scenario with such a fault is refused for this tier")
             }
-            Fault::PauseClient { .. } | Fault::ResumeClient { .. } => {}
+            Fault::PauseClient { .. } | Fault::ResumeClient { .. } | Fault::KillClient { .. } => {}
             Fault::Cut { from, to, is_cut } => cluster.set_cut(place(from), place(to), is_cut),
             Fault::Isolate { node, is_cut } => {
                 for other in (0..cluster.len()).filter(|other| *other != place(node)) {

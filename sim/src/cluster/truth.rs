@@ -5,13 +5,15 @@ use crate::check::metadata::KnownTopics;
 use crate::check::quorum::{self, QuorumLedger, QuorumView};
 use crate::check::replication::{self, ReplicaView};
 use crate::check::sharing::Reign;
-use crate::check::{coordinator, metadata, records};
+use crate::check::{coordinator, lease, metadata, records};
 use crate::client::World;
 use crate::history::PartitionKey;
 use crate::machine::{self, Machine};
 use highwater_broker::node::Node;
 use highwater_broker::partition::Partition;
-use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::coordinator::registry::SHARE_STATE_TOPIC;
+use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{BrokerState, METADATA_TOPIC, MetadataImage, PartitionState};
 use highwater_protocol::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,12 @@ pub(crate) struct Truth {
     judged: BTreeMap<i32, Arc<MetadataImage>>,
     topics: KnownTopics,
     quorum: QuorumLedger,
+    /// The leader epoch of the newest claim to each share partition, by the epoch of its coordinator.
+    claims: BTreeMap<(ShareKey, Option<LeaderEpoch>), LeaderEpoch>,
+    /// Where the metadata log ended when each process began. It does not know how much of that is flushed.
+    inherited: BTreeMap<[u8; 8], i64>,
+    /// Where the log of each coordinator ended when it was last compared with a reload, by leader epoch.
+    audited: BTreeMap<(PartitionKey, i32), i64>,
     /// The newest metadata that any node had applied so far. Those who had may be down, and those who run behind.
     newest: Option<Arc<MetadataImage>>,
     /// Whose process ran when it last looked, by node.
@@ -109,11 +117,13 @@ impl Truth {
         self.newest =
             newest_image(machines).into_iter().chain(self.newest.take()).max_by_key(|image| image.offset());
         self.look_at_coordinators(world, machines);
+        self.look_at_claims(world, machines);
         if let Some(image) = self.newest.clone() {
             world.history().coordinator_count =
                 image.topic(COMPACTED).map_or(0, |topic| topic.partition_count());
             self.look_at_members(world, machines, &image, &seen, min_isr);
             note_leaders(world, machines, &image);
+            look_at_leases(world, machines, &image);
         }
         let incarnations = machines.iter().map(|machine| (machine.id(), machine.incarnation())).collect();
         let before = std::mem::replace(&mut self.incarnations, incarnations);
@@ -145,7 +155,12 @@ impl Truth {
 
     /// O39, without what lies in the logs.
     fn look_at_quorum(&mut self, world: &World, machines: &[Machine]) {
-        let views: Vec<_> = sound(machines).filter_map(|(_, node)| QuorumView::of(node)).collect();
+        let view = |(machine, node): (&Machine, &Arc<Node>)| {
+            let view = QuorumView::of(node)?;
+            let inherited = *self.inherited.entry(machine.incarnation()).or_insert(view.end);
+            Some(QuorumView { durable: view.durable.max(inherited), ..view })
+        };
+        let views: Vec<_> = sound(machines).filter_map(view).collect();
         let mut history = world.history();
         for view in &views {
             history.judge("O39", self.quorum.learn(view));
@@ -173,6 +188,10 @@ impl Truth {
                 if let Some(epoch) = view.leads_in {
                     let newest = history.coordinators.entry(partition.id().partition.0).or_insert(epoch);
                     *newest = epoch.max(*newest);
+                    if self.audited.insert((key(partition), epoch), view.end) != Some(view.end) {
+                        let verdict = partition.inspect_coordinators(|coordinators, _| coordinators.audit());
+                        history.judge("O24", verdict.unwrap_or(Ok(())));
+                    }
                 }
             }
         }
@@ -187,6 +206,40 @@ impl Truth {
                 leaders.entry(state.leader_epoch.0).or_insert(elected);
             }
             history.judge("O25", coordinator::commit_is_of_current_coordinator(commit, &leaders));
+        }
+    }
+
+    /// O8: the state of a share partition never goes back to an earlier leader (SH-03).
+    fn look_at_claims(&mut self, world: &World, machines: &[Machine]) {
+        let Some(topic) = self.newest.as_ref().and_then(|image| image.topic(SHARE_STATE_TOPIC)) else {
+            return;
+        };
+        let ids = || {
+            topic.partitions.iter().map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index })
+        };
+        for partition in sound(machines).flat_map(|(_, node)| ids().filter_map(|id| node.registry().get(id)))
+        {
+            // A broken cell is complained of elsewhere.
+            let _ = partition.inspect_coordinators(|coordinators, _| {
+                let Some(shard) =
+                    coordinators.get::<ShareStateCoordinator>().filter(|shard| shard.is_settled())
+                else {
+                    return;
+                };
+                for (key, kept) in shard.durable().into_iter().flatten() {
+                    let epoch = kept.leader_epoch;
+                    if let Some(before) = self
+                        .claims
+                        .insert((key.clone(), shard.leads_in()), epoch)
+                        .filter(|before| *before > epoch)
+                    {
+                        world.history().complain(
+                            "O8",
+                            format_args!("{key:?} is claimed in leader epoch {epoch} after {before}"),
+                        );
+                    }
+                }
+            });
         }
     }
 
@@ -322,6 +375,18 @@ fn see(world: &World, machines: &[Machine]) -> BTreeMap<PartitionKey, Seen> {
         }
     }
     seen
+}
+
+/// O48. The controller may have told a broker of more than any node has carried out, or than one that is gone had.
+fn look_at_leases(world: &World, machines: &[Machine], image: &MetadataImage) {
+    let has_no_more =
+        |node: &Arc<Node>| node.controller().inspect(|quorum, _| quorum.log_end()) <= Some(image.offset());
+    for (_, node) in sound(machines).filter(|(_, node)| node.membership().holds_lease()) {
+        let verdict = lease::holder_is_not_fenced(image, node.id(), node.view().broker_epoch());
+        if verdict.is_err() && machines.iter().all(|machine| machine.node().is_some_and(has_no_more)) {
+            world.history().judge("O48", verdict);
+        }
+    }
 }
 
 /// Notes who leads what clients write to.

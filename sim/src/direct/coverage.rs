@@ -32,6 +32,12 @@ const SILENT: &[Reason] = &[
             Guard::QuorumVoterRollback,
             Guard::EligibleLeadersKept,
             Guard::ShareLaterPartitionWhole,
+            Guard::ShareRenewalFromNow,
+            Guard::ShareRetriesWhenLeft,
+            Guard::MemberReloadedWhole,
+            Guard::HeartbeatOfOneMember,
+            Guard::LeaseNotAddedUp,
+            Guard::CommitsQueuedUnderLock,
         ],
     ),
     (
@@ -43,7 +49,6 @@ const SILENT: &[Reason] = &[
             Guard::SnapshotFitsLog,
             Guard::IndexSpan,
             Guard::LostTailEndsLife,
-            Guard::LetInOnceRemembered,
         ],
     ),
     (

@@ -90,6 +90,11 @@ pub enum Fault {
         /// Which.
         client: usize,
     },
+    /// A member of a group dies for good. The direct driver only.
+    KillClient {
+        /// Which.
+        client: usize,
+    },
     /// One direction of a link is cut, or mended.
     Cut {
         /// From this node.
@@ -134,7 +139,7 @@ impl Fault {
     pub fn nodes(&self) -> impl Iterator<Item = usize> {
         let named = match *self {
             Self::Cut { from, to, .. } => [Some(from), Some(to)],
-            Self::PauseClient { .. } | Self::ResumeClient { .. } => [None, None],
+            Self::PauseClient { .. } | Self::ResumeClient { .. } | Self::KillClient { .. } => [None, None],
             Self::Kill { node }
             | Self::PowerCut { node }
             | Self::DieAfter { node, .. }
@@ -318,6 +323,11 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     }
     if scenario.profile.damages_logs() {
         damage(&mut faults, scenario.nodes, end, rng);
+    }
+    // Late in the run: after the faults no member comes or goes, so only a time-out removes the dead.
+    while clients > 0 && rng.happens(500) {
+        let fault = Fault::KillClient { client: rng.below(clients as u64) as usize };
+        faults.push(PlannedFault { at_ms: end - rng.within(1, end / 4), fault });
     }
     faults.sort_by_key(|planned| planned.at_ms);
     faults

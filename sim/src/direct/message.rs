@@ -10,7 +10,7 @@ use highwater_core::coordinator::Reading;
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_core::coordinator::share_state::{ShareStateReply, ShareStateRequest};
 use highwater_core::fetch::{FetchPartition, SessionRequest, TopicKey};
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::{BrokerReply, BrokerRequest};
 use highwater_core::quorum::{self, ReplicaKey, VoteRecord};
@@ -193,6 +193,8 @@ pub(crate) enum Due {
     VoteStored(VoteRecord),
     /// A deadline of the broker's lifecycle, or of the controller's sessions.
     Broker,
+    /// A registration is on the device.
+    Remembered(BrokerEpoch),
     /// A deadline of the fetcher from a leader.
     Fetcher(BrokerId),
     /// A deadline of a follower's session.

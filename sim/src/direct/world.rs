@@ -249,6 +249,7 @@ impl World {
                     self.resume(self.nodes.len() + client);
                 }
             }
+            Fault::KillClient { client } => self.kill_client(client),
             Fault::Cut { from, to, is_cut } => {
                 self.env.network.set_cut(from as Place - 1, to as Place - 1, is_cut);
             }
@@ -264,6 +265,15 @@ impl World {
                 self.env.disks[node - 1].slow_append_permille = permille;
                 self.env.disks[node - 1].slow_max = max_ms * MILLI;
             }
+        }
+    }
+
+    /// Only members of groups own something. The last one of the share group stays, to finish the work.
+    fn kill_client(&mut self, client: usize) {
+        let sharers = self.clients.iter().filter(|client| matches!(client, Client::Sharer(_))).count();
+        let Some(client) = self.clients.get_mut(client) else { return };
+        if matches!(client, Client::Member(_)) || (matches!(client, Client::Sharer(_)) && sharers > 1) {
+            *client = Client::Dead(client.contact().clone());
         }
     }
 
@@ -396,6 +406,7 @@ impl World {
         if !self.env.truth.is_checking {
             return;
         }
+        self.nodes.iter().for_each(|node| node.judge_registration(&mut self.env));
         for (partition, state) in super::oracles::check::changed_states(&self.env.truth, image) {
             let verdict = super::oracles::check::state_makes_sense(image, partition, &state);
             self.env.truth.judge("O9", verdict);

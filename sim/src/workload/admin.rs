@@ -6,14 +6,14 @@ use highwater_core::batch::{Builder, Codec};
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest,
     DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, FetchPartition, FetchRequest, FetchTopic,
-    FindCoordinatorRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestResource, MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
 /// The resource type of topics in configuration requests.
-const TOPIC_RESOURCE: i8 = 2;
+pub(super) const TOPIC_RESOURCE: i8 = 2;
 
 /// How many topics are made to which nobody writes.
 const IDLE_TOPICS_MAX: usize = 5;
@@ -116,16 +116,7 @@ pub async fn make_idle_topics(mut client: Client) {
 
 /// Asks for a group's coordinator until there is one: the first to ask makes the internal topic.
 pub async fn find_coordinator(client: &mut Client, group: &str) {
-    let request = FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() };
-    while !client.world.is_stopping() {
-        let answer = client.ask(To::Any, &request).await;
-        let code = answer.as_ref().and_then(|a| a.coordinators.first()).map(|c| c.error_code);
-        client.note(format_args!("coordinator of {group}: {code:?}"));
-        if code == Some(ErrorCode::None) {
-            return;
-        }
-        client.pause().await;
-    }
+    while !client.world.is_stopping() && client.coordinator(group).await.is_none() {}
 }
 
 /// An operator.

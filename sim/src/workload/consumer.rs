@@ -5,10 +5,10 @@ use crate::check::records;
 use crate::client::{Client, To, TopicInfo};
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchHeader};
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
 };
+use highwater_protocol::{ApiKey, ErrorCode};
 use std::collections::BTreeMap;
 
 /// A consumer of all partitions of a topic.
@@ -64,6 +64,9 @@ impl Consumer {
 
     /// Reads until the run stops.
     pub async fn run(mut self) {
+        // A session names its topics by name or by id throughout. Leader epochs came with version 9.
+        let (min, max) = *self.client.rng.pick(&[(9, 12), (13, i16::MAX)]);
+        self.client.speak(ApiKey::Fetch, min, max);
         while !self.client.world.is_stopping() {
             for partition in 0..self.topic.partitions {
                 if !self.positions.contains_key(&partition) {

@@ -2,14 +2,13 @@
 
 use crate::check::coordinator;
 use crate::client::{Client, To, TopicInfo};
-use bytes::Bytes;
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, LeaveGroupRequest,
-    MemberIdentity, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, SyncGroupRequest,
-    SyncGroupRequestAssignment,
+    ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol,
+    JoinGroupResponse, LeaveGroupRequest, MemberIdentity, OffsetCommitRequest, OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics, SyncGroupRequest, SyncGroupRequestAssignment,
 };
+use highwater_protocol::{ApiKey, ErrorCode, Message};
 
 const PROTOCOL: &str = "sim";
 
@@ -20,13 +19,19 @@ pub struct Member {
     pub(super) group: String,
     pub(super) topic: TopicInfo,
     pub(super) member_id: String,
+    /// That of a static member (KIP-345).
+    instance_id: Option<String>,
     committed: i64,
 }
 
 impl Member {
     /// A member that has not joined.
-    pub const fn new(client: Client, group: String, topic: TopicInfo) -> Self {
-        Self { client, group, topic, member_id: String::new(), committed: 0 }
+    pub fn new(mut client: Client, group: String, topic: TopicInfo) -> Self {
+        let instance_id = client.rng.happens(300).then(|| client.name.clone());
+        if instance_id.is_some() {
+            client.speak(ApiKey::JoinGroup, 5, i16::MAX);
+        }
+        Self { client, group, topic, instance_id, member_id: String::new(), committed: 0 }
     }
 
     /// Joins, works and joins again until the run stops.
@@ -44,15 +49,25 @@ impl Member {
     }
 
     pub(super) async fn join(&mut self) -> Option<JoinGroupResponse> {
-        let protocol = JoinGroupRequestProtocol { name: PROTOCOL.into(), metadata: Bytes::from_static(b"m") };
+        if self.instance_id.is_some() && self.client.rng.happens(100) {
+            // Its process starts again, and takes its place over.
+            self.member_id.clear();
+        }
+        let subscription =
+            ConsumerProtocolSubscription { topics: vec![self.topic.name.clone()], ..Default::default() };
+        let metadata = subscription.to_versioned_bytes(0).expect("a topic's name is short");
+        // Nobody else offers the second one.
+        let protocols = [PROTOCOL, &self.client.name]
+            .map(|name| JoinGroupRequestProtocol { name: name.into(), metadata: metadata.clone() });
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
             session_timeout_ms: 1000,
             rebalance_timeout_ms: 2000,
             member_id: self.member_id.clone(),
             protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..Default::default()
+            protocols: protocols.into(),
+            group_instance_id: self.instance_id.clone(),
+            reason: Some("its turn is over".into()),
         };
         let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
         match answer.error_code {
@@ -65,7 +80,7 @@ impl Member {
                 None
             }
             code => {
-                if code == ErrorCode::UnknownMemberId {
+                if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
                     self.member_id.clear();
                 }
                 self.client.note(format_args!("join {}: {code}", self.group));
@@ -93,7 +108,7 @@ impl Member {
             protocol_type: Some("consumer".into()),
             protocol_name: Some(PROTOCOL.into()),
             assignments: assignments.collect(),
-            ..Default::default()
+            group_instance_id: self.instance_id.clone(),
         };
         let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
         if answer.error_code.is_error() {
@@ -112,7 +127,7 @@ impl Member {
         if history.losses != losses {
             return;
         }
-        let member = &self.member_id;
+        let member = self.instance_id.as_ref().unwrap_or(&self.member_id);
         let verdict =
             coordinator::one_owner_per_partition(&mut history, &self.group, generation, member, assigned);
         history.judge("O22", verdict);
@@ -127,6 +142,7 @@ impl Member {
             self.committed += 1;
             let offsets: Vec<_> = assigned.iter().map(|p| (*p, self.committed)).collect();
             let request = commit(&self.group, &self.topic, &offsets, generation, &self.member_id);
+            let request = OffsetCommitRequest { group_instance_id: self.instance_id.clone(), ..request };
             let answer = self.client.ask(To::Coordinator(&self.group), &request).await;
             let code = answer.as_ref().and_then(|a| a.topics.first()?.partitions.first());
             if code.is_some_and(|p| p.error_code == ErrorCode::None) {
@@ -144,20 +160,27 @@ impl Member {
             group_id: self.group.clone(),
             generation_id,
             member_id: self.member_id.clone(),
-            ..Default::default()
+            group_instance_id: self.instance_id.clone(),
         };
         let code = self.client.ask(To::Coordinator(&self.group), &request).await?.error_code;
         self.client.heed(code);
-        if code == ErrorCode::UnknownMemberId {
+        if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
             self.member_id.clear();
         }
         Some(code)
     }
 
     pub(super) async fn leave(&mut self) {
-        let member = MemberIdentity { member_id: self.member_id.clone(), ..Default::default() };
-        let request =
-            LeaveGroupRequest { group_id: self.group.clone(), members: vec![member], ..Default::default() };
+        let member = MemberIdentity {
+            member_id: self.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
+            reason: Some("it closes".into()),
+        };
+        let request = LeaveGroupRequest {
+            group_id: self.group.clone(),
+            members: vec![member],
+            member_id: self.member_id.clone(),
+        };
         if self.client.ask(To::Coordinator(&self.group), &request).await.is_some() {
             self.client.note(format_args!("left {}", self.group));
             self.member_id.clear();
@@ -192,19 +215,42 @@ pub(super) fn commit(
     }
 }
 
-/// A question for committed offsets.
-pub(super) fn offset_fetch(group: &str, topic: &TopicInfo, partitions: &[i32]) -> OffsetFetchRequest {
-    let topic = OffsetFetchRequestTopics {
+/// The committed offsets of these partitions, each with its partition, topic by topic. Nothing after any error.
+pub(super) async fn committed(
+    client: &mut Client,
+    group: &str,
+    topics: &[TopicInfo],
+    partitions: &[i32],
+) -> Option<Vec<(i32, i64)>> {
+    let new = |topic: &TopicInfo| OffsetFetchRequestTopics {
         name: topic.name.clone(),
         topic_id: topic.id,
         partition_indexes: partitions.to_vec(),
     };
-    let group = OffsetFetchRequestGroup {
+    let old = |topic: &TopicInfo| OffsetFetchRequestTopic {
+        name: topic.name.clone(),
+        partition_indexes: partitions.to_vec(),
+    };
+    let of_group = OffsetFetchRequestGroup {
         group_id: group.to_owned(),
-        topics: Some(vec![topic]),
+        topics: Some(topics.iter().map(new).collect()),
         ..Default::default()
     };
-    OffsetFetchRequest { groups: vec![group], ..Default::default() }
+    let request = OffsetFetchRequest {
+        group_id: group.to_owned(),
+        topics: Some(topics.iter().map(old).collect()),
+        groups: vec![of_group],
+        require_stable: client.rng.happens(500),
+    };
+    let answer = client.ask(To::Coordinator(group), &request).await?;
+    let old = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let new = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    let old = old.map(|p| (p.error_code, (p.partition_index, p.committed_offset)));
+    let (mut codes, offsets): (Vec<_>, Vec<_>) =
+        old.chain(new.map(|p| (p.error_code, (p.partition_index, p.committed_offset)))).unzip();
+    codes.push(answer.groups.first().map_or(answer.error_code, |group| group.error_code));
+    codes.iter().for_each(|code| client.heed(*code));
+    codes.iter().all(|code| !code.is_error()).then_some(offsets)
 }
 
 /// Commits rising offsets for a group without members, one at a time, and reads them back (O20).
@@ -270,17 +316,12 @@ impl RegisterClient {
             let register = history.registers.entry(key.clone()).or_default();
             (losses, register.acked, register.unknown.clone())
         };
-        let request = offset_fetch(&self.group, &self.topic, &[0]);
-        let Some(answer) = self.client.ask(To::Coordinator(&self.group), &request).await else { return };
-        let Some(group) = answer.groups.first() else { return };
-        if group.error_code.is_error() {
-            return self.client.heed(group.error_code);
-        }
-        let found = group.topics.first().and_then(|t| t.partitions.first());
-        if found.is_some_and(|found| found.error_code.is_error()) {
+        let Some(found) =
+            committed(&mut self.client, &self.group, std::slice::from_ref(&self.topic), &[0]).await
+        else {
             return;
-        }
-        let read = found.map_or(-1, |found| found.committed_offset);
+        };
+        let read = found.first().map_or(-1, |(_, offset)| *offset);
         self.client.note(format_args!("committed {}: {read}", self.group));
         let mut history = self.client.world.history();
         if history.losses != losses {

@@ -94,18 +94,7 @@ impl GroupReader {
         };
         let then: BTreeMap<i32, _> = assigned.iter().map(|p| (*p, known(client, *p))).collect();
         let losses = client.world.history().losses;
-        let request = group::offset_fetch(group, topic, assigned);
-        let answer = client.ask(To::Coordinator(group), &request).await?;
-        let found = answer.groups.first()?;
-        client.heed(found.error_code);
-        if found.error_code.is_error() {
-            return None;
-        }
-        for partition in &found.topics.first()?.partitions {
-            if partition.error_code.is_error() {
-                return None;
-            }
-            let (index, read) = (partition.partition_index, partition.committed_offset);
+        for (index, read) in group::committed(client, group, std::slice::from_ref(topic), assigned).await? {
             let now = known(client, index);
             if client.world.history().losses == losses {
                 let name = format!("{group}, partition {index}");

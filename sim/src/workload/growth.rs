@@ -27,7 +27,7 @@ pub async fn grow(mut client: Client, producer: Client, topic: TopicInfo) {
 
 /// Whether it is kept for every partition where the group is.
 async fn has_begun(client: &mut Client, topic: &TopicInfo) -> bool {
-    let known = positions(client, &topic.name).await.unwrap_or_default();
+    let known = positions(client, SHARERS, &topic.name).await.unwrap_or_default();
     known.iter().filter(|partition| partition.start_offset >= 0).count() == topic.partitions as usize
 }
 

@@ -1,15 +1,20 @@
 //! What clients do in a run.
 
+mod acknowledging;
 pub mod admin;
+pub mod ageing;
 pub mod consumer;
+pub mod farewell;
 pub mod group;
 pub mod group_reader;
 pub mod growth;
 mod letters;
+pub mod mortal;
 pub mod producer;
 pub mod reading;
 pub mod reshape;
 pub mod sharing;
+mod survey;
 pub mod told;
 
 use crate::client::{Client, TopicInfo, World};
@@ -111,6 +116,14 @@ pub fn extend(
         workload.tasks.push(clients.spawn(reader.run()));
         workload.groups = vec![READERS.to_owned()];
     }
+    if !is_told {
+        let reader =
+            GroupReader::new(Client::new(world, rng.fork(), mortal::MORTAL), READERS.to_owned(), orders);
+        workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), reader.run())));
+        let [records, admin] = ["wide", "survey"].map(|name| Client::new(world, rng.fork(), name));
+        workload.tasks.push(clients.spawn(survey::records::run(records, workload.topics.clone())));
+        workload.tasks.push(clients.spawn(survey::admin::run(admin, workload.topics.clone())));
+    }
     if !reshape.is_empty() {
         let client = Client::new(world, rng.fork(), "shape");
         let reshaper = Reshaper::new(client, reshape, workload.topics.clone());
@@ -147,6 +160,8 @@ pub async fn share(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, work
         let client = Client::new(world, rng.fork(), format!("s{number}"));
         workload.tasks.push(clients.spawn(Sharer::new(client, orders.clone(), number).run()));
     }
+    let sharer = Sharer::new(Client::new(world, rng.fork(), mortal::MORTAL), orders.clone(), 4);
+    workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), sharer.run())));
     if rng.happens(GROWTH_PERMILLE) {
         let [operator, producer] = ["grow", "grown"].map(|name| Client::new(world, rng.fork(), name));
         workload.tasks.push(clients.spawn(growth::grow(operator, producer, orders)));

@@ -7,10 +7,10 @@ use highwater_client::Connection;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::time::Timestamp;
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
+use highwater_protocol::{ApiKey, ErrorCode};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -97,6 +97,7 @@ impl Producer {
 
     /// Produces until the run stops.
     pub async fn run(mut self) {
+        self.client.speak(ApiKey::Produce, 0, i16::MAX);
         while !self.client.world.is_stopping() {
             if self.is_idempotent && self.session.is_none() {
                 self.begin_session().await;
@@ -185,7 +186,14 @@ impl Producer {
     }
 
     fn request(&mut self, partition: i32, batch: &Batch, acks: i16) -> ProduceRequest {
-        let codec = *self.client.rng.pick(&[Codec::None, Codec::None, Codec::Lz4]);
+        let codec = *self.client.rng.pick(&[
+            Codec::None,
+            Codec::None,
+            Codec::None,
+            Codec::None,
+            Codec::Lz4,
+            Codec::Snappy,
+        ]);
         let mut builder = Builder::new(codec);
         if let Some(session) = &self.session {
             builder = builder.idempotent(session.id, session.epoch, Sequence(batch.base_sequence));
@@ -252,7 +260,7 @@ impl Producer {
         for batch in window.iter_mut() {
             let request = self.request(partition, batch, acks);
             batch.attempts += 1;
-            match connection.begin(&request).await {
+            match connection.begin_in(&request, self.client.version::<ProduceRequest>()).await {
                 Ok(sent) => pending.push(sent),
                 Err(_) => break,
             }

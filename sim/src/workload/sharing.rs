@@ -1,22 +1,24 @@
 //! Members of a share group: they take records, finish with most of them, give some back, and forget a few (O32 to O35).
 
+use super::acknowledging::{Held, Holdings, LAST_EPOCH, by_partition, in_fetch, renews};
 use super::admin;
 use super::letters::Letters;
 use crate::check::records;
-use crate::check::sharing::{Exchange, Place, Reign, Verdict};
+use crate::check::sharing::{Exchange, Place, Reign};
 use crate::client::{Client, To, TopicInfo};
 use crate::history::PartitionKey;
 use highwater_core::batch;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::share::Kind;
 use highwater_core::time::Instant;
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsResponsePartition,
-    ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchRequestFetchPartition, ShareFetchRequestFetchTopic,
-    ShareFetchRequestForgottenTopic, ShareFetchResponsePartitionData, ShareGroupHeartbeatRequest,
+    AcknowledgeTopic, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponsePartition, ShareAcknowledgeRequest, ShareFetchRequest,
+    ShareFetchRequestFetchTopic, ShareFetchRequestForgottenTopic, ShareFetchResponsePartitionData,
+    ShareGroupHeartbeatRequest,
 };
 use highwater_protocol::topics::TopicRef;
+use highwater_protocol::{ApiKey, ErrorCode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
@@ -27,38 +29,17 @@ pub const SHARERS: &str = "group-sharers";
 const LETTERS: &str = "dlq.sharers";
 
 /// The resource type of groups in configuration requests.
-const GROUP_RESOURCE: i8 = 32;
+pub(super) const GROUP_RESOURCE: i8 = 32;
 
 /// The broker takes its time to send the last dead letters, and forgotten records are locked for a while.
 const DRAIN_STEPS_MAX: u32 = 600;
-
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
-
-/// What becomes of a record that a member has.
-#[derive(Clone, Copy, Debug)]
-struct Held {
-    since: Instant,
-    kind: i8,
-}
-
-impl Held {
-    const fn verdict(self) -> Option<Verdict> {
-        match self.kind {
-            ACCEPT => Some(Verdict::Accepted),
-            REJECT => Some(Verdict::Rejected),
-            _ => None,
-        }
-    }
-}
 
 /// The session with one broker.
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
     told: BTreeSet<i32>,
-    held: BTreeMap<(i32, i64), Held>,
+    held: Holdings,
 }
 
 /// A member.
@@ -68,7 +49,10 @@ pub struct Sharer {
     topic: TopicInfo,
     number: usize,
     member_id: String,
-    records_max: u64,
+    /// It speaks the version that has renewals (KIP-1222).
+    may_renew: bool,
+    /// It is the last member, which does not dawdle, and accepts nearly everything.
+    is_draining: bool,
     epoch: i32,
     assigned: Vec<i32>,
     sessions: BTreeMap<i32, Session>,
@@ -92,14 +76,15 @@ pub async fn begin_with(client: &mut Client, record: &str) {
     client.rest(500, 500).await;
 }
 
-/// Where the group is in the partitions of a topic, as its coordinator tells.
+/// Where a group is in the partitions of a topic, as its coordinator tells.
 pub async fn positions(
     client: &mut Client,
+    group_id: &str,
     topic: &str,
 ) -> Option<Vec<DescribeShareGroupOffsetsResponsePartition>> {
-    let group = DescribeShareGroupOffsetsRequestGroup { group_id: SHARERS.to_owned(), ..Default::default() };
+    let group = DescribeShareGroupOffsetsRequestGroup { group_id: group_id.to_owned(), ..Default::default() };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
-    let answer = client.ask(To::Coordinator(SHARERS), &request).await?;
+    let answer = client.ask(To::Coordinator(group_id), &request).await?;
     let group = answer.groups.into_iter().next()?;
     client.heed(group.error_code);
     if group.error_code.is_error() {
@@ -113,33 +98,17 @@ pub(super) const fn place(topic: &TopicInfo, partition: i32, offset: i64) -> Pla
     (TopicPartition { topic_id, partition: PartitionIndex(partition) }, Offset(offset))
 }
 
-/// What became of records, each partition by itself.
-fn by_partition(held: &BTreeMap<(i32, i64), Held>) -> Vec<AcknowledgePartition> {
-    let mut partitions: Vec<AcknowledgePartition> = Vec::new();
-    for ((partition_index, offset), held) in held {
-        let batch = AcknowledgementBatch {
-            first_offset: *offset,
-            last_offset: *offset,
-            acknowledge_types: vec![held.kind],
-            ..Default::default()
-        };
-        match partitions.last_mut().filter(|last| last.partition_index == *partition_index) {
-            Some(last) => last.acknowledgement_batches.push(batch),
-            None => partitions.push(AcknowledgePartition {
-                partition_index: *partition_index,
-                acknowledgement_batches: vec![batch],
-            }),
-        }
-    }
-    partitions
-}
-
 impl Sharer {
     /// A member that has not joined.
-    pub fn new(client: Client, topic: TopicInfo, number: usize) -> Self {
+    pub fn new(mut client: Client, topic: TopicInfo, number: usize) -> Self {
+        let may_renew = client.rng.happens(700);
+        if may_renew {
+            client.speak(ApiKey::ShareFetch, 2, i16::MAX);
+            client.speak(ApiKey::ShareAcknowledge, 2, i16::MAX);
+        }
         let member_id = format!("sharer-{number}");
         let (assigned, sessions) = (Vec::new(), BTreeMap::new());
-        Self { client, topic, number, member_id, records_max: 40, epoch: 0, assigned, sessions }
+        Self { client, topic, number, member_id, may_renew, is_draining: false, epoch: 0, assigned, sessions }
     }
 
     /// Works until the run stops.
@@ -158,9 +127,17 @@ impl Sharer {
         for (broker, partitions) in self.by_leader().await {
             self.fetch(broker, &partitions).await?;
             // Some take so long that their records are others' by then.
-            let longest = if self.client.rng.happens(80) { 3000 } else { 40 };
+            let longest = if !self.is_draining && self.client.rng.happens(80) { 3000 } else { 40 };
             self.client.rest(0, longest).await;
-            self.say(broker).await?;
+            // Otherwise the next fetch says it.
+            if self.client.rng.happens(600) {
+                self.say(broker).await?;
+            }
+        }
+        if self.client.rng.happens(20) {
+            self.epoch = LAST_EPOCH;
+            self.heartbeat().await;
+            self.epoch = 0;
         }
         Some(())
     }
@@ -171,8 +148,8 @@ impl Sharer {
             group_id: SHARERS.to_owned(),
             member_id: self.member_id.clone(),
             member_epoch: self.epoch,
-            rack_id: None,
-            subscribed_topic_names: joins.then(|| vec![self.topic.name.clone()]),
+            rack_id: joins.then(|| "rack".to_owned()),
+            subscribed_topic_names: joins.then(|| vec![self.topic.name.clone(), "not-there".to_owned()]),
         };
         let answer = self.client.ask(To::Coordinator(SHARERS), &request).await?;
         self.client.heed(answer.error_code);
@@ -222,11 +199,13 @@ impl Sharer {
     async fn fetch(&mut self, broker: i32, partitions: &[i32]) -> Option<()> {
         let session = self.sessions.entry(broker).or_default();
         let wanted: BTreeSet<i32> = partitions.iter().copied().collect();
-        let named = wanted.difference(&session.told).map(|partition| ShareFetchRequestFetchPartition {
-            partition_index: *partition,
-            acknowledgement_batches: Vec::new(),
-        });
-        let named = ShareFetchRequestFetchTopic { topic_id: self.topic.id, partitions: named.collect() };
+        let held = std::mem::take(&mut session.held);
+        let added: Vec<i32> = wanted.difference(&session.told).copied().collect();
+        session.told.extend(held.keys().map(|(partition, _)| partition));
+        let named = ShareFetchRequestFetchTopic {
+            topic_id: self.topic.id,
+            partitions: in_fetch(&held, &added, &mut self.client.rng),
+        };
         let gone = session.told.difference(&wanted).copied().collect();
         let gone = ShareFetchRequestForgottenTopic { topic_id: self.topic.id, partitions: gone };
         let request = ShareFetchRequest {
@@ -234,16 +213,17 @@ impl Sharer {
             member_id: Some(self.member_id.clone()),
             share_session_epoch: session.epoch,
             max_wait_ms: 100,
-            min_bytes: 1,
-            max_bytes: 1 << 20,
-            max_records: self.client.rng.within(1, self.records_max) as i32,
+            min_bytes: *self.client.rng.pick(&[1, 1, 2000]),
+            max_bytes: *self.client.rng.pick(&[1000, 1 << 20, 1 << 20]),
+            max_records: self.client.rng.within(1, if self.is_draining { 1000 } else { 40 }) as i32,
             batch_size: 1,
             share_acquire_mode: i8::from(self.client.rng.happens(500)),
             topics: if named.partitions.is_empty() { Vec::new() } else { vec![named] },
             forgotten_topics_data: if gone.partitions.is_empty() { Vec::new() } else { vec![gone] },
-            ..Default::default()
+            is_renew_ack: renews(&held),
         };
         let (sent, reigns, losses) = self.sends();
+        self.says(broker, &held, sent);
         let before = self.epochs(broker);
         let Some(answer) = self.client.ask(To::Broker(broker), &request).await else {
             self.sessions.remove(&broker);
@@ -258,7 +238,10 @@ impl Sharer {
         session.epoch += 1;
         session.told = wanted;
         let (received, epochs) = (self.client.world.now(), self.epochs(broker));
-        for data in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        let answers = || answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let codes = answers().map(|data| (data.partition_index, data.acknowledge_error_code)).collect();
+        self.hears(broker, held, (sent, losses), &codes);
+        for data in answers() {
             self.client.heed(data.error_code);
             let partition = data.partition_index;
             // A leader that was elected anew meanwhile may not know how often it gave out a record.
@@ -300,13 +283,27 @@ impl Sharer {
                 known.seen.insert(offset, value.clone());
                 history.judge("O2", verdict);
                 drop(history);
-                let kind = *self.client.rng.pick(&[ACCEPT, ACCEPT, ACCEPT, ACCEPT, RELEASE, REJECT, 0]);
-                if kind != 0 {
-                    let held = Held { since: by.received, kind };
-                    self.sessions.entry(by.broker).or_default().held.insert((partition, offset), held);
-                }
+                self.decide(by.broker, (partition, offset), by.received);
             }
         }
+    }
+
+    /// Draws what the member will say of a record that it has had since then.
+    fn decide(&mut self, broker: i32, at: (i32, i64), since: Instant) {
+        let Some(session) = self.sessions.get_mut(&broker) else { return };
+        let kind = match self.client.rng.below(if self.is_draining { 100 } else { 20 }) {
+            0..=2 if !self.is_draining => {
+                // Forgotten: its lock runs out.
+                session.held.remove(&at);
+                return;
+            }
+            3 | 4 if self.may_renew && !self.is_draining => Kind::Renew,
+            5..=7 => Kind::Release,
+            8..=10 => Kind::Reject,
+            11 => Kind::Return,
+            _ => Kind::Accept,
+        };
+        session.held.insert(at, Held { since, kind });
     }
 
     /// Says what became of the records that a broker gave out.
@@ -315,40 +312,70 @@ impl Sharer {
             return Some(());
         };
         let held = std::mem::take(&mut session.held);
+        let closes = self.client.rng.happens(100);
         let request = ShareAcknowledgeRequest {
             group_id: Some(SHARERS.to_owned()),
             member_id: Some(self.member_id.clone()),
-            share_session_epoch: session.epoch,
-            is_renew_ack: false,
-            topics: vec![AcknowledgeTopic { topic_id: self.topic.id, partitions: by_partition(&held) }],
+            share_session_epoch: if closes { LAST_EPOCH } else { session.epoch },
+            is_renew_ack: renews(&held),
+            topics: vec![AcknowledgeTopic {
+                topic_id: self.topic.id,
+                partitions: by_partition(&held, &mut self.client.rng),
+            }],
         };
         let (sent, losses) = (self.client.world.now(), self.client.world.history().losses);
-        for ((partition, offset), _) in held.iter().filter(|(_, held)| held.verdict().is_some()) {
-            let at = place(&self.topic, *partition, *offset);
-            self.client.world.history().shares.finishes(at, (self.number, broker, sent));
-        }
+        self.says(broker, &held, sent);
         let answer = self.client.ask(To::Broker(broker), &request).await;
-        let received = self.client.world.now();
         let answer = answer.filter(|answer| !answer.error_code.is_error());
         match (&answer, self.sessions.get_mut(&broker)) {
-            (Some(_), Some(session)) => session.epoch += 1,
+            (Some(_), Some(session)) if !closes => session.epoch += 1,
             _ => drop(self.sessions.remove(&broker)),
         }
         let told = answer.iter().flat_map(|answer| &answer.responses).flat_map(|topic| &topic.partitions);
         let codes: BTreeMap<i32, ErrorCode> =
             told.map(|data| (data.partition_index, data.error_code)).collect();
+        self.hears(broker, held, (sent, losses), &codes);
+        answer.map(drop)
+    }
+
+    /// Acknowledgements are about to leave: from now on they may count.
+    fn says(&self, broker: i32, held: &Holdings, sent: Instant) {
+        let mut history = self.client.world.history();
+        for ((partition, offset), held) in held {
+            let at = place(&self.topic, *partition, *offset);
+            if held.verdict().is_some() {
+                history.shares.finishes(at, (self.number, broker, sent));
+            } else if held.kind == Kind::Return {
+                history.shares.returns(at);
+            }
+        }
+    }
+
+    /// Takes the answer to acknowledgements, with a code for each partition.
+    fn hears(
+        &mut self,
+        broker: i32,
+        held: Holdings,
+        (sent, losses): (Instant, u64),
+        codes: &BTreeMap<i32, ErrorCode>,
+    ) {
+        codes.values().for_each(|code| self.client.heed(*code));
+        if held.is_empty() || self.client.world.history().losses != losses {
+            return;
+        }
         let said: Vec<_> =
             held.iter().map(|((partition, offset), held)| (partition, offset, held.kind)).collect();
         self.client.note(format_args!("says to {broker} {said:?}: {codes:?}"));
-        codes.values().for_each(|code| self.client.heed(*code));
-        if self.client.world.history().losses == losses {
-            // Who leads matters for what is handed out only.
-            let by = Exchange { member: self.number, broker, sent, received, reign: None };
-            for ((partition, offset), held) in held {
-                self.heard((partition, offset), held, by, codes.get(&partition).copied());
+        // Who leads matters for what is handed out only.
+        let by =
+            Exchange { member: self.number, broker, sent, received: self.client.world.now(), reign: None };
+        for (at, held) in held {
+            let code = codes.get(&at.0).copied();
+            self.heard(at, held, by, code);
+            if held.kind == Kind::Renew && code == Some(ErrorCode::None) {
+                self.decide(broker, at, held.since);
             }
         }
-        answer.map(drop)
     }
 
     fn heard(&self, (partition, offset): (i32, i64), held: Held, by: Exchange, code: Option<ErrorCode>) {
@@ -372,7 +399,7 @@ impl Sharer {
 
     /// O35: with nothing going wrong any more, a member that works on brings every record to an end.
     pub async fn drain(mut self) {
-        self.records_max = 1000;
+        self.is_draining = true;
         let mut letters = Letters::of(LETTERS);
         for _ in 0..DRAIN_STEPS_MAX {
             if self.client.world.is_stopping() {
@@ -393,7 +420,7 @@ impl Sharer {
             );
             self.client.world.history().complain("O35", what);
         } else if !self.has_no_lag().await {
-            let told = positions(&mut self.client, &self.topic.name).await;
+            let told = positions(&mut self.client, SHARERS, &self.topic.name).await;
             let what = format_args!("every record is done, and the lag of {SHARERS} is not 0: {told:?}");
             self.client.world.history().complain("O47", what);
         }
@@ -401,7 +428,7 @@ impl Sharer {
 
     /// O47: where nothing is left to read, the lag is 0.
     async fn has_no_lag(&mut self) -> bool {
-        let told = positions(&mut self.client, &self.topic.name).await;
+        let told = positions(&mut self.client, SHARERS, &self.topic.name).await;
         told.is_some_and(|partitions| partitions.iter().all(|partition| partition.lag == 0))
     }
 

@@ -3,14 +3,15 @@
 #![cfg(sim)]
 
 use highwater_core::guard::Guard;
-use highwater_sim::direct::{NetworkFaults, Options, Profile, run, silence};
-use highwater_sim::scenario::{Reshape, Scenario, Workload};
+use highwater_sim::direct::{Fault, NetworkFaults, Options, PlannedFault, Profile, run, silence};
+use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// Runs seeds with a guard removed until one of the expected oracles complains.
 fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
-    for seed in 0..seeds_max {
+    for seed in base.seed..base.seed + seeds_max {
         let planted = Scenario { seed, removed: Some(guard.to_owned()), ..base.clone() };
         let outcome = run(&planted, Options::default()).expect("this build has switches");
         let Some(violation) = outcome.violation else { continue };
@@ -32,6 +33,19 @@ fn scenario(profile: Profile) -> Scenario {
     Scenario { profile, ..Scenario::mixed() }
 }
 
+#[test]
+fn every_scenario_shows_its_bug_without_its_guard() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let files = std::fs::read_dir(dir).expect("the folder of scenarios").flatten().map(|entry| entry.path());
+    for file in files.filter(|file| file.extension().is_some_and(|e| e == "toml")).collect::<BTreeSet<_>>() {
+        let mut scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        if let Some(guard) = scenario.removed.take().filter(|_| scenario.tier.contains(&Tier::Direct)) {
+            let expect: Vec<_> = scenario.expect.iter().map(String::as_str).collect();
+            found_by(&guard, &scenario, &expect, 2000);
+        }
+    }
+}
+
 /// PR-01 (KIP-101).
 #[test]
 fn a_follower_that_cuts_its_log_at_its_high_watermark_is_noticed() {
@@ -49,27 +63,6 @@ fn a_committed_offset_read_before_the_log_was_is_noticed() {
 #[test]
 fn a_high_watermark_that_ignores_the_proposed_isr_is_noticed() {
     found_by("HighWatermarkMaximalIsr", &scenario(Profile::Mixed), &["O1", "O7", "O10"], 2000);
-}
-
-/// PR-14 (KAFKA-12686): one copy of a request is refused, another is carried out.
-#[test]
-fn a_refusal_that_is_believed_although_a_copy_is_carried_out_is_noticed() {
-    let network = NetworkFaults {
-        drop_permille: 20,
-        duplicate_permille: 300,
-        tail_permille: 30,
-        lost_answer_permille: 0,
-    };
-    let base = Scenario { network: Some(network), ..scenario(Profile::FastElections) };
-    found_by("IsrRefusedCounts", &base, &["O1", "O7", "O10"], 400);
-}
-
-/// PR-03 (KIP-320): leaders move and move back while links are slow.
-#[test]
-fn a_fetch_of_another_epoch_that_counts_is_noticed() {
-    let workload = Workload { leader_moves_permille: 500, ..Workload::default() };
-    let base = Scenario { workload: Some(workload), ..scenario(Profile::LostAnswers) };
-    found_by("FollowerFetchEpoch", &base, &["O1", "O7", "O10"], 200);
 }
 
 /// A whole replica stays out of the ISR of an idle partition: its leader refused its position right before it led, and was not
@@ -157,7 +150,14 @@ fn a_failed_log_that_is_counted_on_is_noticed() {
 /// O41: a log is damaged behind the back of its process, which serves and copies what it finds there.
 #[test]
 fn damaged_records_that_are_served_unchecked_are_noticed() {
-    found_by("RecordsChecked", &scenario(Profile::FailingLogs), &["O41"], 400);
+    // Node 2 is away, and copies what was damaged meanwhile when it is back.
+    let faults = [
+        (1000, Fault::Pause { node: 2 }),
+        (5000, Fault::DamageLog { node: 1, log: 100 }),
+        (5000, Fault::Resume { node: 2 }),
+    ];
+    let faults = Some(faults.map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into());
+    found_by("RecordsChecked", &Scenario { faults, seconds: 7, ..scenario(Profile::None) }, &["O41"], 400);
 }
 
 /// SH-01: a record that a member has is finished by another one.
@@ -178,8 +178,32 @@ fn a_deposed_leader_that_writes_the_state_of_a_share_group_is_noticed() {
     found_by("ShareWriteByOwner", &scenario(Profile::Mixed), &["O34", "O35"], 100);
 }
 
-/// A late copy of a report that a log failed, when the replica has long been made anew.
+/// PR-06 (KIP-966): a broker that is let in, and dies before its disk knows of it, counts as one that lost records.
 #[test]
-fn a_late_report_of_a_failed_log_that_is_believed_is_noticed() {
-    found_by("HealthReportInOrder", &scenario(Profile::FailingLogs), &["L2"], 400);
+fn a_broker_let_in_before_its_disk_knows_of_it_is_noticed() {
+    found_by("LetInOnceRemembered", &Scenario::mixed(), &["O44"], 300);
+}
+
+/// KIP-1222.
+#[test]
+fn a_renewal_that_gives_no_more_time_is_noticed() {
+    found_by("ShareRenewalFromNow", &Scenario::mixed(), &["O32"], 300);
+}
+
+/// The load takes the rebalance time-out for that of the session.
+#[test]
+fn a_member_that_a_reload_would_change_is_noticed() {
+    found_by("MemberReloadedWhole", &Scenario::mixed(), &["O24"], 300);
+}
+
+/// Each heartbeat adds a whole lease to the one before.
+#[test]
+fn a_lease_that_outlasts_the_session_is_noticed() {
+    found_by("LeaseNotAddedUp", &Scenario::mixed(), &["O48"], 300);
+}
+
+/// The heartbeats of the living keep it in the group.
+#[test]
+fn a_dead_member_that_keeps_its_partitions_is_noticed() {
+    found_by("HeartbeatOfOneMember", &Scenario::mixed(), &["O23"], 300);
 }

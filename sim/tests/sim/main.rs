@@ -4,6 +4,7 @@ mod bank;
 mod bank_cluster;
 mod determinism;
 mod direct;
+mod forms;
 mod full_disk;
 mod log_crash;
 mod nested;

@@ -7,6 +7,7 @@
 //!
 //! It knows topics and clients only from what requests and connections say of them.
 
+mod audit;
 pub mod classic;
 mod config;
 mod describe;
@@ -360,6 +361,14 @@ impl Coordinator for GroupCoordinator {
 
     fn fail(reply: GroupReply, error: ErrorCode) -> GroupReply {
         reply.failed(error)
+    }
+
+    fn audit(
+        held: &GroupVolatile,
+        reloaded: &GroupVolatile,
+        is_armed: &dyn Fn(&GroupTimer) -> bool,
+    ) -> Result<(), String> {
+        audit::groups(&held.groups, &reloaded.groups, is_armed)
     }
 
     fn assert_invariants(&self, volatile: &GroupVolatile, durable: &GroupDurable) {

@@ -34,13 +34,12 @@ pub use vote_file::QUORUM_STATE_FILE;
 use crate::partition::Shell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::background::Bell;
-use crate::runtime::cell::CellLock;
+use crate::runtime::cell::{CellLock, assert_held};
 use crate::runtime::timers::Timed;
 use crate::storage::disk::Completion;
 use crate::storage::log::{DataDir, DataDirError, FlushScope, Log, LogError};
 use bytes::{Bytes, BytesMut};
 use disk_worker::DiskWork;
-use highwater_core::batch;
 use highwater_core::cell::quorum::{Taking, Unreadable};
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 use highwater_core::machine::Machine;
@@ -53,6 +52,7 @@ use highwater_core::time::{Instant, Now};
 use highwater_core::transport::{
     Class, Frame, FrameKind, LinkEvent, PEER_LISTENER, PeerAddress, PeerIdentity,
 };
+use highwater_core::{batch, planted};
 use recovery::Opening;
 use state::{After, State};
 use std::fmt;
@@ -517,8 +517,17 @@ impl ControllerCell {
         let due = state.cell.quorum().next_timeout().into_iter().chain(state.snapshot_due()).min();
         let arm = state.alarm.arm(due);
         // Under the lock, so that what is committed is carried out in the order committed.
-        self.carry_out(&mut after);
-        drop(state);
+        planted!(
+            CommitsQueuedUnderLock,
+            {
+                drop(state);
+                self.carry_out(&mut after);
+            },
+            {
+                self.carry_out(&mut after);
+                drop(state);
+            }
+        );
         if wants_disk {
             self.disk.ring();
         }
@@ -542,6 +551,7 @@ impl ControllerCell {
         if committed.is_empty() && ready.is_empty() && !is_elected {
             return;
         }
+        assert_held("committed metadata are queued");
         let host = self.host.clone();
         self.shell.jobs.submit(move || {
             if let Some(host) = host.upgrade() {

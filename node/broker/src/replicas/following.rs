@@ -30,6 +30,10 @@ impl<'a> Following<'a> {
         before: &'a MetadataImage,
         image: &'a MetadataImage,
     ) -> Self {
+        debug_assert!(
+            replicas.view.image().offset() >= image.offset(),
+            "a broker publishes metadata before it acts on them"
+        );
         Self {
             replicas,
             before,

@@ -83,6 +83,17 @@ pub fn holds_vital() -> bool {
     vital::is_held()
 }
 
+/// Asserts in a debug build that this thread holds a cell. For work whose order is that of the cell's steps.
+#[track_caller]
+pub(crate) fn assert_held(what: &str) {
+    assert!(mark::is_held() != Some(false), "{what} after the unlock, where another thread can overtake");
+}
+
+/// Has this thread call `pause` after each unlock, so that a test lets other threads overtake it. Only a debug build calls it.
+pub fn pause_after_unlocks(pause: fn()) {
+    mark::pause_with(pause);
+}
+
 mod vital {
     use std::cell::Cell;
 
@@ -120,6 +131,15 @@ mod mark {
     thread_local! {
         /// Whether this thread holds a cell. Not state of a node: it is empty between any two steps.
         static HELD: Cell<bool> = const { Cell::new(false) };
+        static PAUSE: Cell<Option<fn()>> = const { Cell::new(None) };
+    }
+
+    pub(super) fn is_held() -> Option<bool> {
+        Some(HELD.get())
+    }
+
+    pub(super) fn pause_with(pause: fn()) {
+        PAUSE.set(Some(pause));
     }
 
     /// Proof that this thread holds exactly one cell.
@@ -136,12 +156,23 @@ mod mark {
     impl Drop for Mark {
         fn drop(&mut self) {
             HELD.set(false);
+            // Fields are dropped in their order, so the mutex is free by now.
+            if let Some(pause) = PAUSE.get() {
+                pause();
+            }
         }
     }
 }
 
 #[cfg(not(debug_assertions))]
 mod mark {
+    /// A release build does not know.
+    pub(super) const fn is_held() -> Option<bool> {
+        None
+    }
+
+    pub(super) const fn pause_with(_: fn()) {}
+
     /// Nothing, in a release build.
     #[derive(Debug)]
     pub(super) struct Mark;

@@ -18,7 +18,7 @@ pub(crate) const REQUEST_TIMEOUT: Time = 2_000 * MILLI;
 const REFRESH_PAUSE: Time = 50 * MILLI;
 
 /// A client's side of its connections.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Contact {
     pub(crate) place: Place,
     pub(crate) rng: Rng,

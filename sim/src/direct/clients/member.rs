@@ -26,6 +26,11 @@ const SESSION_MS: i32 = 1500;
 /// Longer than [`REQUEST_TIMEOUT`]: a join waits for the others.
 const JOIN_TIMEOUT: Time = 5_000 * MILLI;
 
+/// What a member calls itself.
+pub(crate) fn client_id(place: Place) -> String {
+    format!("m{place}")
+}
+
 /// What the member waits for, or does.
 #[derive(Debug)]
 enum Phase {
@@ -202,7 +207,7 @@ impl Member {
         uuid[8..].copy_from_slice(&self.uuids.to_be_bytes());
         let context = JoinContext {
             api_version: 9,
-            client_id: format!("m{}", self.contact.place),
+            client_id: client_id(self.contact.place),
             client_host: "/10.0.0.1".to_owned(),
             member_uuid: Uuid(uuid),
         };
@@ -251,7 +256,7 @@ impl Member {
     }
 
     /// Asks for the group's committed offsets.
-    fn resume(&mut self, env: &mut Env, retries: u32) {
+    fn ask_committed(&mut self, env: &mut Env) -> Option<u64> {
         let topics = wire::OffsetFetchRequestTopics {
             name: self.topic.clone(),
             topic_id: Uuid(self.topic_id.0),
@@ -263,9 +268,14 @@ impl Member {
             member_epoch: -1,
             topics: Some(vec![topics]),
         };
-        match self.ask(env, GroupRequest::OffsetFetch(request)) {
+        let request = self.ask(env, GroupRequest::OffsetFetch(request))?;
+        env.truth.groups.asked(request, &self.group, &self.assigned);
+        Some(request)
+    }
+
+    fn resume(&mut self, env: &mut Env, retries: u32) {
+        match self.ask_committed(env) {
             Some(request) => {
-                env.truth.groups.asked(request, &self.group, &self.assigned);
                 self.phase = Phase::Resuming { request, since: env.now, retries };
             }
             None => self.step_out(env),
@@ -288,6 +298,10 @@ impl Member {
             };
             self.heartbeat_at = env.now;
             self.heartbeat = self.ask(env, GroupRequest::Heartbeat(request));
+        }
+        // An application asks how far its group has come, as `committed()` does.
+        if !self.assigned.is_empty() && self.contact.rng.happens(100) {
+            self.ask_committed(env);
         }
         if self.may_leave && self.contact.rng.happens(5) {
             self.leave(env);
@@ -392,10 +406,13 @@ impl Member {
                 }
             }
             GroupReply::OffsetFetch(fetched) => {
+                if fetched.error_code == ErrorCode::None {
+                    self.judge_committed(env, id, &fetched);
+                }
                 if let Phase::Resuming { request, retries, .. } = self.phase
                     && request == id
                 {
-                    self.resumed(env, id, &fetched, retries);
+                    self.resumed(env, &fetched, retries);
                 }
             }
             GroupReply::Heartbeat(answer) => {
@@ -456,7 +473,15 @@ impl Member {
         }
     }
 
-    fn resumed(&mut self, env: &mut Env, id: u64, fetched: &wire::OffsetFetchResponseGroup, retries: u32) {
+    fn judge_committed(&self, env: &mut Env, id: u64, fetched: &wire::OffsetFetchResponseGroup) {
+        let partitions = fetched.topics.iter().flat_map(|topic| &topic.partitions);
+        let read: Vec<_> = partitions.map(|p| (p.partition_index, p.committed_offset)).collect();
+        self.tell(env, format_args!("is told of commits {read:?}"));
+        let verdict = env.truth.groups.read(id, &self.group, &read);
+        env.truth.judge("O20", verdict);
+    }
+
+    fn resumed(&mut self, env: &mut Env, fetched: &wire::OffsetFetchResponseGroup, retries: u32) {
         if fetched.error_code != ErrorCode::None {
             if retries > 20 {
                 return self.step_out(env);
@@ -465,13 +490,7 @@ impl Member {
             self.contact.refresh(env);
             return self.resume(env, retries + 1);
         }
-        let partitions = fetched.topics.iter().flat_map(|topic| &topic.partitions);
-        let partitions: Vec<_> = partitions.collect();
-        let read: Vec<_> = partitions.iter().map(|p| (p.partition_index, p.committed_offset)).collect();
-        self.tell(env, format_args!("is told of commits {read:?}"));
-        let verdict = env.truth.groups.read(id, &self.group, &read);
-        env.truth.judge("O20", verdict);
-        for found in partitions {
+        for found in fetched.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = PartitionIndex(found.partition_index);
             let partition = TopicPartition { topic_id: self.topic_id, partition: index };
             let epoch = Some(LeaderEpoch(found.committed_leader_epoch)).filter(|epoch| epoch.0 >= 0);

@@ -27,6 +27,8 @@ pub(crate) enum Client {
     Member(Member),
     Operator(Operator),
     Sharer(Sharer),
+    /// It has died without a word, and never comes back.
+    Dead(Contact),
 }
 
 impl Client {
@@ -37,6 +39,7 @@ impl Client {
             Self::Member(client) => client.contact(),
             Self::Operator(client) => client.contact(),
             Self::Sharer(client) => client.contact(),
+            Self::Dead(contact) => contact,
         }
     }
 
@@ -48,6 +51,7 @@ impl Client {
             Self::Member(client) => client.awake(env),
             Self::Operator(client) => client.awake(env),
             Self::Sharer(client) => client.awake(env),
+            Self::Dead(_) => {}
         }
     }
 
@@ -59,6 +63,7 @@ impl Client {
             Self::Member(client) => client.answered(env, id, response),
             Self::Operator(client) => client.answered(env, id, response),
             Self::Sharer(client) => client.answered(env, id, response),
+            Self::Dead(_) => {}
         }
     }
 
@@ -70,6 +75,7 @@ impl Client {
             Self::Member(client) => client.reset(node),
             Self::Operator(client) => client.reset(node),
             Self::Sharer(client) => client.reset(node),
+            Self::Dead(_) => {}
         }
     }
 
@@ -80,7 +86,7 @@ impl Client {
             Self::Operator(client) => client.stop(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
-            Self::Consumer(_) => {}
+            Self::Consumer(_) | Self::Dead(_) => {}
         }
     }
 }

@@ -190,6 +190,16 @@ impl Operator {
         if let Some(request) = request {
             let id = self.contact.ask(env, self.controller, Request::Admin(Box::new(request)));
             self.waiting = Some((id, env.now));
+            if let Some(AdminRequest::RemoveVoter(voter)) = self.reshaping
+                && self.contact.rng.happens(300)
+            {
+                // A second operator does not wait for the first.
+                self.contact.ask(
+                    env,
+                    self.controller,
+                    Request::Admin(Box::new(AdminRequest::AddVoter(voter))),
+                );
+            }
         }
     }
 

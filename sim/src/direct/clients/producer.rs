@@ -243,6 +243,11 @@ impl Producer {
         let Some(lane) = self.lanes.get_mut(&partition) else { return };
         let place = lane.outgoing.iter().position(|outgoing| outgoing.request.is_some_and(|(r, ..)| r == id));
         let Some(outgoing) = place.and_then(|place| lane.outgoing.remove(place)) else { return };
+        if self.kind.is_idempotent && self.contact.rng.happens(10) {
+            // A retry by old metadata, perhaps to a deposed leader. Nobody waits for its answer.
+            let (to, batch) = (self.contact.any_node(), outgoing.batch.clone());
+            self.contact.ask(env, to, Request::Produce { partition, batch, acks: self.kind.acks });
+        }
         if self.kind.acks == Acks::All {
             env.totals.acked += u64::from(outgoing.batch.header().record_count.unsigned_abs());
             env.truth.acked(partition, produced.base_offset, outgoing.value);

@@ -1,10 +1,11 @@
-//! A simulated member of the share group: takes records, finishes with most of them, gives some back, and forgets a few.
+//! A simulated member of the share group: takes records, finishes with most of them, gives some back, renews some, and forgets a few.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
 use crate::check::sharing::{Exchange, Reign, Verdict};
 use crate::direct::env::Env;
 use crate::direct::message::{Appetite, Giver, Request, Response, ShareRequest, Shared};
 use crate::direct::network::Place;
+use crate::direct::oracles::locks::overlap;
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
 use highwater_core::error_code::ErrorCode;
@@ -26,6 +27,8 @@ struct Had {
     last: Offset,
     since: Instant,
     kind: Kind,
+    /// Who gave them.
+    ruler: Option<Reign>,
 }
 
 impl Had {
@@ -122,17 +125,13 @@ impl Sharer {
             return;
         }
         let said = std::mem::take(&mut session.held);
-        let acknowledge = |had: &Had| Acknowledgement {
-            first: had.first,
-            last: had.last,
-            kinds: vec![had.kind],
-            reason: None,
-        };
-        let acknowledgements = said
-            .iter()
-            .map(|(partition, had)| (*partition, had.iter().map(acknowledge).collect::<Vec<_>>()))
-            .collect();
+        let is_joined = self.contact.rng.happens(500);
+        let acknowledgements =
+            said.iter().map(|(partition, had)| (*partition, acknowledgements(had, is_joined))).collect();
         for (partition, had) in &said {
+            for had in had.iter().filter(|had| had.kind != Kind::Renew) {
+                env.truth.locks.given_up((*partition, had.first, had.last), self.contact.place as usize);
+            }
             for had in had.iter().filter(|had| had.verdict().is_some()) {
                 for offset in had.first.0..=had.last.0 {
                     let by = (self.contact.place as usize, i32::from(broker) + 1, env.clock().mono);
@@ -189,6 +188,10 @@ impl Sharer {
             let exchange = by(*partition, None);
             for had in asked.said.get(partition).into_iter().flatten() {
                 take_verdict(env, *partition, had, exchange, answer.acknowledged);
+                if had.kind == Kind::Renew && answer.acknowledged == ErrorCode::None {
+                    env.truth.locks.granted((*partition, had.first, had.last), had.ruler, exchange);
+                    self.decide(broker, *partition, *had);
+                }
             }
         }
         for (partition, answer) in &shared {
@@ -217,17 +220,63 @@ impl Sharer {
             let verdict = env.truth.shares.delivered((partition, Offset(offset)), by, count);
             env.truth.judge_pair(verdict);
         }
-        let kind = match self.contact.rng.below(20) {
-            0 if !self.is_calm => return, // forgotten: its lock runs out
-            1 | 2 if !self.is_calm => Kind::Release,
-            3 if !self.is_calm => Kind::Reject,
-            _ => Kind::Accept,
-        };
-        let had = Had { first: run.first, last: run.last, since: by.received, kind };
-        if let Some(session) = self.sessions.get_mut(&broker) {
-            session.held.entry(partition).or_default().push(had);
+        let span = (partition, run.first, run.last);
+        let verdict = env.truth.locks.delivered(span, by);
+        env.truth.judge("O32", verdict);
+        if let Some(held) =
+            self.sessions.get_mut(&broker).and_then(|session| session.held.get_mut(&partition))
+        {
+            // A renewed lock may have run out before the answer left.
+            held.retain(|had| !overlap((partition, had.first, had.last), span));
+        }
+        let mut first = run.first;
+        while first <= run.last {
+            let is_split = self.contact.rng.happens(300);
+            let last = if is_split {
+                Offset(self.contact.rng.within(first.0 as u64, run.last.0 as u64) as i64)
+            } else {
+                run.last
+            };
+            self.decide(
+                broker,
+                partition,
+                Had { first, last, since: by.received, kind: Kind::Accept, ruler: by.ruler() },
+            );
+            first = last.plus(1);
         }
     }
+
+    /// Draws what the next request says of records.
+    fn decide(&mut self, broker: Place, partition: TopicPartition, had: Had) {
+        let kind = match self.contact.rng.below(20) {
+            _ if self.is_calm => Kind::Accept,
+            0 => return, // forgotten: its lock runs out
+            1 | 2 => Kind::Release,
+            3 => Kind::Reject,
+            4..=8 => Kind::Renew,
+            _ => Kind::Accept,
+        };
+        if let Some(session) = self.sessions.get_mut(&broker) {
+            let held = session.held.entry(partition).or_default();
+            held.insert(held.partition_point(|other| other.first < had.first), Had { kind, ..had });
+        }
+    }
+}
+
+/// Neighbours are named one by one, or together with a kind for each record.
+fn acknowledgements(held: &[Had], is_joined: bool) -> Vec<Acknowledgement> {
+    let mut all: Vec<Acknowledgement> = Vec::new();
+    for &Had { first, last, kind, .. } in held {
+        let kinds = vec![kind; if is_joined { (last.0 - first.0 + 1) as usize } else { 1 }];
+        match all.last_mut().filter(|before| is_joined && before.last.plus(1) == first) {
+            Some(before) => {
+                before.last = last;
+                before.kinds.extend(kinds);
+            }
+            None => all.push(Acknowledgement { first, last, kinds, reason: None }),
+        }
+    }
+    all
 }
 
 fn take_verdict(env: &mut Env, partition: TopicPartition, had: &Had, by: Exchange, result: ErrorCode) {

@@ -4,6 +4,7 @@ use super::config::REBALANCE_INTERVAL;
 use super::here::Alarm;
 use super::log_dir::LogDir;
 use super::meta::{Meta, Then};
+use crate::check::lease::{self, Heartbeats};
 use crate::direct::env::Env;
 use crate::direct::message::{Due, Message};
 use highwater_core::cell::quorum::NotController;
@@ -15,7 +16,6 @@ use highwater_core::registration::desk::{Asker, Duty, Outcome, Seat};
 use highwater_core::registration::{self, BrokerLifecycle, Effect, Input, LifecycleConfig};
 use highwater_core::time::Now;
 use highwater_core::transport::LinkEvent;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The broker of one life of a node.
@@ -26,6 +26,7 @@ pub(crate) struct Broker {
     outbox: Outbox<Effect>,
     alarm: Alarm,
     seat: Seat,
+    heartbeats: Heartbeats,
     /// Whom the lifecycle was told of.
     controller: Option<BrokerId>,
 }
@@ -48,6 +49,7 @@ impl Broker {
             outbox: Outbox::new(),
             alarm: Alarm::default(),
             seat: Seat::default(),
+            heartbeats: Heartbeats::default(),
             controller: None,
         }
     }
@@ -72,8 +74,19 @@ impl Broker {
         self.lifecycle.holds_lease(now.mono)
     }
 
+    /// O48.
+    pub(crate) fn judge_lease(&self, env: &mut Env, id: BrokerId) {
+        env.truth.judge("O48", self.heartbeats.bound_the_lease(id, |at| self.lifecycle.holds_lease(at)));
+        if let Some(epoch) = self.epoch().filter(|_| self.holds_lease(env.clock())) {
+            env.truth.judge("O48", lease::holder_is_not_fenced(&env.truth.image, id, epoch));
+        }
+    }
+
     /// Hands an input to the lifecycle. What it asks of the rest of the node comes back.
     pub(crate) fn input(&mut self, env: &mut Env, input: Input) -> Vec<Effect> {
+        if let Input::Reply(reply) = &input {
+            self.heartbeats.answered(reply);
+        }
         self.lifecycle.handle(env.clock(), input, &mut self.outbox);
         self.run(env)
     }
@@ -87,16 +100,12 @@ impl Broker {
     }
 
     fn run(&mut self, env: &mut Env) -> Vec<Effect> {
-        let mut effects: VecDeque<_> = self.outbox.drain().collect();
         let mut asked = Vec::new();
-        while let Some(effect) = effects.pop_front() {
+        for effect in self.outbox.drain() {
             match effect {
-                Effect::Send { to, request } => env.send_to(to, Message::BrokerRequest(request)),
-                Effect::Registered(epoch) => {
-                    // what a disk of this driver notes, it notes at once
-                    self.lifecycle.handle(env.clock(), Input::Remembered(epoch), &mut self.outbox);
-                    effects.extend(self.outbox.drain());
-                    asked.push(effect);
+                Effect::Send { to, request } => {
+                    self.heartbeats.sent(env.clock().mono, &request);
+                    env.send_to(to, Message::BrokerRequest(request));
                 }
                 effect => asked.push(effect),
             }
@@ -104,6 +113,7 @@ impl Broker {
         env.here.holds_lease = self.holds_lease(env.clock());
         if env.truth.is_checking {
             self.lifecycle.assert_invariants();
+            self.judge_lease(env, env.here.broker());
         }
         self.alarm.set(env, self.lifecycle.next_timeout(), Due::Broker);
         if let Some(next) = self.seat.deadline_to_arm() {

@@ -49,6 +49,8 @@ pub(crate) struct Cell {
     pub(crate) storage: Storage,
     /// What the oracles have seen of it.
     pub(crate) seen_high_watermark: Offset,
+    /// Where the log ended when its coordinators were last compared with a reload.
+    pub(crate) audited_end: Offset,
 }
 
 impl Cell {
@@ -69,7 +71,13 @@ impl Cell {
         let recovered = recovery.finish(log.flushed(), high_watermark);
         let replica = Replica::new(id, broker, settings, recovered);
         let core = cell::Cell::new(replica, coordinators_of(topic, config::of_coordinators));
-        Self { core, number, storage: Storage::new(id, log), seen_high_watermark: Offset::ZERO }
+        Self {
+            core,
+            number,
+            storage: Storage::new(id, log),
+            seen_high_watermark: Offset::ZERO,
+            audited_end: Offset::ZERO,
+        }
     }
 
     pub(crate) const fn id(&self) -> TopicPartition {
@@ -183,6 +191,7 @@ impl Cell {
             let (batches, bytes) = within(limit, read);
             Ok((batches, bytes as u32))
         });
+        env.truth.judge("O7", check::cut_is_needed(self, fetch.position.offset, &served.outcome));
         if is_served_damaged {
             env.truth.complain("O41", format_args!("{:?} copies a damaged batch", fetch.broker));
         }
@@ -313,6 +322,9 @@ impl Cell {
             env.hooks.push(Hook::Acked { partition: self.id(), end, copies_min });
         }
         let told = result.map_err(|error| error.told(|| env.here.holds_lease));
+        if told.as_ref().is_err_and(|error| error.code == ErrorCode::OutOfOrderSequenceNumber) {
+            env.truth.judge("O3", check::may_judge_sequences(&env.truth.image, env.here.broker()));
+        }
         env.respond(*caller, Response::Produce(told));
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct LogDir {
     high_watermarks: BTreeMap<TopicPartition, Offset>,
     /// The registration under which the last process stopped in good order.
     pub(crate) clean_stop_of: Option<BrokerEpoch>,
-    /// The last registration that a process here heard of. On the device at once.
+    /// The last registration that a process here heard of.
     pub(crate) remembered: Option<BrokerEpoch>,
 }
 

@@ -126,6 +126,21 @@ impl Node {
         epoch.is_some() && image.broker(broker_of(self.index)).map(|known| known.epoch) == epoch
     }
 
+    /// Holds the process against the newest metadata: its lease (O48), and its disk if it was let in (O44).
+    pub(crate) fn judge_registration(&self, env: &mut Env) {
+        let Some(process) = self.process.as_deref() else { return };
+        let id = broker_of(self.index);
+        process.broker.judge_lease(env, id);
+        let image = &env.truth.image;
+        let is_let_in = self.is_registered(image) && image.broker(id).is_some_and(|known| known.is_active());
+        if is_let_in && process.log_dir.remembered != process.broker.epoch() {
+            env.truth.complain(
+                "O44",
+                format_args!("broker {id} is let in, and its disk does not know of its registration"),
+            );
+        }
+    }
+
     /// Whether a replica here serves nothing because its log failed, or is corrupt.
     pub(crate) fn lacks_a_log(&self) -> bool {
         !self.disk().1.corrupt.is_empty() || self.has_failed_log()

@@ -16,9 +16,10 @@ use crate::direct::clients::member::OFFSETS_TOPIC;
 use crate::direct::env::{Env, Hook, Local};
 use crate::direct::message::{Caller, Due, Message, Request, Response};
 use crate::direct::network::Place;
+use crate::direct::queue::{MILLI, Time};
 use highwater_core::coordinator::group::{GroupCoordinator, GroupRequest, may_tell_offsets};
 use highwater_core::error_code::ErrorCode;
-use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::Committed;
 use highwater_core::quorum;
 use highwater_core::registration::{Effect, Input, Standing, isr};
@@ -26,6 +27,9 @@ use highwater_core::replica::FetcherInput;
 
 /// A step with more turns is a livelock.
 const TURNS_MAX: usize = 20_000;
+
+/// How long the note of a registration waits behind other jobs at most.
+const REMEMBERING_MAX: Time = 50 * MILLI;
 
 /// What only a process has, and the disk while it runs.
 #[derive(Debug)]
@@ -39,6 +43,8 @@ pub(crate) struct Process {
     /// The metadata know this process: only since then do partitions take roles. What was decided about the process
     /// before it was decided about a log that this one may have lost.
     is_known: bool,
+    /// The end of the metadata that it has acted on.
+    applied: Offset,
     connections: Connections,
 }
 
@@ -54,6 +60,7 @@ impl Process {
             shares: Shares::new(env.fresh()),
             log_dir,
             is_known: false,
+            applied: Offset::ZERO,
             connections: Connections::default(),
         }
     }
@@ -151,6 +158,12 @@ impl Process {
                 let asked = self.broker.due(env, &mut self.meta);
                 self.obey(env, asked);
             }
+            Due::Remembered(epoch) => {
+                if self.log_dir.remembered <= Some(epoch) {
+                    self.log_dir.remembered = Some(epoch);
+                    self.broker_input(env, Input::Remembered(epoch));
+                }
+            }
             Due::Fetcher(leader) => self.partitions.fetcher_due(env, leader),
             Due::Session(follower) => self.partitions.session_due(env, follower),
             Due::Fetch(fetch) => {
@@ -181,7 +194,8 @@ impl Process {
         for effect in asked {
             match effect {
                 Effect::Registered(epoch) => {
-                    self.log_dir.remembered = Some(epoch);
+                    let at = env.now + env.load_delay().min(REMEMBERING_MAX);
+                    env.plan(at, Due::Remembered(epoch));
                     self.partitions.registered(env, epoch);
                 }
                 Effect::Standing(standing) => {
@@ -249,6 +263,10 @@ impl Process {
     /// Takes committed metadata.
     fn apply(&mut self, env: &mut Env, Committed { image, records }: &Committed) {
         env.truth.applied(env.here.broker(), image);
+        let (before, next) = (std::mem::replace(&mut self.applied, image.offset()), image.offset());
+        if next < before {
+            env.truth.complain("O37", format_args!("the metadata of offset {next} follow those of {before}"));
+        }
         let was_known = self.is_known;
         self.is_known |= image.knows_process(env.here.broker(), self.broker.incarnation());
         if was_known {

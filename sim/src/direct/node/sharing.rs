@@ -39,6 +39,9 @@ const GROUP: &str = "sharers";
 /// The special timestamp of ListOffsets for the end of a partition.
 const LATEST: i64 = -1;
 
+/// How long a member has its records.
+pub(crate) const LOCK_DURATION: Duration = Duration::from_secs(1);
+
 /// More than any step needs.
 const LOOKS_MAX: usize = 1_000;
 
@@ -312,7 +315,7 @@ impl Shares {
         self.last += 1;
         let config = ShareGroupConfig {
             begins_at: around.env.truth.begins.with,
-            lock_duration: Duration::from_secs(1),
+            lock_duration: LOCK_DURATION,
             // Answers may be lost, and no member sees the records that were in them.
             deliveries_max: u16::MAX,
             dead_letter_topic: None,

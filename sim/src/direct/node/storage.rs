@@ -37,6 +37,11 @@ impl Storage {
         Self { id, log, owed: None, truncations: 0, has_failed: false }
     }
 
+    /// Where the log ends once the disk owes nothing.
+    pub(crate) fn next_end(&self) -> Offset {
+        self.owed.as_ref().map_or(self.log.end(), |batch| batch.header.next_offset())
+    }
+
     /// Whether an operation has failed.
     pub(crate) const fn has_failed(&self) -> bool {
         self.has_failed

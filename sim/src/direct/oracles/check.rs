@@ -5,9 +5,9 @@ use super::truth::Truth;
 use crate::direct::env::{Env, Hook};
 use crate::direct::node::cell::Cell;
 use highwater_core::coordinator::group::GroupCoordinator;
-use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
-use highwater_core::replica::Role;
+use highwater_core::replica::{FetchOutcome, Role};
 
 /// What each step of a cell shows: whatever fails has failed on the disk, too (O45), and a follower promises what its
 /// disk holds (O44). The world hears how far a leader has committed.
@@ -16,6 +16,10 @@ pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
         return;
     }
     cell.core().assert_invariants();
+    let end = cell.log().end();
+    if std::mem::replace(&mut cell.audited_end, end) != end {
+        env.truth.judge("O24", cell.core().coordinators().audit());
+    }
     let is_damaged = cell.core().is_damaged() && cell.log().damage_from(Offset::ZERO).is_some();
     if cell.core().has_failed() && !cell.storage.has_failed() && !is_damaged {
         let name = env.truth.name_of(cell.id());
@@ -95,6 +99,27 @@ pub(crate) fn leader_counts_everyone(cell: &Cell, state: &PartitionState) -> Res
     }
 }
 
+/// O7: no follower is told to cut what its leader has, or is appending. A late copy of that answer would cut committed records.
+pub(crate) fn cut_is_needed(leader: &Cell, offset: Offset, outcome: &FetchOutcome) -> Result<(), String> {
+    let held = leader.replica().log_start()..=leader.storage.next_end();
+    if matches!(outcome, FetchOutcome::OutOfRange { .. }) && held.contains(&offset) {
+        return Err(format!(
+            "a follower at {offset} is told {outcome:?} by a leader that will hold {held:?}"
+        ));
+    }
+    Ok(())
+}
+
+/// O3: a broker that is fenced or stops calls no sequence wrong. Its successor may have the batches that it misses.
+pub(crate) fn may_judge_sequences(image: &MetadataImage, broker: BrokerId) -> Result<(), String> {
+    match image.broker(broker).filter(|known| !known.is_active()) {
+        Some(known) => {
+            Err(format!("broker {broker} is {:?}, and calls a producer's sequence wrong", known.state))
+        }
+        None => Ok(()),
+    }
+}
+
 /// O11: the epoch index is what scanning the log gives; an election behind which nothing was written may stand at its
 /// end.
 pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
@@ -123,6 +148,7 @@ pub(crate) fn producers_match_scan(cell: &Cell) -> Result<(), String> {
 /// O24: what the coordinators hold is what their log gives, if both speak of the same end.
 pub(crate) fn coordinators_match_log(cell: &Cell) -> Result<(), String> {
     let coordinators = cell.core().coordinators();
+    coordinators.audit()?;
     if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&cell.log().records()) }
 }
 

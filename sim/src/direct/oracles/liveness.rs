@@ -1,12 +1,13 @@
 //! After the faults: everything that was begun comes to an end, and everything that was acknowledged is read.
 
 use crate::check::liveness as check;
-use crate::direct::clients::Client;
+use crate::direct::clients::{Client, member};
 use crate::direct::node::cell::Waiter;
 use crate::direct::node::{Node, Standing};
 use crate::direct::queue::{MILLI, SECOND, Time};
 use crate::direct::run::TOPIC;
 use crate::direct::world::World;
+use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::Role;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long it may take: ten times the longest time-out.
 const CALM_MAX: Time = 60 * SECOND;
 
+/// How long a dead client may stay in its group: an election, its session and a rebalance, with room to spare.
+const DEAD_MEMBER_MAX: Time = 20 * SECOND;
+
 /// How often it is looked whether all is well.
 const LOOK: Time = 250 * MILLI;
 
 /// Runs a healed world until all is well, or for too long.
 pub(crate) fn run(world: &mut World, from: Time) {
-    let until = from + CALM_MAX;
     let mut at = from;
     loop {
         at += LOOK;
@@ -32,8 +35,8 @@ pub(crate) fn run(world: &mut World, from: Time) {
         let lags = super::lag::is_what_is_left(world);
         world.env.truth.judge("O47", lags);
         let Err((oracle, what)) = is_well(world) else { break };
-        if at >= until {
-            let what = format!("{} s after all faults had ended: {what}", CALM_MAX / SECOND);
+        if at >= from + if oracle == "O23" { DEAD_MEMBER_MAX } else { CALM_MAX } {
+            let what = format!("{} s after all faults had ended: {what}", (at - from) / SECOND);
             world.env.truth.complain(oracle, what);
             return;
         }
@@ -50,6 +53,7 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     }
     partitions_are_led(world)?;
     clients_are_settled(world)?;
+    members_are_alive(world)?;
     groups_are_stable(world)?;
     share_group_has_finished(world)
 }
@@ -176,6 +180,28 @@ fn clients_are_settled(world: &World) -> Result<(), Complaint> {
                 ));
             }
             _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// O23: no group counts on a client that has died.
+fn members_are_alive(world: &World) -> Result<(), Complaint> {
+    let is_dead = |client_id: &str| {
+        world
+            .clients
+            .iter()
+            .any(|client| matches!(client, Client::Dead(dead) if member::client_id(dead.place) == client_id))
+    };
+    let cells = world.nodes.iter().flat_map(Node::cells);
+    let logged = cells.filter_map(|cell| cell.core().coordinators().get::<GroupCoordinator>()?.durable());
+    for (group_id, group) in logged.flat_map(|durable| &durable.groups) {
+        if let Some(dead) = group.members.iter().find(|member| is_dead(&member.client_id)) {
+            let (client, owned) = (&dead.client_id, &dead.assignment[..]);
+            return Err((
+                "O23",
+                format!("{client} is dead, and still a member of {group_id} that owns {owned:?}"),
+            ));
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ pub(super) mod check;
 pub(super) mod groups;
 pub(super) mod lag;
 pub(super) mod liveness;
+pub(super) mod locks;
 pub(super) mod promises;
 pub(super) mod truth;
 pub(super) mod witness;

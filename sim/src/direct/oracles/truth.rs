@@ -4,6 +4,7 @@
 //! Each step extends it by what was committed newly and compares that alone, so that no check walks a whole log.
 
 use super::groups::Groups;
+use super::locks::Locks;
 use crate::check::sharing::{Ledger, Reign};
 use crate::direct::node::sharing::Begins;
 use crate::direct::node::store::{Batch, CHAIN_EMPTY, SimLog, Stored, value_of, whole};
@@ -77,6 +78,7 @@ pub(crate) struct Truth {
     pub(crate) groups: Groups,
     /// What members of the share group had, and what became of it.
     pub(crate) shares: Ledger,
+    pub(crate) locks: Locks,
     /// Where that group begins.
     pub(crate) begins: Begins,
     controllers: BTreeMap<LeaderEpoch, BrokerId>,

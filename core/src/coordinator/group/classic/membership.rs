@@ -10,6 +10,7 @@ use super::super::{GroupReply, Groups, Turn};
 use super::join::with_reason;
 use super::{ClassicGroup, ClassicGroupState};
 use crate::ids::Token;
+use crate::planted;
 
 /// Before this version a request names one member, and its answer has one error.
 const BATCH_VERSION: i16 = 3;
@@ -32,7 +33,11 @@ impl Turn<'_> {
         if !group.members.contains_key(&request.member_id) {
             return Err(ErrorCode::UnknownMemberId);
         }
-        self.arm_session(group, &request.member_id);
+        planted!(
+            HeartbeatOfOneMember,
+            group.members.keys().for_each(|member_id| self.arm_session(group, member_id)),
+            self.arm_session(group, &request.member_id)
+        );
         match group.state {
             ClassicGroupState::PreparingRebalance { .. } => Err(ErrorCode::RebalanceInProgress),
             _ => Ok(()),

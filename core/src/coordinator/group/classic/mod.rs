@@ -11,6 +11,7 @@
 //! This file keeps the members, their votes and their waiting requests in step with each other; the
 //! neighbours decide: [`join`], [`sync`], [`membership`] (heartbeat, leave) and [`rebalance`].
 
+mod audit;
 mod join;
 mod membership;
 mod rebalance;
@@ -26,9 +27,9 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Message, Reader};
 
-use crate::guard;
 use crate::ids::Token;
 use crate::time::Timestamp;
+use crate::{guard, planted};
 
 /// The protocol type of consumers, whose subscriptions the coordinator can read.
 const CONSUMER: &str = "consumer";
@@ -201,7 +202,7 @@ impl ClassicGroup {
             client_id: loaded.client_id.clone(),
             client_host: loaded.client_host.clone(),
             rebalance_timeout_ms: if timeout == -1 { loaded.session_timeout } else { timeout },
-            session_timeout_ms: loaded.session_timeout,
+            session_timeout_ms: planted!(MemberReloadedWhole, timeout, loaded.session_timeout),
             protocols: vec![JoinGroupRequestProtocol {
                 name: protocol,
                 metadata: loaded.subscription.clone(),

@@ -9,6 +9,7 @@
 //! Logged are the members and the group's epoch. Which epoch a member was last told, a new leader hears from the member.
 
 mod assignment;
+mod audit;
 mod describe;
 mod heartbeat;
 

@@ -1,0 +1,87 @@
+//! What a classic group keeps over a fail-over, and the deadlines that it needs.
+
+use super::super::GroupTimer;
+use super::super::audit::{same, session};
+use super::{ClassicGroup, ClassicGroupState, Member};
+
+impl ClassicGroup {
+    /// A group in a rebalance is ahead of the log. Any other is what the log gives.
+    pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
+        let Self {
+            group_id: _,
+            state,
+            state_timestamp,
+            generation,
+            protocol_type,
+            protocol,
+            leader,
+            members,
+            static_members,
+            subscribed_topics,
+            // Waiting requests, losing protocols and the history for operators end with the leadership.
+            pending_join: _,
+            pending_sync: _,
+            joined: _,
+            offers: _,
+            rebalances: _,
+        } = self;
+        match state {
+            ClassicGroupState::PreparingRebalance { .. } | ClassicGroupState::CompletingRebalance => {
+                return Ok(());
+            }
+            // Its offsets age from then on.
+            ClassicGroupState::Empty => same("state_timestamp", state_timestamp, &reloaded.state_timestamp)?,
+            ClassicGroupState::Stable => {}
+        }
+        same("state", state, &reloaded.state)?;
+        same("generation", generation, &reloaded.generation)?;
+        same("protocol_type", protocol_type, &reloaded.protocol_type)?;
+        same("protocol", protocol, &reloaded.protocol)?;
+        same("leader", leader, &reloaded.leader)?;
+        same("static_members", static_members, &reloaded.static_members)?;
+        same("subscribed_topics", subscribed_topics, &reloaded.subscribed_topics)?;
+
+        same("the number of members", &members.len(), &reloaded.members.len())?;
+        let mut pairs = members.values().zip(reloaded.members.values());
+        pairs.try_for_each(|(held, reloaded)| held.compare(reloaded, protocol.as_deref()))
+    }
+
+    /// Without one of these, a dead client would hold the group up for ever.
+    pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
+        let group_id = self.group_id.clone();
+        let of_group = match self.state {
+            ClassicGroupState::PreparingRebalance { .. } => Some(GroupTimer::Join { group_id }),
+            _ => (!self.pending_sync.is_empty()).then_some(GroupTimer::Sync { group_id }),
+        };
+        let silent = self.members.values().filter(|member| !member.is_waiting());
+        let member_ids = silent.map(|member| &member.member_id).chain(&self.pending_join);
+        member_ids.map(|member_id| session(&self.group_id, member_id)).chain(of_group)
+    }
+}
+
+impl Member {
+    fn compare(&self, reloaded: &Self, protocol: Option<&str>) -> Result<(), String> {
+        let Self {
+            member_id,
+            group_instance_id,
+            client_id,
+            client_host,
+            rebalance_timeout_ms,
+            session_timeout_ms,
+            assignment,
+            is_new,
+            protocols: _,
+            join: _,
+            sync: _,
+        } = self;
+        same("member_id", member_id, &reloaded.member_id)?;
+        same("group_instance_id", group_instance_id, &reloaded.group_instance_id)?;
+        same("client_id", client_id, &reloaded.client_id)?;
+        same("client_host", client_host, &reloaded.client_host)?;
+        same("rebalance_timeout_ms", rebalance_timeout_ms, &reloaded.rebalance_timeout_ms)?;
+        same("session_timeout_ms", session_timeout_ms, &reloaded.session_timeout_ms)?;
+        same("assignment", assignment, &reloaded.assignment)?;
+        same("is_new", is_new, &reloaded.is_new)?;
+        same("the subscription", &self.metadata_of(protocol), &reloaded.metadata_of(protocol))
+    }
+}

@@ -1,0 +1,162 @@
+//! Counts the forms in which simulated clients send requests: versions, fields with a value of their own, lists of several.
+//!
+//! It reads the frames on the wire by the protocol's declarations, so a new request or field needs no line here.
+
+use bytes::Bytes;
+use highwater_protocol::field::Format;
+use highwater_protocol::schema::{FieldSchema, Type};
+use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
+use std::collections::BTreeMap;
+
+/// What was sent, by API.
+#[derive(Clone, Debug, Default)]
+pub struct Census(BTreeMap<i16, Sent>);
+
+#[derive(Clone, Debug, Default)]
+struct Sent {
+    versions: BTreeMap<i16, u64>,
+    body: Values,
+}
+
+/// The values of one field.
+#[derive(Clone, Debug, Default)]
+struct Values {
+    /// How often it was neither null, empty, 0 nor -1.
+    own: u64,
+    /// How often a list had more than one element.
+    several: u64,
+    /// Those of a struct, or of a list's structs, in their order.
+    fields: Vec<Values>,
+}
+
+impl Census {
+    /// Counts whole request frames, each with its length first.
+    ///
+    /// # Errors
+    /// If the bytes are something else.
+    pub fn count(&mut self, frames: &Bytes) -> Result<(), DecodeError> {
+        let mut frames = Reader::new(frames);
+        while frames.remaining() > 0 {
+            let length = frames.length(Length::Int)?.unwrap_or(0);
+            let frame = frames.take_shared(length)?;
+            let mut r = Reader::new(&frame);
+            let RequestHeader { key, version, .. } =
+                RequestHeader::decode(&mut r).map_err(|_| DecodeError::UnsupportedVersion)?;
+            let api = Api::of(key).expect("a header names an API that is served");
+            let sent = self.0.entry(key.code()).or_default();
+            *sent.versions.entry(version).or_default() += 1;
+            sent.body.read(
+                &mut r,
+                api.request,
+                Format { version, flexible: api.flexible.contains(version) },
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        for (key, more) in &other.0 {
+            let sent = self.0.entry(*key).or_default();
+            more.versions
+                .iter()
+                .for_each(|(version, count)| *sent.versions.entry(*version).or_default() += count);
+            sent.body.add(&more.body);
+        }
+    }
+
+    /// What the broker serves and nobody sent: `all` of an API, a version as `v3`, a field by its path, or `path[2]` for a list that
+    /// never had two elements.
+    pub fn unsent(&self) -> Vec<(ApiKey, Vec<String>)> {
+        let of_api = |api: &Api| {
+            let Some(sent) = self.0.get(&api.key.code()) else { return (api.key, vec!["all".to_owned()]) };
+            let versions = api.versions.iter().filter(|version| !sent.versions.contains_key(version));
+            let mut forms = versions.map(|version| format!("v{version}")).collect();
+            sent.body.unsent(api.request, "", &mut forms);
+            (api.key, forms)
+        };
+        API_TABLE
+            .iter()
+            .filter(|api| api.advertised.is_some())
+            .map(of_api)
+            .filter(|(_, forms)| !forms.is_empty())
+            .collect()
+    }
+}
+
+impl Values {
+    fn read(&mut self, r: &mut Reader<'_>, ty: Type, format: Format) -> Result<(), DecodeError> {
+        let length = |r: &mut Reader<'_>, old| {
+            r.length(if format.flexible { Length::Compact } else { old }).map(Option::unwrap_or_default)
+        };
+        let size = match ty {
+            Type::Bool | Type::Int8 => 1,
+            Type::Int16 | Type::Uint16 | Type::ErrorCode => 2,
+            Type::Int32 | Type::Uint32 => 4,
+            Type::Int64 | Type::Float64 => 8,
+            Type::Uuid => 16,
+            Type::String => length(r, Length::Short)?,
+            Type::Bytes => length(r, Length::Int)?,
+            Type::Array(element) => {
+                let count = length(r, Length::Int)?;
+                self.own += u64::from(count > 0);
+                self.several += u64::from(count > 1);
+                return (0..count).try_for_each(|_| self.read(r, *element, format));
+            }
+            Type::Struct(schema) => return self.read_struct(r, schema.fields, format),
+        };
+        let bytes = r.take(size)?;
+        self.own += u64::from([0, 0xff].iter().all(|plain| bytes.iter().any(|byte| byte != plain)));
+        Ok(())
+    }
+
+    fn read_struct(
+        &mut self,
+        r: &mut Reader<'_>,
+        fields: &[FieldSchema],
+        format: Format,
+    ) -> Result<(), DecodeError> {
+        self.own += 1;
+        self.fields.resize_with(fields.len(), Self::default);
+        let tag = |field: &FieldSchema| {
+            field.tag.filter(|(_, tagged)| tagged.contains(format.version)).map(|(tag, _)| tag)
+        };
+        for (field, values) in fields.iter().zip(&mut self.fields) {
+            let is_there = field.versions.contains(format.version) && tag(field).is_none();
+            let has_marker = matches!(field.ty, Type::Struct(_)) && field.nullable.contains(format.version);
+            if is_there && (!has_marker || r.i8()? >= 0) {
+                values.read(r, field.ty, format)?;
+            }
+        }
+        if !format.flexible {
+            return Ok(());
+        }
+        r.tagged_fields(|found, r| match fields.iter().position(|field| tag(field) == Some(found)) {
+            Some(at) => self.fields[at].read(r, fields[at].ty, format),
+            None => Ok(()),
+        })
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.own += other.own;
+        self.several += other.several;
+        self.fields.resize_with(self.fields.len().max(other.fields.len()), Self::default);
+        self.fields.iter_mut().zip(&other.fields).for_each(|(values, more)| values.add(more));
+    }
+
+    fn unsent(&self, ty: Type, path: &str, forms: &mut Vec<String>) {
+        match ty {
+            _ if self.own == 0 => forms.push(path.to_owned()),
+            Type::Array(element) => {
+                forms.extend((self.several == 0).then(|| format!("{path}[2]")));
+                self.unsent(*element, path, forms);
+            }
+            Type::Struct(schema) => {
+                for (field, values) in schema.fields.iter().zip(&self.fields) {
+                    values.unsent(field.ty, format!("{path}.{}", field.name).trim_start_matches('.'), forms);
+                }
+            }
+            _ => {}
+        }
+    }
+}

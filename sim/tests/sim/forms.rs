@@ -1,0 +1,73 @@
+//! The table of what no simulated client sends, in `docs/simulation.md`. `UPDATE_DOCS=1` writes it anew.
+#![cfg(madsim)]
+
+use highwater_sim::census::Census;
+use highwater_sim::cluster::{ClusterPlan, run};
+use highwater_sim::direct::Profile;
+use highwater_sim::scenario::Reshape;
+use std::path::Path;
+
+const HEAD: &str = "| request | never sent | why not |\n| --- | --- | --- |\n";
+
+const NO_REASON: &str = "? |";
+
+/// The sweep ends as soon as all was sent that the table does not list.
+const SEEDS_MAX: u64 = 60;
+
+/// The sweep for a new table ends after so many seeds without a new form.
+const SEEDS_WITHOUT_NEWS: usize = 8;
+
+/// The table for a census. Reasons stay as the old table has them, but only for rows to which nothing was added.
+fn table(census: &Census, old: &str) -> String {
+    let row = |(key, forms): (_, Vec<String>)| {
+        let name = format!("| {key} | ");
+        let forms: Vec<_> = forms.iter().map(|form| format!("`{form}`")).collect();
+        let known = old.lines().find_map(|line| line.strip_prefix(&name)?.split_once(" | "));
+        let known = known.filter(|(listed, _)| forms.iter().all(|form| listed.contains(form)));
+        format!("{name}{} | {}\n", forms.join(", "), known.map_or(NO_REASON, |(_, why)| why))
+    };
+    census.unsent().into_iter().map(row).collect()
+}
+
+fn plan(seed: u64) -> ClusterPlan {
+    ClusterPlan {
+        nodes: Some(4),
+        trouble_ms: Some(5000),
+        profile: Profile::None,
+        reshape: Some(vec![Reshape::Replicas, Reshape::Leaders, Reshape::Unclean, Reshape::Voters]),
+        shares: true,
+        keeps: true,
+        ..ClusterPlan::of(seed)
+    }
+}
+
+#[test]
+fn what_no_client_sends_is_listed_with_a_reason() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/simulation.md");
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (before, old) = page.split_once(HEAD).expect("the page ends with the table");
+    let updates = std::env::var_os("UPDATE_DOCS").is_some();
+    let (mut census, mut tables) = (Census::default(), Vec::new());
+    for seed in 0..SEEDS_MAX {
+        let outcome = run(&plan(seed));
+        assert_eq!(outcome.complaint, None, "{}", outcome.report());
+        census.add(&outcome.census);
+        let new = table(&census, old);
+        let is_done = if updates {
+            tables.iter().filter(|table| **table == new).count() == SEEDS_WITHOUT_NEWS
+        } else {
+            !new.contains(NO_REASON)
+        };
+        tables.push(new);
+        if is_done {
+            break;
+        }
+    }
+    println!("{} seeds", tables.len());
+    let new = tables.pop().expect("a seed has run");
+    if updates {
+        std::fs::write(&path, [before, HEAD, &new].concat()).expect("the page can be written");
+    }
+    let open: Vec<_> = new.lines().filter(|row| row.ends_with(NO_REASON)).collect();
+    assert!(open.is_empty(), "send these, or list them with UPDATE_DOCS=1 and say why not: {open:#?}");
+}
