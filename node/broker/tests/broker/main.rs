@@ -4,3 +4,4 @@ mod data_dir;
 mod log;
 mod log_cleaner;
 mod log_space;
+mod threads;

@@ -1,0 +1,277 @@
+//! Three nodes on real threads, which give way after each unlock: whatever can be overtaken there is overtaken.
+//!
+//! The simulators have one thread and cannot show this. A wrong order fails an assertion of the node or of a client here, and a lost
+//! wake-up leaves a client waiting for ever.
+
+use bytes::Bytes;
+use highwater_broker::broker::Broker;
+use highwater_broker::controller::InitialController;
+use highwater_broker::node::{NodeSetup, Platform};
+use highwater_broker::runtime::Runtime;
+use highwater_broker::runtime::background::Workers;
+use highwater_broker::runtime::cell::pause_after_unlocks;
+use highwater_broker::runtime::clock::Clock;
+use highwater_broker::storage::disk::RealDisk;
+use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_client::{ClientOptions, Connection, TcpDial};
+use highwater_core::batch::{self, Builder, Codec};
+use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
+use highwater_core::metadata::Endpoint;
+use highwater_core::transport::PeerAddress;
+use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
+use highwater_protocol::{ErrorCode, Request, Uuid, messages as wire};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+const HOST: &str = "127.0.0.1";
+const TOPIC: &str = "orders";
+const PRODUCERS: i64 = 3;
+const ROUNDS: i32 = 100;
+
+/// Only a test that hangs takes so long.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// A yield does nothing while cores are free, so now and then a thread sleeps for as long as a commit takes.
+fn give_way() {
+    thread_local! { static UNLOCKS: Cell<u32> = const { Cell::new(0) }; }
+    if UNLOCKS.replace(UNLOCKS.get() + 1).is_multiple_of(23) {
+        std::thread::sleep(Duration::from_millis(8));
+    } else {
+        std::thread::yield_now();
+    }
+}
+
+/// A store that keeps nothing, which a node must bear.
+#[derive(Debug)]
+struct Forgetful;
+
+impl MetaStore for Forgetful {
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
+        Ok(None)
+    }
+
+    fn put_batch(&self, _: &[Put]) -> Result<(), MetaStoreError> {
+        Ok(())
+    }
+
+    fn flush(&self) -> Result<(), MetaStoreError> {
+        Ok(())
+    }
+
+    fn scan(&self, _: &[u8], _: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError> {
+        Ok(Vec::new())
+    }
+}
+
+async fn listen() -> (TcpListen, u16) {
+    let listener = TcpListen::bind(([127, 0, 0, 1], 0).into(), SocketOptions::default()).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    (listener, port)
+}
+
+/// The brokers, each with its port for clients.
+async fn start(dir: &Path) -> Vec<(Broker, u16)> {
+    let doors = [listen().await, listen().await, listen().await];
+    let voters: Vec<_> = (0..)
+        .zip(&doors)
+        .map(|(id, (_, port))| InitialController {
+            id: BrokerId(id),
+            host: HOST.into(),
+            port: *port,
+            directory_id: None,
+        })
+        .collect();
+    let mut brokers = Vec::new();
+    for (id, (door, peer_port)) in (0..).zip(doors) {
+        let (clients, port) = listen().await;
+        let setup = NodeSetup {
+            node_id: BrokerId(id),
+            roles: Default::default(),
+            data_dir: dir.join(id.to_string()),
+            cluster_id: None,
+            initial_controllers: voters.clone(),
+            bootstrap_servers: Vec::new(),
+            fixed: [("min.insync.replicas".into(), "2".into())].into(),
+            endpoints: vec![Endpoint { listener: "PLAINTEXT".into(), host: HOST.into(), port }],
+            peer_address: Some(PeerAddress { host: HOST.into(), port: peer_port }),
+            open_files_max: 64,
+            connections_max: 64,
+            seed: [id as u8 + 1; 32],
+        };
+        let platform = Platform {
+            disk: Arc::new(RealDisk),
+            open_meta_store: Box::new(|_| Ok(Arc::new(Forgetful))),
+            open_peers: highwater_broker::peers::over(TcpDial::default(), door),
+            move_door: None,
+            control: tokio::runtime::Handle::current(),
+        };
+        // As tasks, the workers run on the threads that give way.
+        let runtime = Runtime { workers: Workers::Tasks, ..Runtime::real() };
+        brokers.push((
+            Broker::start_on(runtime, setup, platform, vec![("PLAINTEXT".into(), clients)]).unwrap(),
+            port,
+        ));
+    }
+    brokers
+}
+
+struct Client {
+    brokers: Arc<Vec<(Broker, u16)>>,
+    connection: Option<Connection>,
+}
+
+impl Client {
+    /// The topic's id and the place of its leader, as the first node knows them.
+    fn topic(&self) -> Option<(Uuid, usize)> {
+        let image = self.brokers[0].0.node().image();
+        let topic = image.topic(TOPIC)?;
+        Some((Uuid(topic.id.0), topic.partitions.get(&PartitionIndex(0))?.leader?.0 as usize))
+    }
+
+    /// Asks the leader until the answer is good. A busy machine may cause elections.
+    async fn ask<R: Request>(
+        &mut self,
+        request: impl Fn(Uuid) -> R,
+        code: impl Fn(&R::Response) -> ErrorCode,
+    ) -> R::Response {
+        loop {
+            let (topic_id, leader) = self.topic().unwrap_or_default();
+            if self.connection.is_none() {
+                let options = ClientOptions { request_max: 2 * PATIENCE, ..Default::default() };
+                self.connection =
+                    Connection::connect(&TcpDial::default(), HOST, self.brokers[leader].1, options)
+                        .await
+                        .ok();
+            }
+            if let Some(connection) = &self.connection
+                && let Ok(answer) = connection.send(&request(topic_id)).await
+                && matches!(code(&answer), ErrorCode::None | ErrorCode::TopicAlreadyExists)
+            {
+                return answer;
+            }
+            self.connection = None;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn create(mut self) {
+        let topic = wire::CreatableTopic {
+            name: TOPIC.into(),
+            num_partitions: 1,
+            replication_factor: 3,
+            ..Default::default()
+        };
+        let request =
+            wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
+        self.ask(|_| request.clone(), |answer| answer.topics[0].error_code).await;
+    }
+
+    /// Each change is a commit of metadata, which every node must publish in order.
+    async fn configure(mut self, name: &str) {
+        for round in 0..ROUNDS {
+            let config = wire::IncrementalAlterConfigsRequestAlterableConfig {
+                name: name.into(),
+                config_operation: 0,
+                value: Some((100_000_000 + round).to_string()),
+            };
+            let resource = wire::IncrementalAlterConfigsRequestResource {
+                resource_type: 2,
+                resource_name: TOPIC.into(),
+                configs: vec![config],
+            };
+            let request =
+                wire::IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+            self.ask(|_| request.clone(), |answer| answer.responses[0].error_code).await;
+        }
+    }
+
+    async fn produce(mut self, id: ProducerId) {
+        for round in 0..ROUNDS {
+            let mut builder = Builder::new(Codec::None).idempotent(id, ProducerEpoch(0), Sequence(round));
+            builder.push(Clock::wall(), None, Some(b"order"), &[]);
+            let data =
+                wire::PartitionProduceData { index: 0, records: Some(builder.build().bytes().clone()) };
+            let request = |topic_id| wire::ProduceRequest {
+                acks: -1,
+                timeout_ms: i32::MAX,
+                topic_data: vec![wire::TopicProduceData {
+                    name: TOPIC.into(),
+                    topic_id,
+                    partition_data: vec![data.clone()],
+                }],
+                transactional_id: None,
+            };
+            self.ask(request, |answer| answer.responses[0].partition_responses[0].error_code).await;
+        }
+    }
+
+    /// No deadline ends a fetch here: only a wake-up does.
+    async fn consume(mut self) {
+        let (mut fetch_offset, mut sequences) = (0, BTreeMap::new());
+        while fetch_offset < PRODUCERS * i64::from(ROUNDS) {
+            let partition =
+                wire::FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+            let request = |topic_id| wire::FetchRequest {
+                max_wait_ms: i32::MAX,
+                min_bytes: 1,
+                topics: vec![wire::FetchTopic {
+                    topic: TOPIC.into(),
+                    topic_id,
+                    partitions: vec![partition.clone()],
+                }],
+                ..Default::default()
+            };
+            let answer = self.ask(request, |answer| answer.responses[0].partitions[0].error_code).await;
+            for (header, _) in
+                batch::whole_batches(answer.responses[0].partitions[0].records.clone().unwrap_or_default())
+            {
+                let next = sequences.entry(header.producer_id).or_insert(0);
+                assert_eq!((header.base_offset.0, header.base_sequence.0), (fetch_offset, *next));
+                *next += 1;
+                fetch_offset += 1;
+            }
+        }
+    }
+}
+
+async fn stress(dir: &Path) {
+    let brokers = Arc::new(start(dir).await);
+    let client = || Client { brokers: brokers.clone(), connection: None };
+    client().create().await;
+    let mut clients = JoinSet::new();
+    for id in 0..PRODUCERS {
+        clients.spawn(client().produce(ProducerId(id)));
+        clients.spawn(client().consume());
+    }
+    for name in ["retention.ms", "retention.bytes", "segment.ms", "segment.bytes"] {
+        clients.spawn(client().configure(name));
+    }
+    clients.join_all().await;
+    let nodes = || brokers.iter().map(|(broker, _)| broker.node());
+    let newest = nodes().map(|node| node.image().offset()).max().unwrap();
+    for node in nodes() {
+        node.until_applied(newest).await;
+        assert_eq!(node.halt_reason(), None);
+        assert!(
+            node.registry().all().iter().all(|partition| partition.watermarks().is_ok()),
+            "a step has panicked"
+        );
+    }
+}
+
+#[test]
+fn nothing_depends_on_who_runs_first_after_an_unlock() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(12)
+        .on_thread_start(|| pause_after_unlocks(give_way))
+        .enable_all()
+        .build()
+        .unwrap();
+    let ended = runtime.block_on(async { tokio::time::timeout(PATIENCE, stress(dir.path())).await });
+    ended.expect("somebody waits for ever: a wake-up was lost, or a worker has panicked");
+}
