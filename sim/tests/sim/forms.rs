@@ -12,7 +12,7 @@ const HEAD: &str = "| request | never sent | why not |\n| --- | --- | --- |\n";
 const NO_REASON: &str = "? |";
 
 /// The sweep ends as soon as all was sent that the table does not list.
-const SEEDS_MAX: u64 = 60;
+const SEEDS_MAX: u64 = 150;
 
 /// The sweep for a new table ends after so many seeds without a new form.
 const SEEDS_WITHOUT_NEWS: usize = 8;

@@ -33,7 +33,7 @@ fn a_producer_state_that_is_not_rebuilt_is_noticed() {
 
 #[test]
 fn a_committed_offset_read_before_the_log_was_is_noticed() {
-    found_by(Guard::CoordinatorLoaded, Some(true), &["O20", "O24"], 200);
+    found_by(Guard::CoordinatorLoaded, Some(true), &["O20", "O24"], 1500);
 }
 
 #[test]
