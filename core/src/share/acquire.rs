@@ -88,7 +88,8 @@ impl SharePartition {
         if first > last {
             return;
         }
-        self.see(first, last);
+        // The log may have records before these that nobody has had yet.
+        self.see(self.runs.end(), last);
         let free =
             self.runs.within(first, last).filter(|(_, run)| matches!(run.fate, Fate::Available { .. }));
         for (first, run) in free.collect::<Vec<_>>() {

@@ -548,3 +548,11 @@ fn every_record_ends_once() {
         assert!(world.partition.is_quiet(), "seed {seed}");
     }
 }
+
+#[test]
+fn a_hole_in_the_log_takes_no_record_before_it() {
+    let mut world = World::new(settings());
+    world.log_end = 30;
+    world.input(Input::Missing(Offset(10), Offset(19)));
+    assert_eq!(world.acquire(A), [(0, 9, 1), (20, 29, 1)]);
+}
