@@ -118,6 +118,8 @@ guards! {
     ReplicaAnswerEpoch,
     /// A leader's answer is taken only at the offset that it answers (PR-11).
     ReplicaAnswerOffset,
+    /// A new leader tells the latest offset only when its high watermark has caught up (OF-07, KIP-207).
+    LatestOffsetKnown,
     /// A leader's answer is taken only while the log ends with the batch that the fetch named: cut and grown again, it
     /// may be at the same offset with another history (PR-11).
     ReplicaAnswerLastEpoch,
@@ -181,6 +183,40 @@ guards! {
     MemberReloadedWhole,
     /// A heartbeat keeps its own member alive, and no other (O23).
     HeartbeatOfOneMember,
+    // -- transactions
+    /// A partition takes the first write of a transaction only after its coordinator has confirmed it (TX-01, KIP-890).
+    TransactionVerified,
+    /// A confirmation is void once the marker of its transaction is in the log (TX-01).
+    TransactionStillOpen,
+    /// The end of a transaction ends its epoch, for clients that can follow (TX-01, KIP-890).
+    TransactionEndsEpoch,
+    /// A transaction that runs out of time ends its epoch (TX-01).
+    TimeoutEndsEpoch,
+    /// A request to the coordinator names the producer's present epoch (TX-06).
+    TransactionEpoch,
+    /// The coordinator answers about an added partition once that is committed (TX-04).
+    TransactionLogged,
+    /// A coordinator proves by a write that it still leads, before it answers from what it knows (O25).
+    TransactionAnswerConfirmed,
+    /// Markers leave once the decision is committed.
+    MarkerAfterDecision,
+    /// A marker is not of a coordinator that was replaced (TX-05).
+    MarkerCoordinatorEpoch,
+    /// A marker that comes again does not end the next transaction (TX-01).
+    MarkerOnce,
+    /// A partition's answer counts only for the marker that it answers.
+    MarkedThisTransaction,
+    /// The group coordinator applies a marker before the transaction counts as complete (TX-07).
+    MarkerApplied,
+    /// `read_committed` stops at the first open transaction (TX-03).
+    StableBeforeOpen,
+    /// A batch of a transaction that has ended is no duplicate of a new one (ID-03).
+    DuplicateOfThisTransaction,
+    /// A reader of stable offsets waits while a transaction holds newer ones (KIP-447).
+    OffsetStable,
+    /// Compaction keeps a marker while records of its transaction are in the log (ST-09).
+    MarkerOutlivesRecords,
+
     // -- quorum
     /// A vote, a voter and an announcement mean a disk, not only a node id (CQ-09, KIP-853).
     QuorumDirectoryId,

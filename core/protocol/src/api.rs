@@ -91,6 +91,9 @@ macro_rules! for_each_api {
                 AddOffsetsToTxn(AddOffsetsToTxnRequest -> AddOffsetsToTxnRequest, AddOffsetsToTxnResponse),
                 EndTxn(EndTxnRequest -> EndTxnRequest, EndTxnResponse),
                 TxnOffsetCommit(TxnOffsetCommitRequest -> TxnOffsetCommitRequest, TxnOffsetCommitResponse),
+                WriteTxnMarkers(WriteTxnMarkersRequest -> WriteTxnMarkersRequest, WriteTxnMarkersResponse),
+                DescribeTransactions(DescribeTransactionsRequest -> DescribeTransactionsRequest, DescribeTransactionsResponse),
+                ListTransactions(ListTransactionsRequest -> ListTransactionsRequest, ListTransactionsResponse),
                 DescribeConfigs(DescribeConfigsRequest -> DescribeConfigsRequest, DescribeConfigsResponse),
                 AlterConfigs(AlterConfigsRequest -> AlterConfigsRequest, AlterConfigsResponse),
                 DescribeLogDirs(DescribeLogDirsRequest -> DescribeLogDirsRequest, DescribeLogDirsResponse),
@@ -130,9 +133,6 @@ macro_rules! for_each_api {
                 AlterUserScramCredentials(AlterUserScramCredentialsRequest -> AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse),
             }
             declared {
-                WriteTxnMarkers(WriteTxnMarkersRequest, WriteTxnMarkersResponse),
-                DescribeTransactions(DescribeTransactionsRequest, DescribeTransactionsResponse),
-                ListTransactions(ListTransactionsRequest, ListTransactionsResponse),
                 ConsumerGroupDescribe(ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse),
                 CreateDelegationToken(CreateDelegationTokenRequest, CreateDelegationTokenResponse),
                 RenewDelegationToken(RenewDelegationTokenRequest, RenewDelegationTokenResponse),

@@ -177,7 +177,9 @@ impl std::fmt::Display for BatchError {
                 write!(f, "a batch of {count} records cannot have the last offset {last_offset_delta}")
             }
             Self::Control => f.write_str("only brokers write control records"),
-            Self::Transactional => f.write_str("the batch is part of a transaction, and none is open here"),
+            Self::Transactional => {
+                f.write_str("the batch is part of a transaction, but the request has no transactional id")
+            }
             Self::DeleteHorizon => f.write_str("only brokers set a delete horizon"),
             Self::Sequence { producer_id, producer_epoch, base_sequence } => write!(
                 f,

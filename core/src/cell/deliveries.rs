@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::coordinator::transaction::TxnMessage;
 use crate::coordinator::{Answer, ReplayError};
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, Token};
 use crate::replica::{FetchPosition, IsrMember, Reply};
@@ -34,6 +35,8 @@ pub enum Delivery<W, L> {
     Woken(W),
     /// A coordinator's answer, which knows its way.
     Coordinated(Answer<L>),
+    /// A message for the cell of another partition; see [`TxnMessage::route`].
+    Transaction(Box<TxnMessage>),
     /// A coordinator has something to tell the operator.
     Event(Box<dyn fmt::Display + Send>),
     /// A record of the log was not applied by any coordinator.
@@ -80,6 +83,7 @@ impl<W, L> fmt::Debug for Delivery<W, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Replied(_, reply) => f.debug_tuple("Replied").field(reply).finish(),
+            Self::Transaction(message) => message.fmt(f),
             Self::Woken(_) => f.write_str("Woken"),
             Self::Coordinated(_) => f.write_str("Coordinated"),
             Self::Event(event) => write!(f, "Event({event})"),

@@ -29,10 +29,12 @@ mod replication;
 mod session;
 mod share;
 mod share_fetch;
+mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::batch::StampedBatch;
+use crate::coordinator::transaction::{Decision, TxnMessage};
 use crate::coordinator::{Asked, Coordinators, OwnAppend};
 use crate::ids::{BrokerId, Offset, PartitionEpoch, Token};
 use crate::machine::{Machine, Outbox};
@@ -41,6 +43,7 @@ use crate::replica::{
     Acks, CutReason, Effect, FetchPosition, Input, Leadership, Offline, Producers, Replica, Reply, Role,
 };
 use crate::time::{Alarm, Instant, Now};
+use transactions::{Verifications, is_marked};
 
 pub use deliveries::{Deliveries, Delivery, FollowChange, IsrProposal};
 pub use fetch::{
@@ -52,6 +55,7 @@ pub use replication::{Delivered, Served};
 pub use session::{Ask, Leader, Loaded, SessionCell, SessionReply};
 pub use share::{Claimed, ShareCell, ShareTask, ShareView, share_begins_at, share_isolation};
 pub use share_fetch::{ShareAnswer, ShareAnswers, ShareFetchCell, ShareLeader, ShareWanted};
+pub use transactions::InTransaction;
 
 /// The result of an operation on a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +100,8 @@ enum Waiting<W> {
     Outside(W),
     /// A coordinator that lives here.
     Own(OwnAppend),
+    /// The coordinator of a transaction, for its marker.
+    Marker(Box<Decision>),
 }
 
 /// The role that the metadata give to a broker's replica of a partition.
@@ -114,6 +120,7 @@ fn role_of(broker: BrokerId, state: &PartitionState) -> Input {
 pub struct Cell<W, L> {
     replica: Replica,
     coordinators: Coordinators<L>,
+    verifications: Verifications<L>,
     outbox: Outbox<Effect>,
     queue: VecDeque<Effect>,
     waiting: BTreeMap<Token, Waiting<W>>,
@@ -134,6 +141,7 @@ impl<W, L: 'static> Cell<W, L> {
         Self {
             replica,
             coordinators,
+            verifications: Verifications::new(),
             outbox: Outbox::new(),
             queue: VecDeque::new(),
             waiting: BTreeMap::new(),
@@ -225,7 +233,7 @@ impl<W, L: 'static> Cell<W, L> {
         self.input(now, Input::Forget { token });
         match waiting {
             Some(Waiting::Outside(waiter)) => Some(waiter),
-            Some(Waiting::Own(_)) | None => None,
+            Some(Waiting::Own(_) | Waiting::Marker(_)) | None => None,
         }
     }
 
@@ -242,11 +250,13 @@ impl<W, L: 'static> Cell<W, L> {
         self.alarm.fired(at);
         self.replica.handle_timeout(now, &mut self.outbox);
         self.coordinators.handle_timeout(now);
+        self.verifications_due(now);
     }
 
     /// The next deadline, if the host does not know of it or an earlier one yet.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
-        let deadlines = [self.replica.next_timeout(), self.coordinators.next_timeout()];
+        let deadlines =
+            [self.replica.next_timeout(), self.coordinators.next_timeout(), self.verifications.due_at];
         let next = deadlines.into_iter().flatten().min();
         self.alarm.arm(next)
     }
@@ -271,6 +281,9 @@ impl<W, L: 'static> Cell<W, L> {
 
     /// Carries out effects until there are none, or until the log owes an outcome.
     pub fn run(&mut self, now: Now, log: &mut impl Log, deliveries: &mut Deliveries<W, L>) {
+        deliveries.ready.extend(
+            self.verifications.unsent.drain(..).map(|message| Delivery::Transaction(Box::new(message))),
+        );
         loop {
             self.queue.extend(self.outbox.drain());
             if self.is_owed {
@@ -352,6 +365,10 @@ impl<W, L: 'static> Cell<W, L> {
             (Some(Waiting::Own(_)), Reply::RecordsDeleted(_)) => {
                 panic!("a coordinator's append is answered as a produce")
             }
+            (Some(Waiting::Marker(decision)), reply) => {
+                let marked = TxnMessage::Marked(*decision, self.replica.partition());
+                deliveries.ready.extend(is_marked(&reply).then(|| Delivery::Transaction(Box::new(marked))));
+            }
             (None, reply) => deliveries.direct.push((token, reply)),
         }
     }
@@ -365,6 +382,13 @@ impl<W, L: 'static> Cell<W, L> {
                 self.remember(token, Waiting::Own(append));
                 self.input(now, Input::Produce { token, batch, acks: Acks::All, leader_epoch: Some(epoch) });
             }
+            Asked::Markers(decision, partitions) => {
+                let mark = |partition| {
+                    Delivery::Transaction(Box::new(TxnMessage::Mark(decision.clone(), partition)))
+                };
+                deliveries.ready.extend(partitions.into_iter().map(mark));
+            }
+            Asked::Send(message) => deliveries.ready.push(Delivery::Transaction(Box::new(message))),
             Asked::Answer(answer) => deliveries.ready.push(Delivery::Coordinated(answer)),
             Asked::Event(event) => deliveries.ready.push(Delivery::Event(event)),
             Asked::ReplayFailed(error) => deliveries.ready.push(Delivery::ReplayFailed(error)),

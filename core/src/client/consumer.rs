@@ -3,9 +3,9 @@
 //! No connection and no clock. The group's protocol is [`highwater_protocol::messages`]' classic one.
 
 use crate::batch::{self, BatchError, Record};
-use crate::ids::{LeaderEpoch, Offset, PartitionIndex};
+use crate::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by topic.
 pub type Assignment = BTreeMap<String, Vec<PartitionIndex>>;
@@ -75,14 +75,32 @@ pub struct Fetched {
 /// off by the size limit and is left for the next fetch. A batch whose sum is wrong is an error and nothing of it is
 /// told (the records before it are lost for this call; they come again with the next fetch).
 pub fn read(data: Bytes, position: Position) -> Result<Fetched, BatchError> {
+    read_committed(data, position, BTreeSet::new())
+}
+
+/// As [`read`], without the records of aborted transactions. The broker names each by its first offset and its producer.
+pub fn read_committed(
+    data: Bytes,
+    position: Position,
+    mut aborted: BTreeSet<(Offset, ProducerId)>,
+) -> Result<Fetched, BatchError> {
+    let mut skipped = BTreeSet::new();
     let mut fetched = Fetched { records: Vec::new(), position };
     for (header, batch) in batch::whole_batches(data) {
+        while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
+            skipped.extend(aborted.pop_first().map(|(_, producer)| producer));
+        }
+        if header.attributes.is_control() {
+            skipped.remove(&header.producer_id);
+        }
+        let is_aborted = header.attributes.is_transactional() && skipped.contains(&header.producer_id);
+
         let last = header.base_offset.plus(i64::from(header.last_offset_delta));
         if last >= fetched.position.offset {
             if !batch::crc_holds(&batch) {
                 return Err(BatchError::Crc { stated: header.crc });
             }
-            if !header.attributes.is_control() {
+            if !header.attributes.is_control() && !is_aborted {
                 for record in batch::records(&batch)? {
                     let record = record?;
                     if record.offset >= fetched.position.offset {

@@ -206,6 +206,7 @@ pub struct Accumulator {
     is_broken: bool,
     /// A record was given up, and nothing is sent after it.
     has_stopped: bool,
+    is_transactional: bool,
 }
 
 #[derive(Debug, Default)]
@@ -257,6 +258,15 @@ impl Accumulator {
             buffered_bytes: 0,
             is_broken: false,
             has_stopped: false,
+            is_transactional: false,
+        }
+    }
+
+    /// The producer of one transaction, which is lost with the first record that is given up.
+    pub fn of_transaction(settings: Settings, identity: (ProducerId, ProducerEpoch)) -> Self {
+        Self {
+            is_transactional: true,
+            ..Self::new(Settings { stops_at_failure: true, ..settings }, Some(identity))
         }
     }
 
@@ -285,6 +295,7 @@ impl Accumulator {
         let is_full = |open: &Unsent| open.builder.size_bytes() + size_bytes > self.settings.batch_bytes_max;
         if state.unsent.back().is_none_or(is_full) {
             let builder = Builder::new(self.settings.compression);
+            let builder = if self.is_transactional { builder.transactional() } else { builder };
             state.unsent.push_back(Unsent { builder, tokens: Vec::new(), since: now, size_bytes: 0 });
         }
         let open = state.unsent.back_mut().expect("just put there");

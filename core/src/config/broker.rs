@@ -112,6 +112,8 @@ pub struct BrokerConfig {
 
     /// `transaction.max.timeout.ms`
     pub transaction_timeout_ms_max: i32,
+    /// The topic of transactions and what is kept in it.
+    pub transactions: TransactionsConfig,
     /// `auto.leader.rebalance.enable`
     pub auto_leader_rebalance: bool,
     /// `leader.imbalance.check.interval.seconds`
@@ -163,6 +165,23 @@ pub struct OffsetsConfig {
     pub metadata_bytes_max: i32,
     /// `offsets.commit.timeout.ms`
     pub commit_timeout_ms: i32,
+}
+
+/// The topic of transactions and what is kept in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionsConfig {
+    /// `transaction.state.log.num.partitions`
+    pub topic_partitions: i32,
+    /// `transaction.state.log.replication.factor`, at most as many as there are brokers
+    pub topic_replication_factor: i16,
+    /// `transaction.state.log.segment.bytes`
+    pub topic_segment_bytes: i32,
+    /// `transaction.state.log.min.isr`
+    pub topic_insync_replicas_min: i32,
+    /// `transactional.id.expiration.ms`
+    pub id_expiration_ms: i32,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`
+    pub expiration_check_interval_ms: i32,
 }
 
 /// Over how many windows of which length a quota's rate is measured.
@@ -242,6 +261,7 @@ impl BrokerConfig {
             controller_quota_window: read
                 .window("controller.quota.window.num", "controller.quota.window.size.seconds"),
             transaction_timeout_ms_max: read.int("transaction.max.timeout.ms"),
+            transactions: TransactionsConfig::resolve(&read),
             auto_leader_rebalance: read.boolean("auto.leader.rebalance.enable"),
             leader_imbalance_check_interval_seconds: read.long("leader.imbalance.check.interval.seconds"),
             controlled_shutdown: read.boolean("controlled.shutdown.enable"),
@@ -280,6 +300,20 @@ impl GroupLimits {
             session_timeout_ms_max: read.int("group.max.session.timeout.ms"),
             initial_rebalance_delay_ms: read.int("group.initial.rebalance.delay.ms"),
             size_max: read.int("group.max.size"),
+        }
+    }
+}
+
+impl TransactionsConfig {
+    fn resolve(read: &Reader<'_>) -> Self {
+        Self {
+            topic_partitions: read.int("transaction.state.log.num.partitions"),
+            topic_replication_factor: read.short("transaction.state.log.replication.factor"),
+            topic_segment_bytes: read.int("transaction.state.log.segment.bytes"),
+            topic_insync_replicas_min: read.int("transaction.state.log.min.isr"),
+            id_expiration_ms: read.int("transactional.id.expiration.ms"),
+            expiration_check_interval_ms: read
+                .int("transaction.remove.expired.transaction.cleanup.interval.ms"),
         }
     }
 }

@@ -22,7 +22,10 @@ mod throttled;
 mod topic;
 mod value;
 
-pub use broker::{BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, OffsetsConfig, QuotaWindow};
+pub use broker::{
+    BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, OffsetsConfig, QuotaWindow,
+    TransactionsConfig,
+};
 pub use definition::{Class, Definition, Importance, Kind, Update, Valid};
 pub use layers::{ConfigMap, ConfigSource, Layers, Synonym, Value, client_metrics, client_metrics_synonyms};
 pub use schema::{BROKER, CLIENT_METRICS, GROUP, Schema, TOPIC, UnknownName};

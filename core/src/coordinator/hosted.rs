@@ -20,12 +20,13 @@ use std::fmt;
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 
+use super::transaction::{Decision, Enlist, TransactionCoordinator, TxnMessage};
 use super::{
     AppendId, Coordinator, CoordinatorShard, Effect, Input, LoadId, Logged, Producer, Record, ReplayError,
     ShardConfig,
 };
-use crate::batch::{self, BatchError, Builder, Codec, Content, ValidBatch};
-use crate::ids::{LeaderEpoch, Offset, Token};
+use crate::batch::{self, BatchError, Builder, Codec, Content, Marker, ValidBatch};
+use crate::ids::{LeaderEpoch, Offset, Sequence, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::replica::{ProduceError, Produced};
 use crate::time::{Instant, Now, Timestamp};
@@ -49,6 +50,10 @@ pub struct OwnAppend {
 pub enum Asked<H> {
     /// Append a batch, if the replica still leads in this epoch; [`Coordinators::appended`] wants the outcome.
     Append(OwnAppend, LeaderEpoch, ValidBatch),
+    /// Send the markers of a committed decision to these partitions.
+    Markers(Decision, Vec<TopicPartition>),
+    /// Pass a message on to the leader of another partition.
+    Send(TxnMessage),
     /// Pass an answer on.
     Answer(Answer<H>),
     /// Tell the operator.
@@ -61,6 +66,8 @@ impl<H> fmt::Debug for Asked<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Append(append, epoch, _) => f.debug_tuple("Append").field(append).field(epoch).finish(),
+            Self::Markers(decision, _) => decision.fmt(f),
+            Self::Send(message) => message.fmt(f),
             Self::Answer(_) => f.write_str("Answer"),
             Self::Event(event) => write!(f, "Event({event})"),
             Self::ReplayFailed(error) => f.debug_tuple("ReplayFailed").field(error).finish(),
@@ -114,14 +121,37 @@ impl<H: 'static> Coordinators<H> {
         request: C::Request,
         then: impl FnOnce(&mut H, C::Reply) + Send + 'static,
     ) {
+        self.ask::<C>(now, request, Box::new(|reply| Asked::Answer(Box::new(|host| then(host, reply)))));
+    }
+
+    /// Answers a request with an error, as its coordinator would.
+    pub fn refuse<C: Coordinator>(
+        &mut self,
+        request: C::Request,
+        error: ErrorCode,
+        then: impl FnOnce(&mut H, C::Reply) + Send + 'static,
+    ) {
+        let refusal = C::refuse(request, error);
+        self.own.push_back(Asked::Answer(Box::new(|host| then(host, refusal))));
+    }
+
+    /// Asks the transaction coordinator for the leader of a partition, who gets the answer by way of [`Asked::Send`].
+    pub fn enlist(&mut self, now: Now, enlist: Enlist) {
+        let (request, answer) = enlist.into_request();
+        self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
+    }
+
+    fn ask<C: Coordinator>(&mut self, now: Now, request: C::Request, then: Asker<C, H>) {
         let mut kinds = self.kinds.iter_mut();
         match kinds.find_map(|kind| kind.as_any_mut().downcast_mut::<Hosted<C, H>>()) {
-            Some(hosted) => hosted.request(now, request, Box::new(then)),
-            None => {
-                let refusal = C::refuse(request, ErrorCode::NotCoordinator);
-                self.own.push_back(Asked::Answer(Box::new(move |host| then(host, refusal))));
-            }
+            Some(hosted) => hosted.request(now, request, then),
+            None => self.own.push_back(then(C::refuse(request, ErrorCode::NotCoordinator))),
         }
+    }
+
+    /// The replica beside them has appended a marker, which ends at `end`.
+    pub fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
+        self.kinds.iter_mut().for_each(|kind| kind.see_marker(now, end, marker, producer));
     }
 
     /// The replica beside them has taken a step: in which epoch it leads now, if it does.
@@ -226,6 +256,7 @@ trait Kind<H>: fmt::Debug + Send {
     fn as_any_mut(&mut self) -> &mut dyn Any;
     fn is_own(&self, record_type: i16) -> bool;
     fn see_leadership(&mut self, now: Now, leads_in: Option<LeaderEpoch>);
+    fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer);
     fn next(&mut self, now: Now, high_watermark: Offset, coordinator: usize) -> Option<Asked<H>>;
     fn begin_reading(&mut self, reading: Reading) -> bool;
     fn load(&mut self, now: Now, reading: Reading, records: &[Logged]);
@@ -242,7 +273,7 @@ trait Kind<H>: fmt::Debug + Send {
 }
 
 /// Whoever asked.
-type Asker<C, H> = Box<dyn FnOnce(&mut H, <C as Coordinator>::Reply) + Send>;
+type Asker<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> Asked<H> + Send>;
 
 /// A shard with its outbox, and those who wait for its answers.
 struct Hosted<C: Coordinator, H> {
@@ -311,6 +342,10 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
         self.input(now, Input::Leads(leads_in));
     }
 
+    fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
+        self.input(now, Input::Marker { end, marker, producer });
+    }
+
     fn next(&mut self, now: Now, high_watermark: Offset, coordinator: usize) -> Option<Asked<H>> {
         if self.high_watermark != high_watermark {
             self.high_watermark = high_watermark;
@@ -323,11 +358,13 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
                 Effect::Append { id, epoch, records } => {
                     let count = i64::try_from(records.len()).expect("a batch counts its records in 32 bits");
                     let append = OwnAppend { coordinator, id, records: count };
-                    return Some(Asked::Append(append, epoch, batch_of(&records, now.wall)));
+                    let batch = batch_of(&records, self.shard.producer_of(id), now.wall);
+                    return Some(Asked::Append(append, epoch, batch));
                 }
+                Effect::Markers(decision, partitions) => return Some(Asked::Markers(decision, partitions)),
                 Effect::Reply { token, reply } => {
                     if let Some(then) = self.asking.remove(&token) {
-                        return Some(Asked::Answer(Box::new(move |host| then(host, reply))));
+                        return Some(then(reply));
                     }
                 }
                 Effect::Event(event) => return Some(Asked::Event(Box::new(event))),
@@ -425,8 +462,11 @@ pub fn replay_own<C: Coordinator>(durable: &mut C::Durable, logged: &Logged) -> 
 }
 
 /// A coordinator's records as one batch.
-fn batch_of(records: &[Record], now: Timestamp) -> ValidBatch {
+fn batch_of(records: &[Record], producer: Option<Producer>, now: Timestamp) -> ValidBatch {
     let mut builder = Builder::new(Codec::None);
+    if let Some(Producer { id, epoch }) = producer {
+        builder = builder.idempotent(id, epoch, Sequence(-1)).transactional();
+    }
     for record in records {
         builder.push(now, Some(&record.key), record.value.as_deref(), &[]);
     }
@@ -451,7 +491,7 @@ pub fn records_of(batches: &Bytes, from: Offset) -> Result<(Vec<Logged>, Offset)
                     found.extend(key.map(|key| Logged::Record(Record { key, value }, producer)));
                 }
             }
-            Content::Marker(marker) => found.push(Logged::Marker(marker, producer)),
+            Content::Marker(marker, _) => found.push(Logged::Marker(marker, producer)),
             Content::OtherControl => {}
         }
         next = header.next_offset();

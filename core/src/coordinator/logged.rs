@@ -5,7 +5,7 @@ use crate::batch::Marker;
 use crate::ids::{ProducerEpoch, ProducerId};
 
 /// The producer of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Producer {
     /// Its id.
     pub id: ProducerId,

@@ -19,8 +19,9 @@
 //! A [`CoordinatorShard`] runs these steps for one partition of the topic, beside the partition's replica. It knows
 //! nothing of groups, and a coordinator knows nothing of logs, offsets and epochs.
 //!
-//! The kinds are [`group`] for consumer groups and [`share_state`] for what share groups have read. [`registry`] says on
-//! which topic each of them lives. [`hosted`] has them side by side on one partition, and tells how to add a kind.
+//! The kinds are [`group`] for consumer groups, [`share_state`] for what share groups have read, and [`transaction`].
+//! [`registry`] says on which topic each of them lives.
+//! [`hosted`] has them side by side on one partition, and tells how to add a kind.
 
 pub mod group;
 pub mod hosted;
@@ -31,6 +32,7 @@ pub mod registry;
 mod shard;
 pub mod share_state;
 mod timers;
+pub mod transaction;
 
 use std::fmt::{Debug, Display};
 

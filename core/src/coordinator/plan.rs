@@ -1,7 +1,8 @@
 //! What a coordinator decided: records, replies, timer changes and events, in the order decided.
 
-use super::{Coordinator, Record};
-use crate::ids::Token;
+use super::transaction::Decision;
+use super::{Coordinator, Producer, Record};
+use crate::ids::{LeaderEpoch, Token, TopicPartition};
 use crate::time::Instant;
 
 /// When a planned reply may leave.
@@ -36,7 +37,10 @@ pub enum TimerChange<T> {
 /// The outcome of one decision. The shard carries it out as a whole.
 #[derive(Debug)]
 pub struct Plan<C: Coordinator> {
+    pub(super) epoch: LeaderEpoch,
     pub(super) records: Vec<Record>,
+    pub(super) producer: Option<Producer>,
+    pub(super) decisions: Vec<(Decision, Vec<TopicPartition>)>,
     pub(super) replies: Vec<PlannedReply<C::Reply>>,
     pub(super) timers: Vec<TimerChange<C::Timer>>,
     pub(super) events: Vec<C::Event>,
@@ -44,7 +48,15 @@ pub struct Plan<C: Coordinator> {
 
 impl<C: Coordinator> Default for Plan<C> {
     fn default() -> Self {
-        Self { records: Vec::new(), replies: Vec::new(), timers: Vec::new(), events: Vec::new() }
+        Self {
+            epoch: LeaderEpoch::NONE,
+            producer: None,
+            decisions: Vec::new(),
+            records: Vec::new(),
+            replies: Vec::new(),
+            timers: Vec::new(),
+            events: Vec::new(),
+        }
     }
 }
 
@@ -52,6 +64,21 @@ impl<C: Coordinator> Plan<C> {
     /// Adds a record. The records of one plan are appended as one batch, as long as they fit into one.
     pub fn append(&mut self, record: Record) {
         self.records.push(record);
+    }
+
+    /// Makes the records of this plan part of a producer's transaction.
+    pub const fn in_transaction_of(&mut self, producer: Producer) {
+        self.producer = Some(producer);
+    }
+
+    /// Has markers sent to these partitions, once all that is replayed so far is committed.
+    pub fn send_markers(&mut self, decision: Decision, partitions: Vec<TopicPartition>) {
+        self.decisions.push((decision, partitions));
+    }
+
+    /// The leader epoch in which the coordinator plans.
+    pub const fn epoch(&self) -> LeaderEpoch {
+        self.epoch
     }
 
     /// Answers at once.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::group::{GroupConfig, GroupCoordinator};
 use super::share_state::ShareStateCoordinator;
+use super::transaction::{TransactionConfig, TransactionCoordinator};
 use super::{Coordinators, ShardConfig, partition_for};
 use crate::config::BrokerConfig;
 use crate::ids::{BrokerId, TopicPartition};
@@ -16,6 +17,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The topic of what share groups have read.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
+/// The topic of transactional ids and their transactions.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The key types of FindCoordinator.
 pub mod key_type {
@@ -31,7 +35,7 @@ pub mod key_type {
 pub const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Coordinated(&OFFSETS),
     InternalTopic::Coordinated(&SHARE_STATE),
-    InternalTopic::Reserved("__transaction_state"),
+    InternalTopic::Coordinated(&TRANSACTIONS),
     InternalTopic::Open(REDRIVES_TOPIC),
 ];
 
@@ -66,6 +70,25 @@ pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
         settings
     },
     kinds: &[Kind::ShareState],
+};
+
+/// Where transactions are coordinated.
+pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
+    name: TRANSACTIONS_TOPIC,
+    key_type: key_type::TRANSACTION,
+    replication_factor_setting: "transaction.state.log.replication.factor",
+    settings: |BrokerConfig { transactions, .. }| {
+        let mut settings = TopicSettings::compacted(
+            transactions.topic_partitions,
+            transactions.topic_replication_factor,
+            transactions.topic_segment_bytes,
+        );
+        settings.configs.push(("min.insync.replicas", transactions.topic_insync_replicas_min.to_string()));
+        // A coordinator that lacks a decision would make another one.
+        settings.configs.push(("unclean.leader.election.enable", "false".to_owned()));
+        settings
+    },
+    kinds: &[Kind::Transaction],
 };
 
 /// A row of [`INTERNAL_TOPICS`].
@@ -171,6 +194,7 @@ impl TopicSettings {
 enum Kind {
     Group,
     ShareState,
+    Transaction,
 }
 
 /// What the coordinators of a topic are set to.
@@ -182,6 +206,8 @@ pub struct CoordinatorConfig {
     pub offsets_commit_timeout: Duration,
     /// The limits of consumer groups.
     pub group: GroupConfig,
+    /// The limits of transactions.
+    pub transaction: TransactionConfig,
 }
 
 /// The coordinators for a partition of this topic: none, unless the topic is internal.
@@ -192,7 +218,7 @@ pub fn coordinators_of<H: 'static>(
     let Some(InternalTopic::Coordinated(topic)) = InternalTopic::named(topic) else {
         return Coordinators::default();
     };
-    let CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group } = config();
+    let CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction } = config();
     let shard = ShardConfig { append_bytes_max, ..ShardConfig::default() };
     topic.kinds.iter().fold(Coordinators::default(), |hosted, kind| match kind {
         Kind::Group => {
@@ -200,6 +226,9 @@ pub fn coordinators_of<H: 'static>(
             hosted.with(GroupCoordinator::new(group.clone()), shard)
         }
         Kind::ShareState => hosted.with(ShareStateCoordinator, shard.clone()),
+        Kind::Transaction => {
+            hosted.with(TransactionCoordinator::new(transaction, append_bytes_max), shard.clone())
+        }
     })
 }
 

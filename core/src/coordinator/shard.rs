@@ -14,17 +14,19 @@
 //! The shard decides nothing about groups, and it knows no batch format: records are keys and values, and the shell
 //! reports their offsets.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
 use super::timers::Timers;
-use super::{Coordinator, Logged, Plan, Record, ReplayError, ReplyWhen, TimerChange, batch_bytes};
-use crate::guard;
-use crate::ids::{LeaderEpoch, Offset, Token};
+use super::transaction::Decision;
+use super::{Coordinator, Logged, Plan, Producer, Record, ReplayError, ReplyWhen, TimerChange, batch_bytes};
+use crate::batch::Marker;
+use crate::ids::{LeaderEpoch, Offset, ProducerId, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::time::{Instant, Now, Timestamp};
+use crate::{guard, planted};
 
 /// Names an append of this shard, over all its epochs: a late answer to an older append is known as such.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +98,16 @@ pub enum Input<C: Coordinator> {
     },
     /// The partition's high watermark moved.
     HighWatermark(Offset),
+    /// The replica has appended a marker. It is replayed once it is committed, perhaps behind later records: those are not of
+    /// its producer, so the order makes no difference.
+    Marker {
+        /// The offset behind it.
+        end: Offset,
+        /// Commit or abort.
+        marker: Marker,
+        /// Whose transaction it ends.
+        producer: Producer,
+    },
     /// Someone asks something.
     Request {
         /// Who waits for the answer.
@@ -122,6 +134,8 @@ pub enum Effect<C: Coordinator> {
         /// Never empty.
         records: Vec<Record>,
     },
+    /// Send the markers of a committed decision to these partitions.
+    Markers(Decision, Vec<TopicPartition>),
     /// Answer a request.
     Reply {
         /// Who waits.
@@ -157,6 +171,7 @@ struct Held<R> {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a shard has one role, and it is rarely moved")]
 enum Role<C: Coordinator> {
     Follower,
     Loading { epoch: LeaderEpoch, load: LoadId, durable: C::Durable },
@@ -178,6 +193,10 @@ struct Active<C: Coordinator> {
     /// Decided but not yet asked for: each entry fits into one batch.
     queue: VecDeque<(AppendId, Vec<Record>)>,
     in_flight: Option<AppendId>,
+    /// The appends that belong to a transaction, queued or in flight. Each is a batch of its own.
+    transactional: BTreeMap<AppendId, Producer>,
+    /// Decisions whose markers wait for the commit of an append.
+    decisions: VecDeque<(AppendId, Decision, Vec<TopicPartition>)>,
     /// In the log but not yet committed, with the end offset of each.
     appended: VecDeque<(AppendId, Offset)>,
     /// In the order of what they need, which is that of their deadlines, too.
@@ -192,6 +211,8 @@ pub struct CoordinatorShard<C: Coordinator> {
     high_watermark: Offset,
     append_last: AppendId,
     load_last: LoadId,
+    /// Markers of this leadership that are not replayed yet. They outlive a reload, which may not reach them.
+    markers: VecDeque<(Offset, Marker, Producer)>,
     role: Role<C>,
 }
 
@@ -204,6 +225,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             high_watermark: Offset::ZERO,
             append_last: AppendId(0),
             load_last: LoadId(0),
+            markers: VecDeque::new(),
             role: Role::Follower,
         }
     }
@@ -228,9 +250,24 @@ impl<C: Coordinator> CoordinatorShard<C> {
         self.active().map(|active| &active.volatile)
     }
 
-    /// Whether every decision is in the log, committed or not.
+    /// Whether every decision is in the log, committed or not, and every marker of the log is replayed.
     pub fn is_settled(&self) -> bool {
-        self.active().is_some_and(|active| active.in_flight.is_none())
+        self.markers.is_empty() && self.active().is_some_and(|active| active.in_flight.is_none())
+    }
+
+    /// The producer whose transaction an [`Effect::Append`] belongs to.
+    pub fn producer_of(&self, append: AppendId) -> Option<Producer> {
+        self.active()?.transactional.get(&append).copied()
+    }
+
+    /// Whether records of this producer are on their way into the log. Its marker must not overtake them.
+    pub fn appends_for(&self, id: ProducerId) -> bool {
+        self.active().is_some_and(|active| active.transactional.values().any(|producer| producer.id == id))
+    }
+
+    /// Whether a marker of this producer is not replayed yet. Its next records must not overtake that.
+    pub fn awaits_marker_of(&self, id: ProducerId) -> bool {
+        self.markers.iter().any(|(.., producer)| producer.id == id)
     }
 
     /// How many replies wait for the high watermark.
@@ -261,7 +298,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
     fn request(&mut self, now: Now, token: Token, request: C::Request, out: &mut Outbox<Effect<C>>) {
         // OF-04: an answer from a half-read log tells a consumer that it has no offset
         let loaded = guard!(CoordinatorLoaded, matches!(self.role, Role::Active(_)));
-        let mut plan = Plan::default();
+        let mut plan = Plan { epoch: self.leads_in().unwrap_or(LeaderEpoch::NONE), ..Plan::default() };
         let error = match &mut self.role {
             Role::Active(Active { volatile, durable, .. }) => {
                 self.coordinator.plan(now, volatile, durable, token, request, &mut plan);
@@ -295,13 +332,21 @@ impl<C: Coordinator> CoordinatorShard<C> {
             }
         }
         for record in &plan.records {
-            let replayed = C::replay(&mut active.durable, Logged::plain(record));
+            let replayed = C::replay(&mut active.durable, Logged::Record(record, plan.producer));
             assert_eq!(replayed, Ok(()), "a coordinator replays what it decided");
         }
         for records in split(plan.records, self.config.append_bytes_max) {
             self.append_last.0 += 1;
             active.replayed = self.append_last;
             active.queue.push_back((self.append_last, records));
+            active.transactional.extend(plan.producer.map(|producer| (self.append_last, producer)));
+        }
+        for (decision, partitions) in plan.decisions {
+            if guard!(MarkerAfterDecision, active.committed == active.replayed) {
+                out.push(Effect::Markers(decision, partitions));
+            } else if active.decisions.iter().all(|(_, waiting, _)| *waiting != decision) {
+                active.decisions.push_back((active.replayed, decision, partitions));
+            }
         }
         for planned in plan.replies {
             if planned.when == ReplyWhen::Now || active.committed == active.replayed {
@@ -323,6 +368,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             return;
         }
         self.drop_state(ErrorCode::NotCoordinator, ErrorCode::NotCoordinator, out);
+        self.markers.clear();
         if let Some(epoch) = epoch {
             self.load(epoch, out);
         }
@@ -360,7 +406,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
         // what was read counts as an append of its own: it may lie above the high watermark
         let committed = self.append_last;
         self.append_last.0 += 1;
-        let mut plan = Plan::default();
+        let mut plan = Plan { epoch, ..Plan::default() };
         let volatile = self.coordinator.start(now, &durable, &mut plan);
         self.role = Role::Active(Active {
             epoch,
@@ -371,6 +417,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
             committed,
             queue: VecDeque::new(),
             in_flight: None,
+            transactional: BTreeMap::new(),
+            decisions: VecDeque::new(),
             appended: VecDeque::from([(self.append_last, end)]),
             held: VecDeque::new(),
         });
@@ -392,6 +440,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             return;
         }
         active.in_flight = None;
+        active.transactional.remove(&id);
         active.appended.push_back((id, end));
         active.append_next(self.config.append_bytes_max, out);
         self.commit(out);
@@ -415,6 +464,17 @@ impl<C: Coordinator> CoordinatorShard<C> {
         {
             active.committed = *id;
             active.appended.pop_front();
+        }
+        while let Some((_, marker, producer)) = self.markers.pop_front_if(|(end, ..)| {
+            *end <= planted!(MarkerApplied, self.high_watermark.plus(-1), self.high_watermark)
+        }) {
+            let replayed = C::replay(&mut active.durable, Logged::Marker(marker, producer));
+            assert_eq!(replayed, Ok(()), "a marker has nothing that could be malformed");
+        }
+        while let Some((_, decision, partitions)) =
+            active.decisions.pop_front_if(|(needs, ..)| *needs <= active.committed)
+        {
+            out.push(Effect::Markers(decision, partitions));
         }
         while let Some(held) = active.held.front()
             && held.needs <= active.committed
@@ -454,9 +514,12 @@ impl<C: Coordinator> Active<C> {
         }
         let Some((mut id, mut records)) = self.queue.pop_front() else { return };
         let mut bytes = batch_bytes(&records);
-        while let Some((_, more)) = self.queue.front() {
+        while let Some((next, more)) = self.queue.front() {
             bytes += more.iter().map(Record::bytes).sum::<usize>();
-            if bytes > bytes_max {
+            if bytes > bytes_max
+                || self.transactional.contains_key(&id)
+                || self.transactional.contains_key(next)
+            {
                 break;
             }
             let (next, more) = self.queue.pop_front().expect("the front was looked at");
@@ -484,6 +547,7 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
                 self.high_watermark = offset;
                 self.commit(out);
             }
+            Input::Marker { end, marker, producer } => self.markers.push_back((end, marker, producer)),
             Input::Request { token, request } => self.request(now, token, request, out),
         }
     }
@@ -498,7 +562,7 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
         for _ in 0..self.timers_len() {
             let Role::Active(active) = &mut self.role else { break };
             let Some(timer) = active.timers.pop_due(now.mono) else { break };
-            let mut plan = Plan::default();
+            let mut plan = Plan { epoch: active.epoch, ..Plan::default() };
             self.coordinator.plan_timeout(now, &mut active.volatile, &active.durable, timer, &mut plan);
             self.carry_out(now, plan, out);
         }

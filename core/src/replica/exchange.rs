@@ -10,6 +10,7 @@ use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::time::Timestamp;
+use std::collections::BTreeSet;
 
 /// When a produce request is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +128,8 @@ pub enum Input {
         /// The token of a produce, a deletion or a watch.
         token: Token,
     },
+    /// Compaction found no records of the transactions whose markers have these offsets.
+    Cleaned(BTreeSet<Offset>),
     /// The topic's configuration changed.
     Configure(Settings),
     /// Which replicas' brokers are fenced or about to stop now, as far as is committed.
@@ -361,6 +364,12 @@ impl From<SequenceError> for ProduceError {
                 code: ErrorCode::InvalidProducerEpoch,
                 message: format!("epoch {epoch} of the producer has ended: its newest is {newest}"),
             },
+            SequenceError::InTransaction => Self {
+                code: ErrorCode::InvalidTxnState,
+                message: "the producer has an open transaction here, and the batch is not part of it"
+                    .to_owned(),
+            },
+            SequenceError::StaleCoordinator => ErrorCode::TransactionCoordinatorFenced.into(),
             SequenceError::OutOfOrder { base_sequence, last_sequence } => Self {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 message: format!("sequence {base_sequence} does not follow {last_sequence}"),

@@ -164,8 +164,7 @@ impl Replica {
             let header = batch.header;
             let assigned = self.epochs.assign(header.leader_epoch, header.base_offset.max(self.log.start));
             assert!(assigned, "check_batches saw rising epochs");
-            self.producers.observe(&header, batch.content);
-            self.note_producer(now, &header);
+            self.note_producer(now, &batch);
             self.log.next = header.next_offset();
             self.log.unflushed_since.get_or_insert(now.mono);
             out.push(Effect::Append(batch));
@@ -243,12 +242,14 @@ impl Replica {
         (self.log.flushed, self.log.flush_asked) = (at, at);
         // KAFKA-9491: without this the high watermark would lie outside of the log.
         self.high_watermark = at;
+        self.ending.commit(at);
         self.wake_all(out);
     }
 
     fn set_end(&mut self, end: Offset) {
         self.log.end = end;
         self.log.next = end;
+        self.ending.truncate_end(end);
         self.log.flushed = self.log.flushed.min(end);
         // A flush that was under way says nothing about a log that was cut meanwhile: what is left is asked for again
         // once the cut is done, or nobody would ever hear that it is on the device.

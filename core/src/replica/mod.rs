@@ -35,6 +35,7 @@ mod queries;
 mod recovery;
 mod session;
 mod settings;
+mod transactions;
 
 pub use damage::{LostOffsets, LostRange};
 pub use epochs::{EpochEnd, EpochStart, Epochs};
@@ -55,8 +56,9 @@ pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffse
 pub use recovery::{CorruptLog, Recovered, Recovery};
 pub use session::{ReplicaSession, SessionConfig, SessionRefusal};
 pub use settings::Settings;
+pub use transactions::{Aborted, AbortedBatches, AbortedIndex};
 
-use crate::batch::{BatchHeader, StampedBatch, TimestampType, ValidBatch, stamp};
+use crate::batch::{Content, StampedBatch, TimestampType, ValidBatch, stamp};
 use crate::error_code::ErrorCode;
 use crate::fetch::Watches;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token, TopicPartition};
@@ -65,6 +67,7 @@ use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 use producers::Verdict;
 use std::time::Duration;
+use transactions::Ending;
 
 /// How often silent producers are looked for, as Kafka's `producer.id.expiration.check.interval.ms`.
 const PRODUCER_EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
@@ -147,6 +150,7 @@ pub struct Replica {
     epochs: Epochs,
     producers: Producers,
     producers_expire_at: Option<Instant>,
+    ending: Ending,
     watches: Watches,
     lost: LostOffsets,
     role: Role,
@@ -179,6 +183,7 @@ impl Replica {
             epochs,
             producers,
             producers_expire_at: None,
+            ending: Ending::default(),
             watches: Watches::default(),
             lost: LostOffsets::default(),
             role: Role::Offline(Offline::Starting),
@@ -301,6 +306,7 @@ impl Replica {
 
     /// Wakes whom the high watermark has passed.
     fn wake_readers(&mut self, out: &mut Outbox<Effect>) {
+        self.ending.commit(self.high_watermark);
         let (committed, stable) = (self.high_watermark, self.last_stable_offset());
         self.watches.advance(committed, stable, |token| out.push(Effect::Wake { token }));
     }
@@ -347,7 +353,13 @@ impl Replica {
         if request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings)) {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
-        if let Verdict::Duplicate(first) = self.producers.check(batch.header())? {
+        let verdict = match Content::of(batch.header(), batch.bytes()) {
+            Content::Marker(_, coordinator_epoch) => {
+                self.producers.check_marker(batch.header(), coordinator_epoch)
+            }
+            Content::Records | Content::OtherControl => self.producers.check(batch.header()),
+        };
+        if let Verdict::Duplicate(first) = verdict? {
             let answer = Produced {
                 base_offset: first.base_offset,
                 log_append_time: first.timestamp,
@@ -362,8 +374,7 @@ impl Replica {
         let stamped = stamp(batch, base_offset, leader_epoch, log_append_time);
         self.log.next = stamped.header.next_offset();
         self.log.unflushed_since.get_or_insert(now.mono);
-        self.producers.observe(&stamped.header, stamped.content);
-        self.note_producer(now, &stamped.header);
+        self.note_producer(now, &stamped);
         let answer = Produced {
             base_offset,
             log_append_time: log_append_time.unwrap_or(Timestamp::NONE),
@@ -373,9 +384,12 @@ impl Replica {
         Ok(Admitted { end: self.log.next, answer, stamped: Some(stamped) })
     }
 
-    /// Producers that were seen are looked through for silent ones from time to time.
-    fn note_producer(&mut self, now: Now, batch: &BatchHeader) {
-        if batch.has_producer_id() {
+    /// Shows a new batch to the producer state, which is looked through for silent producers from time to time.
+    fn note_producer(&mut self, now: Now, batch: &StampedBatch) {
+        if let Some(ended) = self.producers.observe(&batch.header, batch.content) {
+            self.ending.push(ended);
+        }
+        if batch.header.has_producer_id() {
             self.producers_expire_at.get_or_insert(now.mono + PRODUCER_EXPIRY_INTERVAL);
         }
     }
@@ -481,6 +495,7 @@ impl Replica {
         if to > self.log.start {
             self.log.start = to;
             self.epochs.truncate_start(to);
+            self.producers.aborted_mut().truncate_start(to);
             out.push(Effect::AdvanceLogStart { to });
             self.watches.wake_all(|token| out.push(Effect::Wake { token }));
         }
@@ -631,6 +646,7 @@ impl Machine for Replica {
             }
             Input::Watch { token, beyond, isolation } => self.watch(token, beyond, isolation, out),
             Input::Forget { token } => self.forget(token),
+            Input::Cleaned(markers) => self.producers.aborted_mut().remove(&markers),
             Input::Inactive(brokers) => {
                 if let Role::Leader(leader) = &mut self.role {
                     leader.isr.inactive = brokers;

@@ -4,9 +4,10 @@
 //! It follows from the batches in the log alone. So every replica has the same, and a snapshot with the records behind
 //! it gives what reading the whole log would give. Only the leader checks new batches against it.
 
-use crate::batch::{BatchHeader, Content, Marker};
+use super::transactions::{Aborted, AbortedIndex};
+use crate::batch::{BatchHeader, Content, Marker, Serial};
 use crate::guard;
-use crate::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
+use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,6 +82,19 @@ pub enum SequenceError {
         /// The last sequence of the batch before; −1 if the session is new.
         last_sequence: Sequence,
     },
+    /// A batch outside of a transaction, while its producer has one open: INVALID_TXN_STATE.
+    InTransaction,
+    /// A marker of a coordinator that was replaced: TRANSACTION_COORDINATOR_FENCED.
+    StaleCoordinator,
+}
+
+/// The newest marker of a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastMarker {
+    /// Where it lies.
+    pub offset: Offset,
+    /// Who wrote it, and for which transaction.
+    pub serial: Serial,
 }
 
 /// A transaction that a marker has ended.
@@ -102,9 +116,11 @@ pub struct Producers {
     producers: BTreeMap<ProducerId, Producer>,
     /// The first offsets of all open transactions: each fetch asks for the least, however many producers there are.
     open: BTreeSet<Offset>,
+    markers: BTreeMap<ProducerId, LastMarker>,
+    aborted: AbortedIndex,
 }
 
-/// The version of [`Producers::snapshot`]'s bytes.
+/// The version of [`Producers::snapshot`]'s bytes. Markers follow the [`Snapshot`], if there are any.
 const SNAPSHOT_VERSION: u8 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -152,17 +168,31 @@ impl Producers {
             return Ok(Verdict::Append);
         };
         let (epoch, base_sequence) = (batch.producer_epoch, batch.base_sequence);
-        if epoch == known.epoch {
+        // Markers and a group's offsets come from brokers, which number no records.
+        let is_numbered = !batch.attributes.is_control() && base_sequence >= Sequence(0);
+        if epoch == known.epoch && is_numbered {
             let again = known
                 .batches
                 .iter()
                 .find(|b| b.base_sequence == base_sequence && b.last_sequence == batch.last_sequence());
-            if let Some(again) = again {
+            let is_current = |again: &&RetainedBatch| {
+                let marker = self.last_marker(batch.producer_id);
+                marker.is_none_or(|marker| {
+                    guard!(DuplicateOfThisTransaction, marker.offset < again.base_offset)
+                })
+            };
+            if let Some(again) = again.filter(is_current) {
                 return Ok(Verdict::Duplicate(*again));
             }
         }
         if !guard!(ProducerEpochNotStale, epoch >= known.epoch) {
             return Err(SequenceError::StaleEpoch { epoch, newest: known.epoch });
+        }
+        if !is_numbered {
+            return Ok(Verdict::Append);
+        }
+        if known.open_transaction.is_some() && !batch.attributes.is_transactional() {
+            return Err(SequenceError::InTransaction);
         }
         // an epoch that a marker began has no batch yet: it, too, starts at 0
         let last_sequence = if epoch == known.epoch { known.last_sequence() } else { Sequence(-1) };
@@ -171,6 +201,58 @@ impl Producers {
             return Err(SequenceError::OutOfOrder { base_sequence, last_sequence });
         }
         Ok(Verdict::Append)
+    }
+
+    /// What to do with a marker. Its coordinator sends it until it hears an answer, so a copy may come at any time.
+    pub fn check_marker(
+        &self,
+        batch: &BatchHeader,
+        coordinator_epoch: LeaderEpoch,
+    ) -> Result<Verdict, SequenceError> {
+        self.check(batch)?;
+        let Some(last) = self.last_marker(batch.producer_id) else { return Ok(Verdict::Append) };
+        if !guard!(MarkerCoordinatorEpoch, coordinator_epoch >= last.serial.coordinator_epoch) {
+            return Err(SequenceError::StaleCoordinator);
+        }
+        let serial = Serial { coordinator_epoch, number: batch.base_sequence };
+        if coordinator_epoch != last.serial.coordinator_epoch
+            || guard!(MarkerOnce, serial.follows(last.serial))
+        {
+            return Ok(Verdict::Append);
+        }
+        Ok(Verdict::Duplicate(RetainedBatch {
+            base_sequence: serial.number,
+            last_sequence: serial.number,
+            base_offset: last.offset,
+            last_offset: last.offset,
+            timestamp: Timestamp::NONE,
+        }))
+    }
+
+    /// One producer.
+    pub fn get(&self, id: ProducerId) -> Option<&Producer> {
+        self.producers.get(&id)
+    }
+
+    /// The newest marker of a producer.
+    pub fn last_marker(&self, id: ProducerId) -> Option<LastMarker> {
+        self.markers.get(&id).copied()
+    }
+
+    /// The last offsets of the batches from which this state follows. Compaction keeps them.
+    pub fn last_offsets(&self) -> impl Iterator<Item = Offset> {
+        let markers = self.markers.values().map(|marker| marker.offset);
+        self.producers.values().filter_map(Producer::last_offset).chain(markers)
+    }
+
+    /// The aborted transactions of the log. A [snapshot](Producers::snapshot) leaves them out.
+    pub const fn aborted(&self) -> &AbortedIndex {
+        &self.aborted
+    }
+
+    /// The same, to put them back beside a snapshot.
+    pub const fn aborted_mut(&mut self) -> &mut AbortedIndex {
+        &mut self.aborted
     }
 
     /// Takes note of a batch of the log. The batches must come in the order of the log, each once.
@@ -192,11 +274,8 @@ impl Producers {
         }
         producer.last_timestamp = batch.max_timestamp;
         if content != Content::Records {
-            let first_offset = producer.open_transaction.take()?;
-            self.open.remove(&first_offset);
-            let Content::Marker(marker) = content else { return None };
-            let (producer_id, last_offset) = (batch.producer_id, batch.last_offset());
-            return Some(EndedTransaction { producer_id, first_offset, last_offset, marker });
+            let first_offset = producer.open_transaction.take();
+            return self.observe_end(batch, content, first_offset);
         }
         if batch.attributes.is_transactional() && producer.open_transaction.is_none() {
             producer.open_transaction = Some(batch.base_offset);
@@ -215,10 +294,32 @@ impl Producers {
         None
     }
 
+    fn observe_end(
+        &mut self,
+        batch: &BatchHeader,
+        content: Content,
+        first_offset: Option<Offset>,
+    ) -> Option<EndedTransaction> {
+        if let Some(first_offset) = first_offset {
+            self.open.remove(&first_offset);
+        }
+        let Content::Marker(marker, coordinator_epoch) = content else { return None };
+        let (producer_id, last_offset) = (batch.producer_id, batch.last_offset());
+        let serial = Serial { coordinator_epoch, number: batch.base_sequence };
+        self.markers.insert(producer_id, LastMarker { offset: last_offset, serial });
+        let first_offset = first_offset?;
+        if marker == Marker::Abort {
+            let stable_offset = self.first_unstable_offset().unwrap_or(batch.next_offset());
+            self.aborted.push(Aborted { producer_id, first_offset, last_offset, stable_offset });
+        }
+        Some(EndedTransaction { producer_id, first_offset, last_offset, marker })
+    }
+
     /// Whether what lies at or behind `offset` has left a mark here. Else a log cut there has the same producers.
     pub fn wrote_at_or_behind(&self, offset: Offset) -> bool {
-        // a marker leaves no batch: with a transaction closed, or an epoch begun by one, the log is to be asked
-        self.producers.values().any(|producer| producer.last_offset().is_none_or(|last| last >= offset))
+        // The producer of an aborted transaction may have expired.
+        self.last_offsets().any(|last| last >= offset)
+            || !self.aborted.marked_within(offset, Offset(i64::MAX)).is_empty()
     }
 
     /// The first offset of the oldest open transaction.
@@ -232,26 +333,34 @@ impl Producers {
         self.producers.retain(|_, producer| {
             producer.open_transaction.is_some() || now.ms_since(producer.last_timestamp) < expiration_ms
         });
+        self.markers.retain(|id, _| self.producers.contains_key(id));
     }
 
     /// The state as bytes; `end` is the offset behind the last batch observed.
     pub fn snapshot(&self, end: Offset) -> Vec<u8> {
         let producers = self.producers.iter().map(|(id, producer)| (*id, producer.clone())).collect();
-        postcard::to_extend(&Snapshot { end, producers }, vec![SNAPSHOT_VERSION])
-            .expect("numbers and lists in memory always serialize")
+        let mut bytes = postcard::to_extend(&Snapshot { end, producers }, vec![SNAPSHOT_VERSION]);
+        if !self.markers.is_empty() {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&self.markers, bytes));
+        }
+        bytes.expect("numbers and lists in memory always serialize")
     }
 
     /// The state that [`Producers::snapshot`] wrote, and the offset from which batches are still to be observed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<(Self, Offset), SnapshotError> {
         let [SNAPSHOT_VERSION, body @ ..] = bytes else { return Err(SnapshotError) };
         let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body).map_err(|_| SnapshotError)?;
+        let (markers, rest) = match postcard::take_from_bytes::<BTreeMap<_, _>>(rest) {
+            Ok((markers, rest)) if !markers.is_empty() => (markers, rest),
+            _ => (BTreeMap::new(), rest),
+        };
         let lists_fit = snapshot.producers.iter().all(|(_, p)| p.batches.len() <= RETAINED_BATCHES_MAX);
         if !rest.is_empty() || !lists_fit {
             return Err(SnapshotError);
         }
         let producers: BTreeMap<_, _> = snapshot.producers.into_iter().collect();
         let open = producers.values().filter_map(|producer| producer.open_transaction).collect();
-        Ok((Self { producers, open }, snapshot.end))
+        Ok((Self { producers, open, markers, aborted: AbortedIndex::default() }, snapshot.end))
     }
 
     /// Panics if a producer's batches contradict each other.

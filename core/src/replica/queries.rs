@@ -3,7 +3,7 @@
 use super::epochs::EpochEnd;
 use super::leader::HighWatermark;
 use super::producers::Producers;
-use super::{Epochs, FetchOutcome, FollowerFetch, Replica, Role, Settings, isr};
+use super::{Aborted, Epochs, FetchOutcome, FollowerFetch, Replica, Role, Settings, isr};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use crate::time::Timestamp;
@@ -17,6 +17,13 @@ pub enum Isolation {
     ReadUncommitted,
     /// Nothing of transactions that are open: everything below the last stable offset.
     ReadCommitted,
+}
+
+impl Isolation {
+    /// Its number in requests.
+    pub const fn level(self) -> i8 {
+        self as i8
+    }
 }
 
 /// Where a consumer wants to read, and what it knows of the partition.
@@ -89,6 +96,8 @@ pub struct ActiveProducer {
     pub last_timestamp: Timestamp,
     /// Where its open transaction begins, −1 if none is open.
     pub transaction_start: Offset,
+    /// The coordinator that wrote its last marker, −1 if there is none.
+    pub coordinator_epoch: LeaderEpoch,
 }
 
 /// ListOffsets' special timestamps.
@@ -151,8 +160,24 @@ impl Replica {
 
     /// The end of what a read_committed consumer may see: no transaction below it is open.
     pub fn last_stable_offset(&self) -> Offset {
-        let unstable = self.producers.first_unstable_offset();
-        unstable.map_or(self.high_watermark, |first| first.min(self.high_watermark))
+        let open = planted!(StableBeforeOpen, None, self.producers.first_unstable_offset());
+        let unstable = open.into_iter().chain(self.ending.first_offset());
+        // Retention may have taken the beginning of an open transaction.
+        unstable.map(|first| first.max(self.log.start)).fold(self.high_watermark, Offset::min)
+    }
+
+    /// Where a read within these bounds ends, and the aborted transactions that the reader has to skip.
+    pub fn aborted_for(&self, from: FetchFrom, bounds: &FetchBounds) -> (Offset, Vec<Aborted>) {
+        if from.isolation == Isolation::ReadUncommitted {
+            return (bounds.end, Vec::new());
+        }
+        let end = self.producers.aborted().read_end(from.offset, bounds.end);
+        (end, self.producers.aborted().within(from.offset, end))
+    }
+
+    /// The offset that the next batch gets.
+    pub const fn next_offset(&self) -> Offset {
+        self.log.next
     }
 
     /// The epoch index.
@@ -239,7 +264,9 @@ impl Replica {
     /// The readable end, once the high watermark has caught up with the leader's epoch (KIP-207).
     fn known_end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match &self.role {
-            Role::Leader(leader) if leader.high_watermark == HighWatermark::Unknown => {
+            Role::Leader(leader)
+                if !guard!(LatestOffsetKnown, leader.high_watermark != HighWatermark::Unknown) =>
+            {
                 Err(ErrorCode::OffsetNotAvailable)
             }
             _ => Ok(self.readable_end(isolation)),
@@ -265,6 +292,10 @@ impl Replica {
             last_sequence: producer.last_sequence(),
             last_timestamp: producer.last_timestamp,
             transaction_start: producer.open_transaction.unwrap_or(Offset(-1)),
+            coordinator_epoch: self
+                .producers
+                .last_marker(id)
+                .map_or(LeaderEpoch::NONE, |marker| marker.serial.coordinator_epoch),
         });
         Ok(active.collect())
     }

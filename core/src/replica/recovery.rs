@@ -105,7 +105,8 @@ impl Recovery {
 
     /// What a replica starts from. `high_watermark` is the checkpoint, `flushed` what the log knows to be safe.
     pub fn finish(self, flushed: Offset, high_watermark: Offset) -> Recovered {
-        let Self { log_start, log_end, mut epochs, producers, .. } = self;
+        let Self { log_start, log_end, mut epochs, mut producers, .. } = self;
+        producers.aborted_mut().truncate_start(log_start);
         epochs.truncate_start(log_start);
         Recovered { log_start, log_end, flushed: flushed.min(log_end), high_watermark, epochs, producers }
     }

@@ -54,11 +54,13 @@ pub enum FrameKind {
     ShareState = 8,
     /// The answer of whoever keeps it.
     ShareStateReply = 9,
+    /// A message between the coordinator of a transaction and the leader of one of its partitions.
+    Transaction = 10,
 }
 
 impl FrameKind {
     /// Every kind that handlers see.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -68,6 +70,7 @@ impl FrameKind {
         Self::ForwardReply,
         Self::ShareState,
         Self::ShareStateReply,
+        Self::Transaction,
     ];
 
     /// The kind of a code, if this build knows it.
@@ -83,6 +86,7 @@ impl FrameKind {
             7 => Self::ForwardReply,
             8 => Self::ShareState,
             9 => Self::ShareStateReply,
+            10 => Self::Transaction,
             _ => return None,
         })
     }
@@ -105,6 +109,7 @@ impl FrameKind {
             Self::ForwardReply => "forward_reply",
             Self::ShareState => "share_state",
             Self::ShareStateReply => "share_state_reply",
+            Self::Transaction => "transaction",
         }
     }
 }

@@ -128,6 +128,7 @@ impl Shard {
 fn told(out: &mut Outbox<Effect<Adder>>) -> Vec<String> {
     let line = |effect: Effect<Adder>| match effect {
         Effect::Load { load } => format!("load {}", load.0),
+        Effect::Markers(..) => panic!("it coordinates no transactions"),
         Effect::Append { id, epoch, records } => {
             assert_eq!(epoch, EPOCH);
             format!("append {}: {} records", id.0, records.len())

@@ -125,6 +125,7 @@ impl Host {
                     };
                     self.coordinators.appended(NOW, append, Ok(produced));
                 }
+                Asked::Markers(..) | Asked::Send(_) => panic!("they coordinate no transactions"),
                 Asked::Answer(answer) => answer(&mut self.answers),
                 Asked::Event(_) => {}
                 Asked::ReplayFailed(error) => self.failures.push(error),

@@ -70,6 +70,7 @@ impl World {
                             },
                         ]);
                     }
+                    Effect::Markers(..) => panic!("it coordinates no transactions"),
                     Effect::Append { id, records, .. } => {
                         self.log.extend(records);
                         let end = Offset(self.log.len() as i64);

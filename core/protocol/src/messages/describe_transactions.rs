@@ -27,6 +27,9 @@ pub struct DescribeTransactionsResponseTransactionState {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub topics: Vec<DescribeTransactionsResponseTopicData>,
+    /// Ours: the `client.id` and the address of the producer.
+    #[kafka(tag = 10000, tagged = "0+")]
+    pub client: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]

@@ -1,10 +1,10 @@
-//! TxnOffsetCommit (28): a group's progress within a transaction (KIP-98, KIP-447).
+//! TxnOffsetCommit (28): a group's progress within a transaction (KIP-98, KIP-447, KIP-1319).
 
-use crate::{ErrorCode, Message};
+use crate::{ErrorCode, Message, Uuid};
 
 /// Offsets to commit with a transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
-#[kafka(key = TxnOffsetCommit, versions = "0-5", flexible = "3+", response = TxnOffsetCommitResponse)]
+#[kafka(key = TxnOffsetCommit, versions = "0-6", flexible = "3+", response = TxnOffsetCommitResponse)]
 pub struct TxnOffsetCommitRequest {
     pub transactional_id: String,
     pub group_id: String,
@@ -21,7 +21,10 @@ pub struct TxnOffsetCommitRequest {
 
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct TxnOffsetCommitRequestTopic {
+    #[kafka(versions = "0-5")]
     pub name: String,
+    #[kafka(versions = "6+")]
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
 }
 
@@ -37,7 +40,7 @@ pub struct TxnOffsetCommitRequestPartition {
 
 /// What became of each.
 #[derive(Clone, Debug, PartialEq, Message)]
-#[kafka(versions = "0-5", flexible = "3+")]
+#[kafka(versions = "0-6", flexible = "3+")]
 pub struct TxnOffsetCommitResponse {
     pub throttle_time_ms: i32,
     pub topics: Vec<TxnOffsetCommitResponseTopic>,
@@ -45,7 +48,10 @@ pub struct TxnOffsetCommitResponse {
 
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct TxnOffsetCommitResponseTopic {
+    #[kafka(versions = "0-5")]
     pub name: String,
+    #[kafka(versions = "6+")]
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
 }
 

@@ -77,7 +77,7 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
         .collect();
-    // read from a running Apache Kafka 4.3.1
+    // read from a running Apache Kafka 4.3.1; version 6 of TxnOffsetCommit came with 4.4
     let mut kafka = vec![
         (0, 0, 13),
         (1, 4, 18),
@@ -102,7 +102,10 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
         (24, 0, 5),
         (25, 0, 4),
         (26, 0, 5),
-        (28, 0, 5),
+        (27, 1, 2),
+        (28, 0, 6),
+        (65, 0, 0),
+        (66, 0, 2),
         (29, 1, 3),
         (30, 1, 3),
         (31, 1, 3),

@@ -30,6 +30,7 @@ use groups::{Group, Groups};
 use share::ShareGroup;
 
 pub use config::GroupConfig;
+pub use offsets::pending::PendingOffsets;
 pub use questions::{GroupReply, GroupRequest};
 pub use state::{GroupDurable, TopicOffsets};
 
@@ -247,8 +248,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn replay(durable: &mut GroupDurable, logged: Logged<&Record>) -> Result<(), ReplayError> {
-        // No request commits offsets in a transaction yet, so a marker has nothing to end.
-        logged.record().map_or(Ok(()), |record| durable.replay(record))
+        durable.replay(logged)
     }
 
     fn start(&self, now: Now, durable: &GroupDurable, plan: &mut Plan<Self>) -> GroupVolatile {
@@ -260,7 +260,9 @@ impl Coordinator for GroupCoordinator {
         for (group_id, value) in &durable.groups {
             groups.get_or_create(group_id, || ClassicGroup::from_record(group_id, value));
         }
-        for group_id in durable.offsets.keys() {
+        for group_id in
+            durable.offsets.keys().chain(durable.pending.newest().map(|((group_id, ..), _)| group_id))
+        {
             groups.get_or_create(group_id, || ClassicGroup::new(group_id));
         }
         let mut turn = Turn { config: &self.config, now, durable, plan };
@@ -295,6 +297,10 @@ impl Coordinator for GroupCoordinator {
                 turn.commit_offsets(groups, token, version, &request);
             }
             GroupRequest::OffsetFetch(request) => turn.fetch_offsets(token, request),
+            GroupRequest::TxnOffsetCommit(producer, version, request) => {
+                turn.hold_offsets(groups, token, producer, version, &request);
+            }
+            GroupRequest::StableOffsetFetch(request) => turn.fetch_stable_offsets(token, request),
             GroupRequest::OffsetDelete(request) => turn.delete_offsets(groups, token, &request),
             GroupRequest::DescribeGroups(version, request) => {
                 turn.describe(groups, token, version, request);
@@ -397,7 +403,9 @@ const fn needs_classic_group(request: &GroupRequest) -> Option<(&String, ErrorCo
         GroupRequest::SyncGroup(_, request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
         GroupRequest::Heartbeat(request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
         GroupRequest::LeaveGroup(_, request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
-        GroupRequest::OffsetCommit(_, request) => Some((&request.group_id, ErrorCode::GroupIdNotFound)),
+        GroupRequest::OffsetCommit(_, request) | GroupRequest::TxnOffsetCommit(.., request) => {
+            Some((&request.group_id, ErrorCode::GroupIdNotFound))
+        }
         GroupRequest::OffsetDelete(request) => Some((&request.group_id, ErrorCode::GroupIdNotFound)),
         _ => None,
     }

@@ -12,6 +12,7 @@ use highwater_protocol::messages::{
 
 use super::share::ShareContext;
 use super::{DeletedTopic, GroupCoordinator, JoinContext};
+use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
 
 questions! {
@@ -29,6 +30,10 @@ questions! {
     OffsetCommit(version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
     /// One group's offsets are read. Each topic has name and id.
     OffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
+    /// As [`OffsetCommit`], in a transaction. Only the partition's cell asks this, after it has verified the transaction.
+    TxnOffsetCommit(producer: Producer, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse;
+    /// As [`OffsetFetch`], for a reader who waits for the offsets of open transactions (`require_stable`).
+    StableOffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
     /// Offsets are deleted.
     OffsetDelete(request: OffsetDeleteRequest) -> OffsetDeleteResponse;
     /// Groups are described; with the request's version.

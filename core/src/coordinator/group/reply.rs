@@ -3,7 +3,7 @@
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DeletableGroupResult, DeleteGroupsResponse, DescribeGroupsResponse, DescribedGroup, HeartbeatResponse,
-    JoinGroupResponse, LeaveGroupResponse, ListGroupsResponse, OffsetDeleteResponse,
+    JoinGroupResponse, LeaveGroupResponse, ListGroupsResponse, OffsetCommitResponse, OffsetDeleteResponse,
     OffsetFetchResponseGroup, ShareGroupDescribeResponse, SyncGroupResponse,
 };
 
@@ -20,16 +20,12 @@ impl GroupReply {
             Self::SyncGroup(_) => Self::SyncGroup(SyncGroupResponse { error_code, ..Default::default() }),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }),
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
-            Self::OffsetCommit(mut answer) => {
-                let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-                partitions.for_each(|partition| partition.error_code = error_code);
-                Self::OffsetCommit(answer)
+            Self::OffsetCommit(answer) => Self::OffsetCommit(failed_commit(answer, error_code)),
+            Self::TxnOffsetCommit(answer) => Self::TxnOffsetCommit(failed_commit(answer, error_code)),
+            Self::OffsetFetch(answer) => Self::OffsetFetch(fetch_refusal(answer.group_id, error_code)),
+            Self::StableOffsetFetch(answer) => {
+                Self::StableOffsetFetch(fetch_refusal(answer.group_id, error_code))
             }
-            Self::OffsetFetch(answer) => Self::OffsetFetch(OffsetFetchResponseGroup {
-                group_id: answer.group_id,
-                error_code,
-                ..Default::default()
-            }),
             Self::OffsetDelete(_) => {
                 Self::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
             }
@@ -71,11 +67,15 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         GroupRequest::OffsetCommit(_, request) => {
             GroupReply::OffsetCommit(commit_refusal(&request, error_code))
         }
-        GroupRequest::OffsetFetch(request) => GroupReply::OffsetFetch(OffsetFetchResponseGroup {
-            group_id: request.group_id,
-            error_code,
-            ..Default::default()
-        }),
+        GroupRequest::TxnOffsetCommit(.., request) => {
+            GroupReply::TxnOffsetCommit(commit_refusal(&request, error_code))
+        }
+        GroupRequest::OffsetFetch(request) => {
+            GroupReply::OffsetFetch(fetch_refusal(request.group_id, error_code))
+        }
+        GroupRequest::StableOffsetFetch(request) => {
+            GroupReply::StableOffsetFetch(fetch_refusal(request.group_id, error_code))
+        }
         GroupRequest::OffsetDelete(_) => {
             GroupReply::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
         }
@@ -109,6 +109,16 @@ pub(super) fn abandoned(
     let synced = SyncGroupResponse { error_code: error, ..SyncGroupResponse::default() };
     let join = join.map(|token| (token, GroupReply::JoinGroup(joined)));
     join.into_iter().chain(sync.map(|token| (token, GroupReply::SyncGroup(synced))))
+}
+
+fn failed_commit(mut answer: OffsetCommitResponse, error_code: ErrorCode) -> OffsetCommitResponse {
+    let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    partitions.for_each(|partition| partition.error_code = error_code);
+    answer
+}
+
+fn fetch_refusal(group_id: String, error_code: ErrorCode) -> OffsetFetchResponseGroup {
+    OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }
 }
 
 fn describe_refusal(groups: impl Iterator<Item = String>, error_code: ErrorCode) -> GroupReply {

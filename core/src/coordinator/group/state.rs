@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
+use super::offsets::pending::{OffsetKey, PendingOffsets};
 use super::records::{GroupRecord, parse};
 use super::share::ShareGroupDurable;
-use crate::coordinator::{Record, ReplayError};
+use crate::coordinator::{Logged, Record, ReplayError};
 use crate::ids::PartitionIndex;
 
 /// The committed offsets of one group, by topic and partition.
@@ -19,13 +20,24 @@ pub struct GroupDurable {
     pub groups: BTreeMap<String, GroupMetadataValue>,
     /// The committed offsets of each group that has some, whether or not it has members ("simple" groups).
     pub offsets: BTreeMap<String, TopicOffsets>,
+    /// The offsets of open transactions.
+    pub pending: PendingOffsets,
     /// The share groups.
     pub shares: BTreeMap<String, ShareGroupDurable>,
 }
 
 impl GroupDurable {
-    /// Applies one record; later ones win, whatever came before.
-    pub(super) fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
+    /// Applies one record or marker; later ones win, whatever came before.
+    pub(super) fn replay(&mut self, logged: Logged<&Record>) -> Result<(), ReplayError> {
+        let (record, producer) = match logged {
+            Logged::Record(record, producer) => (record, producer),
+            Logged::Marker(marker, producer) => {
+                for (key, offset) in self.pending.end(producer.id, marker) {
+                    self.set_offset(key, offset);
+                }
+                return Ok(());
+            }
+        };
         match parse(record)? {
             GroupRecord::Group { group_id, metadata: Some(metadata) } => {
                 self.groups.insert(group_id, metadata);
@@ -34,10 +46,18 @@ impl GroupDurable {
                 self.groups.remove(&group_id);
             }
             GroupRecord::Offset { group_id, topic, partition, offset: Some(offset) } => {
-                self.offsets.entry(group_id).or_default().entry(topic).or_default().insert(partition, offset);
+                let key = (group_id, topic, partition);
+                match producer {
+                    Some(producer) => self.pending.add(producer.id, key, offset),
+                    None => {
+                        self.pending.overtake(&key);
+                        self.set_offset(key, offset);
+                    }
+                }
             }
             GroupRecord::Offset { group_id, topic, partition, offset: None } => {
                 self.remove_offset(&group_id, &topic, partition);
+                self.pending.overtake(&(group_id, topic, partition));
             }
             GroupRecord::ShareGroup { group_id, metadata } => {
                 self.change_share(group_id, |share| share.metadata = metadata);
@@ -54,6 +74,10 @@ impl GroupDurable {
             }
         }
         Ok(())
+    }
+
+    fn set_offset(&mut self, (group_id, topic, partition): OffsetKey, offset: OffsetCommitValue) {
+        self.offsets.entry(group_id).or_default().entry(topic).or_default().insert(partition, offset);
     }
 
     fn change_share(&mut self, group_id: String, change: impl FnOnce(&mut ShareGroupDurable)) {
@@ -89,7 +113,9 @@ impl GroupDurable {
 
     /// Whether the log knows the group at all.
     pub fn knows(&self, group_id: &str) -> bool {
-        self.groups.contains_key(group_id) || self.offsets.contains_key(group_id)
+        self.groups.contains_key(group_id)
+            || self.offsets.contains_key(group_id)
+            || self.pending.of_group(group_id).next().is_some()
     }
 }
 
@@ -101,12 +127,12 @@ mod tests {
     #[test]
     fn what_compaction_leaves_is_accepted() {
         let mut durable = GroupDurable::default();
-        durable.replay(&group_tombstone("never seen")).unwrap();
-        durable.replay(&offset_tombstone("never seen", "t", PartitionIndex(0))).unwrap();
+        durable.replay(Logged::plain(&group_tombstone("never seen"))).unwrap();
+        durable.replay(Logged::plain(&offset_tombstone("never seen", "t", PartitionIndex(0)))).unwrap();
         let offset = OffsetCommitValue { offset: 1, ..OffsetCommitValue::default() };
-        durable.replay(&offset_record("g", "t", PartitionIndex(0), &offset)).unwrap();
+        durable.replay(Logged::plain(&offset_record("g", "t", PartitionIndex(0), &offset))).unwrap();
         assert!(durable.knows("g"));
-        durable.replay(&offset_tombstone("g", "t", PartitionIndex(0))).unwrap();
+        durable.replay(Logged::plain(&offset_tombstone("g", "t", PartitionIndex(0)))).unwrap();
         assert_eq!(durable, GroupDurable::default());
     }
 }

@@ -160,6 +160,7 @@ impl Cell {
             match effect {
                 Effect::Load { load } if self.hold_load => self.waiting_load = Some(load),
                 Effect::Load { load } => self.load(load),
+                Effect::Markers(..) => panic!("it coordinates no transactions"),
                 Effect::Append { id, epoch, records } => {
                     assert_eq!(
                         epoch,

@@ -280,7 +280,7 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
             let members: String = answer.members.iter().map(member).collect();
             format!("{}{members}", answer.error_code.name())
         }
-        GroupReply::OffsetCommit(answer) => {
+        GroupReply::OffsetCommit(answer) | GroupReply::TxnOffsetCommit(answer) => {
             let topics = answer.topics.iter().flat_map(|topic| {
                 topic
                     .partitions
@@ -289,7 +289,7 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
             });
             topics.collect::<Vec<_>>().join(", ")
         }
-        GroupReply::OffsetFetch(answer) => fetch_reply(answer),
+        GroupReply::OffsetFetch(answer) | GroupReply::StableOffsetFetch(answer) => fetch_reply(answer),
         GroupReply::OffsetDelete(answer) => {
             let topics = answer.topics.iter().flat_map(|topic| {
                 topic

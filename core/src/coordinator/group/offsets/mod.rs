@@ -4,6 +4,7 @@
 //! refuses topics that it does not know. An offset belongs to the topic for which it was committed, not to a later
 //! topic of the same name.
 
+pub(super) mod pending;
 mod removal;
 
 use highwater_protocol::messages::{
@@ -17,13 +18,15 @@ use highwater_protocol::{ErrorCode, Uuid};
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::records::STRING_BYTES_MAX;
 use super::{GroupReply, Groups, Turn, records};
-use crate::coordinator::{Record, batch_bytes};
+use crate::coordinator::{Producer, Record, batch_bytes};
 use crate::guard;
 use crate::ids::{PartitionIndex, Token};
 use crate::time::Timestamp;
 
 /// From this version a commit to a group that is not there says so; before, it is a wrong generation.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
+/// The same for TxnOffsetCommit.
+const TXN_GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
 /// "No offset" in an answer.
 const NO_OFFSET: i64 = -1;
 
@@ -36,23 +39,52 @@ impl Turn<'_> {
         api_version: i16,
         request: &OffsetCommitRequest,
     ) {
-        if let Err(error) = self.check_commit(groups, api_version, request) {
-            return self.refuse_commit(token, request, error);
+        match self
+            .check_commit(groups, api_version, request)
+            .and_then(|()| self.append_offsets(groups, request))
+        {
+            Ok(answer) => self.plan.reply_committed(token, GroupReply::OffsetCommit(answer)),
+            Err(error) => {
+                self.plan.reply_now(token, GroupReply::OffsetCommit(commit_refusal(request, error)));
+            }
         }
+    }
+
+    /// Plans a TxnOffsetCommit: the offsets count once the producer's marker says so.
+    pub(super) fn hold_offsets(
+        &mut self,
+        groups: &mut Groups,
+        token: Token,
+        producer: Producer,
+        api_version: i16,
+        request: &OffsetCommitRequest,
+    ) {
+        self.plan.in_transaction_of(producer);
+        match check_transactional(groups, api_version, request)
+            .and_then(|()| self.append_offsets(groups, request))
+        {
+            Ok(answer) => self.plan.reply_committed(token, GroupReply::TxnOffsetCommit(answer)),
+            Err(error) => {
+                self.plan.reply_now(token, GroupReply::TxnOffsetCommit(commit_refusal(request, error)));
+            }
+        }
+    }
+
+    fn append_offsets(
+        &mut self,
+        groups: &mut Groups,
+        request: &OffsetCommitRequest,
+    ) -> Result<OffsetCommitResponse, ErrorCode> {
         let (records, answer) = self.offset_records(request);
         if batch_bytes(&records) > self.config.append_bytes_max {
-            return self.refuse_commit(token, request, ErrorCode::InvalidCommitOffsetSize);
+            return Err(ErrorCode::InvalidCommitOffsetSize);
         }
         if !records.is_empty() {
             let group_id = &request.group_id;
             groups.get_or_create(group_id, || ClassicGroup::new(group_id));
         }
         records.into_iter().for_each(|record| self.plan.append(record));
-        self.plan.reply_committed(token, GroupReply::OffsetCommit(answer));
-    }
-
-    fn refuse_commit(&mut self, token: Token, request: &OffsetCommitRequest, error: ErrorCode) {
-        self.plan.reply_now(token, GroupReply::OffsetCommit(commit_refusal(request, error)));
+        Ok(answer)
     }
 
     fn check_commit(
@@ -146,18 +178,37 @@ impl Turn<'_> {
         Ok(records::offset_record(&request.group_id, &topic.name, index, &offset))
     }
 
-    /// Plans an OffsetFetch of one group. Offsets that a transaction has staged do not exist yet, so that every
-    /// offset is stable.
+    /// Plans an OffsetFetch of one group.
     pub(super) fn fetch_offsets(&mut self, token: Token, request: OffsetFetchRequestGroup) {
+        let answer = self.committed_offsets(request);
+        self.plan.reply_committed(token, GroupReply::OffsetFetch(answer));
+    }
+
+    /// Plans an OffsetFetch that withholds each offset which an open transaction may still replace.
+    pub(super) fn fetch_stable_offsets(&mut self, token: Token, request: OffsetFetchRequestGroup) {
+        let mut answer = self.committed_offsets(request);
+        for topic in &mut answer.topics {
+            for partition in &mut topic.partitions {
+                let index = PartitionIndex(partition.partition_index);
+                if !guard!(OffsetStable, !self.durable.pending.holds(&answer.group_id, &topic.name, index)) {
+                    *partition = OffsetFetchResponsePartitions {
+                        error_code: ErrorCode::UnstableOffsetCommit,
+                        ..fetched(index, None)
+                    };
+                }
+            }
+        }
+        self.plan.reply_committed(token, GroupReply::StableOffsetFetch(answer));
+    }
+
+    fn committed_offsets(&self, request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
         let topics = match request.topics {
             Some(topics) => {
                 topics.into_iter().map(|topic| self.fetch_topic(&request.group_id, topic)).collect()
             }
             None => self.fetch_all(&request.group_id),
         };
-        let answer =
-            OffsetFetchResponseGroup { group_id: request.group_id, topics, error_code: ErrorCode::None };
-        self.plan.reply_committed(token, GroupReply::OffsetFetch(answer));
+        OffsetFetchResponseGroup { group_id: request.group_id, topics, error_code: ErrorCode::None }
     }
 
     fn fetch_topic(&self, group_id: &str, topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
@@ -188,6 +239,29 @@ impl Turn<'_> {
             }
         }
         topics
+    }
+}
+
+/// A producer that names a member must name one of the present generation (KIP-447). Older ones name none.
+fn check_transactional(
+    groups: &Groups,
+    api_version: i16,
+    request: &OffsetCommitRequest,
+) -> Result<(), ErrorCode> {
+    if request.group_id.is_empty() || request.group_id.len() > STRING_BYTES_MAX {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let (generation, instance_id) =
+        (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
+    let names_nobody = request.member_id.is_empty() && instance_id.is_none();
+    match groups.get::<ClassicGroup>(&request.group_id) {
+        group if generation < 0 && (names_nobody || group.is_none_or(ClassicGroup::is_empty)) => Ok(()),
+        None if api_version >= TXN_GROUP_ID_NOT_FOUND_VERSION => Err(ErrorCode::GroupIdNotFound),
+        None => Err(ErrorCode::IllegalGeneration),
+        Some(group) => {
+            group.check_member(&request.member_id, instance_id)?;
+            group.check_generation(generation)
+        }
     }
 }
 

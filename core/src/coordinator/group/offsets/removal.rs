@@ -8,10 +8,10 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::classic::{ClassicGroup, ClassicGroupState};
 use super::super::{DeletedTopic, GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
-use crate::guard;
 use crate::ids::{PartitionIndex, Token};
 use crate::share::REDRIVES_GROUP;
 use crate::time::Timestamp;
+use crate::{guard, planted};
 
 /// From when an offset's age counts.
 #[derive(Clone, Copy)]
@@ -50,7 +50,9 @@ impl Turn<'_> {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let partition = PartitionIndex(partition.partition_index);
-            if !subscribed && self.durable.offset(&group.group_id, &topic.name, partition).is_some() {
+            let is_there = self.durable.offset(&group.group_id, &topic.name, partition).is_some()
+                || self.durable.pending.holds(&group.group_id, &topic.name, partition);
+            if !subscribed && is_there {
                 self.plan.append(records::offset_tombstone(&group.group_id, &topic.name, partition));
             }
             partitions.push(OffsetDeleteResponsePartition { partition_index: partition.0, error_code });
@@ -61,10 +63,19 @@ impl Turn<'_> {
     /// Plans the removal of the offsets of topics that were deleted (OF-06). Those of a topic that was created
     /// again under the same name stay.
     pub(in super::super) fn delete_offsets_of_topics(&mut self, token: Token, topics: &[DeletedTopic]) {
+        let topics = planted!(OffsetTopicId, &[][..], topics);
+        for ((group_id, name, partition), offset) in self.durable.pending.newest() {
+            if topics.iter().any(|topic| topic.topic_id == offset.topic_id) {
+                self.plan.append(records::offset_tombstone(group_id, name, *partition));
+            }
+        }
         for (group_id, offsets) in &self.durable.offsets {
             for topic in topics {
                 for (partition, offset) in offsets.get(&topic.name).into_iter().flatten() {
-                    if offset.topic_id == Uuid::ZERO || offset.topic_id == topic.topic_id {
+                    // A tombstone would take a pending offset of the topic's successor with it.
+                    if (offset.topic_id == Uuid::ZERO || offset.topic_id == topic.topic_id)
+                        && !self.durable.pending.holds(group_id, &topic.name, *partition)
+                    {
                         self.plan.append(records::offset_tombstone(group_id, &topic.name, *partition));
                     }
                 }
@@ -75,6 +86,9 @@ impl Turn<'_> {
 
     /// Takes all offsets of a group that is being deleted.
     pub(in super::super) fn delete_all_offsets(&mut self, group_id: &str) {
+        for (topic, partition) in self.durable.pending.of_group(group_id) {
+            self.plan.append(records::offset_tombstone(group_id, topic, partition));
+        }
         for (topic, partitions) in self.durable.offsets.get(group_id).into_iter().flatten() {
             for partition in partitions.keys() {
                 self.plan.append(records::offset_tombstone(group_id, topic, *partition));
@@ -107,15 +121,19 @@ impl Turn<'_> {
 
     /// Whether nothing of the group's offsets is left.
     fn expire_group_offsets(&mut self, group: &ClassicGroup) -> bool {
-        let Some(topics) = self.durable.offsets.get(&group.group_id) else { return true };
+        let is_idle = self.durable.pending.of_group(&group.group_id).next().is_none();
+        let Some(topics) = self.durable.offsets.get(&group.group_id) else { return is_idle };
         let Some(age_from) = age_from(group).filter(|_| group.group_id != REDRIVES_GROUP) else {
             return false;
         };
-        let mut all_expired = true;
+        let mut all_expired = is_idle;
         for (topic, partitions) in topics {
             let subscribed = group.is_subscribed_to(topic);
             for (partition, offset) in partitions {
-                if !subscribed && self.is_expired(offset, age_from) {
+                if !subscribed
+                    && self.is_expired(offset, age_from)
+                    && !self.durable.pending.holds(&group.group_id, topic, *partition)
+                {
                     self.plan.append(records::offset_tombstone(&group.group_id, topic, *partition));
                 } else {
                     all_expired = false;

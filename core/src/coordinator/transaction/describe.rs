@@ -1,0 +1,109 @@
+//! DescribeTransactions and ListTransactions: transactions as operators see them (KIP-664).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    DescribeTransactionsResponseTopicData, DescribeTransactionsResponseTransactionState,
+    ListTransactionsRequest, ListTransactionsResponseTransactionState,
+};
+use regex::RegexBuilder;
+
+use super::{Status, Transaction, TransactionDurable, TransactionVolatile};
+use crate::ids::TopicPartition;
+use crate::time::Timestamp;
+
+/// States that Kafka has and we do not. A filter may name them.
+const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+/// The memory of a compiled pattern.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+/// One id. Of a transaction that ends it names the partitions that still lack their marker.
+pub(super) fn describe(
+    id: &str,
+    durable: &TransactionDurable,
+    volatile: &TransactionVolatile,
+) -> Result<DescribeTransactionsResponseTransactionState, ErrorCode> {
+    let transaction = durable.transactions.get(id).ok_or(ErrorCode::TransactionalIdNotFound)?;
+    let waits = |at| volatile.ending.get(id).is_none_or(|ending| ending.unmarked.contains(&at));
+    let topics = transaction.topics.iter().map(|(&topic_id, (name, indexes))| {
+        let waiting = indexes.iter().filter(|&&partition| waits(TopicPartition { topic_id, partition }));
+        DescribeTransactionsResponseTopicData {
+            topic: name.clone(),
+            partitions: waiting.map(|index| index.0).collect(),
+        }
+    });
+    Ok(DescribeTransactionsResponseTransactionState {
+        error_code: ErrorCode::None,
+        transactional_id: id.to_owned(),
+        transaction_state: transaction.status.name().to_owned(),
+        transaction_timeout_ms: transaction.timeout_ms,
+        transaction_start_time_ms: if transaction.status == Status::Empty {
+            -1
+        } else {
+            transaction.started.0
+        },
+        producer_id: transaction.producer.id.0,
+        producer_epoch: transaction.producer.epoch.0,
+        topics: topics.filter(|topic| !topic.partitions.is_empty()).collect(),
+        client: transaction.client.clone(),
+    })
+}
+
+/// Which ids are listed.
+#[derive(Clone, Debug)]
+pub struct ListFilter {
+    states: Vec<Status>,
+    /// Empty for all.
+    producer_ids: Arc<BTreeSet<i64>>,
+    older_than_ms: i64,
+}
+
+impl ListFilter {
+    /// The filter of a request, and the names in it that are no states.
+    pub fn of(request: &ListTransactionsRequest) -> (Self, Vec<String>) {
+        let names = &request.state_filters;
+        let is_wanted = |status: &Status| names.is_empty() || names.iter().any(|name| name == status.name());
+        let is_known =
+            |name: &str| Status::ALL.map(Status::name).contains(&name) || OTHER_STATES.contains(&name);
+        let filter = Self {
+            states: Status::ALL.into_iter().filter(is_wanted).collect(),
+            producer_ids: Arc::new(request.producer_id_filters.iter().copied().collect()),
+            older_than_ms: request.duration_filter,
+        };
+        (filter, names.iter().filter(|name| !is_known(name)).cloned().collect())
+    }
+
+    pub(super) fn list(
+        &self,
+        now: Timestamp,
+        durable: &TransactionDurable,
+    ) -> Vec<ListTransactionsResponseTransactionState> {
+        let listed = |(id, transaction): (&String, &Transaction)| {
+            let passes = self.states.contains(&transaction.status)
+                && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id.0))
+                && (self.older_than_ms < 0 || now.ms_since(transaction.started) > self.older_than_ms);
+            passes.then(|| ListTransactionsResponseTransactionState {
+                transactional_id: id.clone(),
+                producer_id: transaction.producer.id.0,
+                transaction_state: transaction.status.name().to_owned(),
+            })
+        };
+        match self.states.iter().all(|status| status.is_open()) {
+            true => durable.open().filter_map(listed).collect(),
+            false => durable.transactions.iter().filter_map(listed).collect(),
+        }
+    }
+}
+
+/// A test whether a whole id matches a regular expression (KIP-1152). It may be slow, so it is for use without a lock.
+pub fn id_pattern(pattern: Option<&str>) -> Result<impl Fn(&str) -> bool + use<>, ErrorCode> {
+    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
+    // By itself first: `a)|(b` would be valid between our brackets.
+    let whole = pattern
+        .filter(|pattern| !pattern.is_empty())
+        .map(|pattern| compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$"))));
+    let whole = whole.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    Ok(move |id: &str| whole.as_ref().is_none_or(|whole| whole.is_match(id)))
+}

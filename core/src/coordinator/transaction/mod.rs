@@ -1,0 +1,244 @@
+//! The transaction coordinator: who holds a transactional id, and how its transactions end (KIP-98, KIP-360, KIP-890).
+//!
+//! ```text
+//!  Empty ──add──▶ Ongoing ──EndTxn, time-out, InitProducerId──▶ Prepare… ──all markers are committed──▶ Complete… ──add──▶
+//! ```
+//!
+//! The `Prepare…` record is the decision. Once it is committed, this coordinator and each successor send markers until every
+//! partition has one. Requests for the next transaction wait here meanwhile, where Kafka has the client ask again.
+//!
+//! `turn` decides, `state` is what the log says, `message` is what passes between the coordinator and partitions.
+
+mod describe;
+mod event;
+mod message;
+pub mod questions;
+mod state;
+mod turn;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use highwater_protocol::ErrorCode;
+
+use super::{Coordinator, Logged, Plan, Record, ReplayError};
+use crate::ids::{ProducerEpoch, Token, TopicPartition};
+use crate::time::{Instant, Now};
+use turn::Turn;
+
+pub use describe::{ListFilter, id_pattern};
+pub use event::TransactionEvent;
+pub use message::{Asking, Decision, Enlist, Route, TxnMessage};
+pub use questions::{TransactionReply, TransactionRequest};
+pub use state::{Status, Transaction, TransactionDurable};
+
+/// The limits of transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionConfig {
+    /// `transaction.max.timeout.ms`
+    pub timeout_ms_max: i32,
+    /// `transactional.id.expiration.ms`
+    pub id_expiration_ms: i64,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`
+    pub expiration_check_interval: Duration,
+    /// The last epoch that a client gets. One more must be left for the markers that end it.
+    pub epoch_last: ProducerEpoch,
+}
+
+impl Default for TransactionConfig {
+    fn default() -> Self {
+        Self {
+            timeout_ms_max: 900_000,
+            id_expiration_ms: 604_800_000,
+            expiration_check_interval: Duration::from_secs(3600),
+            // A simulated run is too short to use up 32,767 epochs.
+            epoch_last: ProducerEpoch(if cfg!(sim) { 12 } else { i16::MAX - 1 }),
+        }
+    }
+}
+
+/// Decides for the transactional ids of one partition.
+#[derive(Clone, Debug)]
+pub struct TransactionCoordinator {
+    config: TransactionConfig,
+    append_bytes_max: usize,
+}
+
+/// The transactions whose markers are on their way.
+#[derive(Debug, Default)]
+pub struct TransactionVolatile {
+    ending: BTreeMap<String, Ending>,
+}
+
+#[derive(Debug)]
+struct Ending {
+    unmarked: BTreeSet<TopicPartition>,
+    /// How often the markers were sent.
+    rounds: u32,
+    /// Requests that wait for the end, oldest first.
+    held: VecDeque<Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    token: Token,
+    request: TransactionRequest,
+    until: Instant,
+    /// It is the InitProducerId that has ended the epoch, so the new one is for it.
+    has_fenced: bool,
+}
+
+/// What the coordinator waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TransactionTimer {
+    /// The time-out of this id's open transaction, or the next round of its markers.
+    Of(String),
+    /// The next look for ids that nobody uses.
+    Expiry,
+}
+
+impl TransactionCoordinator {
+    /// A coordinator with these limits, on a topic that takes batches of so many bytes.
+    pub const fn new(config: TransactionConfig, append_bytes_max: usize) -> Self {
+        Self { config, append_bytes_max }
+    }
+
+    fn expire(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) {
+        for (id, transaction) in &durable.transactions {
+            if !transaction.status.is_open()
+                && now.wall.ms_since(transaction.updated) >= self.config.id_expiration_ms
+            {
+                plan.append(state::record(id, None));
+            }
+        }
+        plan.arm(TransactionTimer::Expiry, now.mono + self.config.expiration_check_interval);
+    }
+}
+
+impl Coordinator for TransactionCoordinator {
+    type Durable = TransactionDurable;
+    type Volatile = TransactionVolatile;
+    type Request = TransactionRequest;
+    type Reply = TransactionReply;
+    type Timer = TransactionTimer;
+    type Event = TransactionEvent;
+
+    fn is_own(record_type: i16) -> bool {
+        record_type == state::KEY_VERSION
+    }
+
+    fn replay(durable: &mut TransactionDurable, logged: Logged<&Record>) -> Result<(), ReplayError> {
+        logged.record().map_or(Ok(()), |record| durable.replay(record))
+    }
+
+    fn start(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) -> TransactionVolatile {
+        let mut volatile = TransactionVolatile::default();
+        for (id, _) in durable.open() {
+            Turn::new(self, now, id, durable, &mut volatile, plan).resume();
+        }
+        plan.arm(TransactionTimer::Expiry, now.mono + self.config.expiration_check_interval);
+        volatile
+    }
+
+    fn plan(
+        &self,
+        now: Now,
+        volatile: &mut TransactionVolatile,
+        durable: &TransactionDurable,
+        token: Token,
+        request: TransactionRequest,
+        plan: &mut Plan<Self>,
+    ) {
+        let id = match &request {
+            TransactionRequest::Describe(id) => {
+                return plan.reply_committed(
+                    token,
+                    TransactionReply::Describe(describe::describe(id, durable, volatile)),
+                );
+            }
+            TransactionRequest::List(filter) => {
+                return plan
+                    .reply_committed(token, TransactionReply::List(Ok(filter.list(now.wall, durable))));
+            }
+            TransactionRequest::Marked(decision, _) => decision.transactional_id.clone(),
+            TransactionRequest::Init(id, ..)
+            | TransactionRequest::Add(id, _)
+            | TransactionRequest::End(id, ..) => id.clone(),
+        };
+        if !state::is_id(&id) {
+            return plan.reply_now(token, Self::refuse(request, ErrorCode::InvalidRequest));
+        }
+        Turn::new(self, now, &id, durable, volatile, plan).request(token, request, false);
+    }
+
+    fn plan_timeout(
+        &self,
+        now: Now,
+        volatile: &mut TransactionVolatile,
+        durable: &TransactionDurable,
+        timer: TransactionTimer,
+        plan: &mut Plan<Self>,
+    ) {
+        match timer {
+            TransactionTimer::Of(id) => Turn::new(self, now, &id, durable, volatile, plan).due(),
+            TransactionTimer::Expiry => self.expire(now, durable, plan),
+        }
+    }
+
+    fn audit(
+        held: &TransactionVolatile,
+        reloaded: &TransactionVolatile,
+        is_armed: &dyn Fn(&TransactionTimer) -> bool,
+    ) -> Result<(), String> {
+        let is_sound = |id: &String, ending: &Ending| {
+            reloaded.ending.get(id).is_some_and(|all| ending.unmarked.is_subset(&all.unmarked))
+                && is_armed(&TransactionTimer::Of(id.clone()))
+        };
+        match held.ending.iter().find(|(id, ending)| !is_sound(id, ending)) {
+            Some((id, ending)) => Err(format!("nobody would send the markers of {id} again: {ending:?}")),
+            None => Ok(()),
+        }
+    }
+
+    fn abandon(volatile: TransactionVolatile, error: ErrorCode) -> Vec<(Token, TransactionReply)> {
+        let held = volatile.ending.into_values().flat_map(|ending| ending.held);
+        held.map(|held| (held.token, Self::refuse(held.request, error))).collect()
+    }
+
+    fn refuse(request: TransactionRequest, error: ErrorCode) -> TransactionReply {
+        match request {
+            TransactionRequest::Init(..) => TransactionReply::Init(Err(error)),
+            TransactionRequest::Add(..) => TransactionReply::Add(Err(error)),
+            TransactionRequest::End(..) => TransactionReply::End(Err(error)),
+            TransactionRequest::Describe(..) => TransactionReply::Describe(Err(error)),
+            TransactionRequest::List(..) => TransactionReply::List(Err(error)),
+            TransactionRequest::Marked(..) => TransactionReply::Marked(()),
+        }
+    }
+
+    fn fail(reply: TransactionReply, error: ErrorCode) -> TransactionReply {
+        match reply {
+            TransactionReply::Init(_) => TransactionReply::Init(Err(error)),
+            TransactionReply::Add(_) => TransactionReply::Add(Err(error)),
+            TransactionReply::End(_) => TransactionReply::End(Err(error)),
+            TransactionReply::Describe(_) => TransactionReply::Describe(Err(error)),
+            TransactionReply::List(_) => TransactionReply::List(Err(error)),
+            TransactionReply::Marked(()) => reply,
+        }
+    }
+
+    fn assert_invariants(&self, volatile: &TransactionVolatile, durable: &TransactionDurable) {
+        let decided = durable.open().filter(|(_, transaction)| transaction.status != Status::Ongoing);
+        assert!(
+            decided.map(|(id, _)| id).eq(volatile.ending.keys()),
+            "each decision has its markers on their way"
+        );
+        assert!(
+            volatile.ending.values().all(|ending| !ending.unmarked.is_empty()),
+            "the last marker ends a transaction"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,249 @@
+//! The durable state: one record for each transactional id, in Kafka's format with tagged fields of our own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_protocol::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
+use highwater_protocol::{Message, Uuid};
+
+use crate::batch::Marker;
+use crate::coordinator::{Producer, Record, ReplayError};
+use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition};
+use crate::time::Timestamp;
+
+pub(super) const KEY_VERSION: i16 = 0;
+const VALUE_VERSION: i16 = 1;
+
+/// Where the newest transaction of an id stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// The producer has begun none.
+    Empty,
+    /// It takes records.
+    Ongoing,
+    /// It is decided, and its markers are on their way.
+    Prepare(Marker),
+    /// All its partitions have their marker.
+    Complete(Marker),
+}
+
+impl Status {
+    /// In the order of their numbers in the log.
+    pub const ALL: [Self; 6] = [
+        Self::Empty,
+        Self::Ongoing,
+        Self::Prepare(Marker::Commit),
+        Self::Prepare(Marker::Abort),
+        Self::Complete(Marker::Commit),
+        Self::Complete(Marker::Abort),
+    ];
+
+    /// Kafka's name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::Prepare(Marker::Commit) => "PrepareCommit",
+            Self::Prepare(Marker::Abort) => "PrepareAbort",
+            Self::Complete(Marker::Commit) => "CompleteCommit",
+            Self::Complete(Marker::Abort) => "CompleteAbort",
+        }
+    }
+
+    /// Whether readers may have to wait for it.
+    pub const fn is_open(self) -> bool {
+        matches!(self, Self::Ongoing | Self::Prepare(_))
+    }
+
+    /// How it ends, once that is decided.
+    pub const fn marker(self) -> Option<Marker> {
+        match self {
+            Self::Prepare(marker) | Self::Complete(marker) => Some(marker),
+            Self::Empty | Self::Ongoing => None,
+        }
+    }
+}
+
+/// Why an epoch has ended without another producer taking over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    EndTxn = 1,
+    InitProducerId = 2,
+    Timeout = 3,
+}
+
+/// A transactional id with its newest transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// Who writes; while it ends, in whose name the markers go.
+    pub producer: Producer,
+    /// Where it stands.
+    pub status: Status,
+    /// When it began.
+    pub started: Timestamp,
+    pub(super) updated: Timestamp,
+    pub(super) timeout_ms: i32,
+    pub(super) number: Sequence,
+    /// The partitions, by the id and name of their topic.
+    pub(super) topics: BTreeMap<TopicId, (String, BTreeSet<PartitionIndex>)>,
+    pub(super) metadata_offset: Offset,
+    /// The producer id that takes over after the markers, because this one has no epoch left.
+    pub(super) next_id: Option<ProducerId>,
+    pub(super) previous_id: Option<ProducerId>,
+    /// The producer may not have heard of its present epoch: who it was before.
+    pub(super) former: Option<(Producer, Cause)>,
+    pub(super) client: String,
+}
+
+impl Transaction {
+    pub(super) const fn new(id: ProducerId) -> Self {
+        Self {
+            producer: Producer { id, epoch: ProducerEpoch(0) },
+            status: Status::Empty,
+            started: Timestamp::NONE,
+            updated: Timestamp::NONE,
+            timeout_ms: 0,
+            number: Sequence(0),
+            topics: BTreeMap::new(),
+            metadata_offset: Offset::ZERO,
+            next_id: None,
+            previous_id: None,
+            former: None,
+            client: String::new(),
+        }
+    }
+
+    /// Who may begin the next transaction.
+    pub(super) fn holder(&self) -> Producer {
+        self.next_id.map_or(self.producer, |id| Producer { id, epoch: ProducerEpoch(0) })
+    }
+
+    /// Why the epoch of `producer` has ended, if it may go on in the present one.
+    pub(super) fn cause_for(&self, producer: Producer) -> Option<Cause> {
+        self.former.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
+    }
+
+    /// Fences what was sent so far. Without a cause the producer itself is fenced.
+    pub(super) fn end_epoch(&mut self, cause: Option<Cause>) {
+        self.former = cause.map(|cause| (self.producer, cause));
+        self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
+    }
+
+    /// No marker is owed under the present producer id, so the next one can take over.
+    pub(super) fn close(&mut self, status: Status) {
+        self.previous_id = self.next_id.map(|_| self.producer.id).or(self.previous_id);
+        (self.producer, self.next_id, self.status) = (self.holder(), None, status);
+        self.topics.clear();
+    }
+
+    pub(super) fn includes(&self, at: TopicPartition) -> bool {
+        self.topics.get(&at.topic_id).is_some_and(|(_, indexes)| indexes.contains(&at.partition))
+    }
+
+    /// Its partitions, with the names of their topics.
+    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &str)> {
+        self.topics.iter().flat_map(|(&topic_id, (name, indexes))| {
+            indexes.iter().map(move |&partition| (TopicPartition { topic_id, partition }, name.as_str()))
+        })
+    }
+
+    fn to_value(&self) -> TransactionLogValue {
+        let topics = self.topics.iter().map(|(id, (name, indexes))| PartitionsSchema {
+            topic: name.clone(),
+            topic_id: Uuid(id.0),
+            partition_ids: indexes.iter().map(|index| index.0).collect(),
+        });
+        TransactionLogValue {
+            producer_id: self.producer.id.0,
+            producer_epoch: self.producer.epoch.0,
+            previous_producer_id: self.previous_id.unwrap_or(ProducerId::NONE).0,
+            next_producer_id: self.next_id.unwrap_or(ProducerId::NONE).0,
+            transaction_timeout_ms: self.timeout_ms,
+            transaction_status: Status::ALL.iter().take_while(|status| **status != self.status).count() as i8,
+            transaction_partitions: Some(topics.collect()),
+            transaction_last_update_timestamp_ms: self.updated.0,
+            transaction_start_timestamp_ms: self.started.0,
+            number: self.number.0,
+            metadata_offset: self.metadata_offset.0,
+            former_cause: self.former.map_or(0, |(_, cause)| cause as i8),
+            former_producer_id: self.former.map_or(0, |(former, _)| former.id.0),
+            former_producer_epoch: self.former.map_or(0, |(former, _)| former.epoch.0),
+            client: self.client.clone(),
+            ..Default::default()
+        }
+    }
+
+    fn from_value(value: TransactionLogValue) -> Option<Self> {
+        let id = |id| (id >= 0).then_some(ProducerId(id));
+        let topic = |topic: PartitionsSchema| {
+            (
+                TopicId(topic.topic_id.0),
+                (topic.topic, topic.partition_ids.into_iter().map(PartitionIndex).collect()),
+            )
+        };
+        let former = Producer {
+            id: ProducerId(value.former_producer_id),
+            epoch: ProducerEpoch(value.former_producer_epoch),
+        };
+        let mut causes = [Cause::EndTxn, Cause::InitProducerId, Cause::Timeout].into_iter();
+        Some(Self {
+            producer: Producer { id: id(value.producer_id)?, epoch: ProducerEpoch(value.producer_epoch) },
+            status: *Status::ALL.get(usize::try_from(value.transaction_status).ok()?)?,
+            started: Timestamp(value.transaction_start_timestamp_ms),
+            updated: Timestamp(value.transaction_last_update_timestamp_ms),
+            timeout_ms: value.transaction_timeout_ms,
+            number: Sequence(value.number),
+            topics: value.transaction_partitions.into_iter().flatten().map(topic).collect(),
+            metadata_offset: Offset(value.metadata_offset),
+            next_id: id(value.next_producer_id),
+            previous_id: id(value.previous_producer_id),
+            former: causes.find(|cause| *cause as i8 == value.former_cause).map(|cause| (former, cause)),
+            client: value.client,
+        })
+    }
+}
+
+/// What replaying a partition of `__transaction_state` gives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TransactionDurable {
+    pub(super) transactions: BTreeMap<String, Transaction>,
+    /// Some clients take a new id for each transaction, so the open ones are few among many.
+    open: BTreeSet<String>,
+}
+
+impl TransactionDurable {
+    pub(super) fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
+        const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are no state of a transaction");
+        let id =
+            TransactionLogKey::from_versioned_bytes(&record.key).map_err(|_| MALFORMED)?.0.transactional_id;
+        self.open.remove(&id);
+        let Some(bytes) = &record.value else {
+            self.transactions.remove(&id);
+            return Ok(());
+        };
+        let (value, _) = TransactionLogValue::from_versioned_bytes(bytes).map_err(|_| MALFORMED)?;
+        let transaction = Transaction::from_value(value).ok_or(MALFORMED)?;
+        self.open.extend(transaction.status.is_open().then(|| id.clone()));
+        self.transactions.insert(id, transaction);
+        Ok(())
+    }
+
+    /// The transactions that are open, by their ids.
+    pub fn open(&self) -> impl Iterator<Item = (&String, &Transaction)> {
+        self.open.iter().map(|id| (id, &self.transactions[id]))
+    }
+}
+
+/// Whether a record can have this transactional id as its key.
+pub(super) const fn is_id(id: &str) -> bool {
+    !id.is_empty() && id.len() <= i16::MAX as usize
+}
+
+/// The record that sets or removes an id.
+pub(super) fn record(id: &str, transaction: Option<&Transaction>) -> Record {
+    let key = TransactionLogKey { transactional_id: id.to_owned() }.to_versioned_bytes(KEY_VERSION);
+    let value = transaction.map(|transaction| transaction.to_value().to_versioned_bytes(VALUE_VERSION));
+    Record {
+        key: key.expect("an id that is too long is refused"),
+        value: value.transpose().expect("names of topics and clients are short"),
+    }
+}

@@ -1,0 +1,376 @@
+//! The decisions about one transactional id.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use highwater_protocol::ErrorCode;
+
+use super::questions::{Addition, AdditionKind, Applicant, NEEDS_PRODUCER_ID, Outcome};
+use super::state::{Cause, record};
+use super::{
+    Decision, Ending, Held, Status, Transaction, TransactionCoordinator, TransactionDurable,
+    TransactionEvent, TransactionReply, TransactionRequest, TransactionTimer, TransactionVolatile,
+};
+use crate::batch::{Marker, Serial};
+use crate::coordinator::{Coordinator, Plan, Producer, batch_bytes};
+use crate::ids::{ProducerId, Token, TopicPartition};
+use crate::time::Now;
+use crate::{guard, planted};
+
+/// The pause before markers are sent again. It grows with the first rounds.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+const ROUNDS_GROWING: u32 = 5;
+/// The round in which the operator hears of missing markers: after ten seconds.
+const ROUND_REPORTED: u32 = 23;
+/// How long a request waits for the transaction before it, and how many do.
+const HELD_TIME_MAX: Duration = Duration::from_secs(1);
+const HELD_MAX: usize = 10_000;
+/// What is kept of a client's name.
+const CLIENT_CHARS_MAX: usize = 200;
+/// Room for what the later records of a transaction add to the one with its partitions.
+const RECORD_GROWTH_BYTES: usize = 128;
+
+/// The answer to a request that has to wait for markers.
+const BUSY: ErrorCode = ErrorCode::ConcurrentTransactions;
+
+/// One plan for one id. It may take several steps, each of which sees the state that the one before has stored.
+pub(super) struct Turn<'a> {
+    coordinator: &'a TransactionCoordinator,
+    now: Now,
+    id: &'a str,
+    logged: Option<&'a Transaction>,
+    stored: Option<Transaction>,
+    volatile: &'a mut TransactionVolatile,
+    plan: &'a mut Plan<TransactionCoordinator>,
+}
+
+impl<'a> Turn<'a> {
+    pub(super) fn new(
+        coordinator: &'a TransactionCoordinator,
+        now: Now,
+        id: &'a str,
+        durable: &'a TransactionDurable,
+        volatile: &'a mut TransactionVolatile,
+        plan: &'a mut Plan<TransactionCoordinator>,
+    ) -> Self {
+        Self { coordinator, now, id, logged: durable.transactions.get(id), stored: None, volatile, plan }
+    }
+
+    fn current(&self) -> Option<&Transaction> {
+        self.stored.as_ref().or(self.logged)
+    }
+
+    fn store(&mut self, mut transaction: Transaction) {
+        transaction.updated = self.now.wall;
+        self.plan.append(record(self.id, Some(&transaction)));
+        self.stored = Some(transaction);
+    }
+
+    fn arm(&mut self, after: Duration) {
+        self.plan.arm(TransactionTimer::Of(self.id.to_owned()), self.now.mono + after);
+    }
+
+    fn serial(&self, transaction: &Transaction) -> Serial {
+        Serial { coordinator_epoch: self.plan.epoch(), number: transaction.number }
+    }
+
+    pub(super) fn request(&mut self, token: Token, request: TransactionRequest, has_fenced: bool) {
+        let was_ending = self.volatile.ending.contains_key(self.id);
+        let reply = match &request {
+            TransactionRequest::Init(_, applicant, unused) => {
+                TransactionReply::Init(self.init(applicant, *unused, has_fenced))
+            }
+            TransactionRequest::Add(_, addition) => TransactionReply::Add(self.add(addition)),
+            TransactionRequest::End(_, outcome, unused) => TransactionReply::End(self.end(*outcome, *unused)),
+            TransactionRequest::Marked(decision, partition) => {
+                self.marked(decision, *partition);
+                return self.plan.reply_now(token, TransactionReply::Marked(()));
+            }
+            TransactionRequest::Describe(_) | TransactionRequest::List(_) => {
+                unreachable!("they change nothing")
+            }
+        };
+        match (&request, &reply) {
+            (
+                _,
+                TransactionReply::Init(Err(BUSY))
+                | TransactionReply::Add(Err(BUSY))
+                | TransactionReply::End(Err(BUSY)),
+            ) => {
+                let until = self.now.mono + HELD_TIME_MAX;
+                match self.volatile.ending.get_mut(self.id).filter(|ending| ending.held.len() < HELD_MAX) {
+                    Some(ending) => {
+                        ending.held.push_back(Held { token, request, until, has_fenced: !was_ending });
+                    }
+                    None => self.plan.reply_now(token, reply),
+                }
+            }
+            (
+                _,
+                TransactionReply::Init(Err(NEEDS_PRODUCER_ID))
+                | TransactionReply::End(Err(NEEDS_PRODUCER_ID)),
+            ) => self.plan.reply_now(token, reply),
+            (_, TransactionReply::Add(Ok(_))) if planted!(TransactionLogged, true, false) => {
+                self.plan.reply_now(token, reply);
+            }
+            // The partition tells an outdated answer by its serial.
+            (TransactionRequest::Add(_, addition), TransactionReply::Add(Ok(_)))
+                if addition.kind != AdditionKind::Announced =>
+            {
+                self.plan.reply_committed(token, reply);
+            }
+            _ => self.reply_confirmed(token, reply),
+        }
+    }
+
+    /// A coordinator that was replaced would fence a healthy producer, or call the wrong transaction committed. It cannot
+    /// commit a record, so each answer waits for one.
+    fn reply_confirmed(&mut self, token: Token, reply: TransactionReply) {
+        if !guard!(TransactionAnswerConfirmed, !self.plan.records().is_empty()) {
+            self.plan.append(record(self.id, self.logged));
+        }
+        self.plan.reply_committed(token, reply);
+    }
+
+    /// The state of the id, if `producer` holds it.
+    fn held_by(&self, producer: Producer) -> Result<&Transaction, ErrorCode> {
+        let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        let holder = transaction.holder();
+        if producer.id != holder.id {
+            let was_holder =
+                producer.id == transaction.producer.id || Some(producer.id) == transaction.previous_id;
+            return Err(if was_holder {
+                ErrorCode::ProducerFenced
+            } else {
+                ErrorCode::InvalidProducerIdMapping
+            });
+        }
+        let is_current = guard!(TransactionEpoch, producer.epoch == holder.epoch)
+            && holder.epoch <= self.coordinator.config.epoch_last;
+        if is_current { Ok(transaction) } else { Err(ErrorCode::ProducerFenced) }
+    }
+
+    /// Moves on to another producer id if the present one has no epoch left.
+    fn renew_id(&self, transaction: &mut Transaction, unused: Option<ProducerId>) -> Result<(), ErrorCode> {
+        if transaction.holder().epoch > self.coordinator.config.epoch_last {
+            transaction.next_id = Some(unused.ok_or(NEEDS_PRODUCER_ID)?);
+        }
+        Ok(())
+    }
+
+    fn init(
+        &mut self,
+        applicant: &Applicant,
+        unused: Option<ProducerId>,
+        has_fenced: bool,
+    ) -> Result<Producer, ErrorCode> {
+        if !(1..=self.coordinator.config.timeout_ms_max).contains(&applicant.timeout_ms) {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        let mut next = match self.current().cloned() {
+            None => Transaction::new(unused.ok_or(NEEDS_PRODUCER_ID)?),
+            Some(current) if has_fenced => current,
+            Some(current) => self.take_over(current, applicant.was)?,
+        };
+        self.renew_id(&mut next, unused)?;
+        next.close(Status::Empty);
+        next.former = applicant.was.map(|was| (was, Cause::InitProducerId));
+        (next.timeout_ms, next.client) =
+            (applicant.timeout_ms, applicant.client.chars().take(CLIENT_CHARS_MAX).collect());
+        let producer = next.producer;
+        self.store(next);
+        Ok(producer)
+    }
+
+    /// Ends the present epoch, unless nobody has used it and the applicant had the one before.
+    fn take_over(&mut self, mut next: Transaction, was: Option<Producer>) -> Result<Transaction, ErrorCode> {
+        let is_behind = was.is_some_and(|was| next.cause_for(was).is_some());
+        if !is_behind && was.is_some_and(|was| self.held_by(was).is_err()) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        if let Status::Prepare(_) = next.status {
+            return Err(BUSY);
+        }
+        if !is_behind {
+            next.end_epoch(was.map(|_| Cause::InitProducerId));
+        }
+        if next.status != Status::Ongoing {
+            return Ok(next);
+        }
+        if was.is_none() {
+            self.plan.event(TransactionEvent::Fenced { id: self.id.to_owned(), client: next.client.clone() });
+        }
+        self.decide(next, Marker::Abort);
+        Err(BUSY)
+    }
+
+    fn add(&mut self, addition: &Addition) -> Result<Serial, ErrorCode> {
+        let current = self.held_by(addition.producer)?;
+        if let Status::Prepare(_) = current.status {
+            return Err(BUSY);
+        }
+        if addition.partitions.iter().all(|(at, _)| current.includes(*at)) {
+            return Ok(self.serial(current));
+        }
+        if addition.kind == AdditionKind::Verified {
+            return Err(ErrorCode::TransactionAbortable);
+        }
+        let mut next = current.clone();
+        for (at, name) in &addition.partitions {
+            next.topics
+                .entry(at.topic_id)
+                .or_insert_with(|| (name.clone(), [].into()))
+                .1
+                .insert(at.partition);
+        }
+        if batch_bytes([&record(self.id, Some(&next))]) + RECORD_GROWTH_BYTES
+            > self.coordinator.append_bytes_max
+        {
+            return Err(ErrorCode::RecordListTooLarge);
+        }
+        next.metadata_offset = next.metadata_offset.max(addition.metadata_offset);
+        if next.status != Status::Ongoing {
+            (next.status, next.started, next.former) = (Status::Ongoing, self.now.wall, None);
+            next.number = next.number.plus(1);
+            self.arm(self.time_left(&next));
+        }
+        let serial = self.serial(&next);
+        self.store(next);
+        Ok(serial)
+    }
+
+    fn end(
+        &mut self,
+        Outcome { producer, marker, ends_epoch }: Outcome,
+        unused: Option<ProducerId>,
+    ) -> Result<Producer, ErrorCode> {
+        let mut next = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?.clone();
+        let as_decided = if next.status.marker() == Some(marker) {
+            Ok(next.holder())
+        } else {
+            Err(ErrorCode::InvalidTxnState)
+        };
+        match next.cause_for(producer).filter(|_| ends_epoch) {
+            Some(Cause::EndTxn) => return as_decided,
+            // The producer agrees with the time-out, and nobody has taken its place: it goes on.
+            Some(Cause::Timeout) if marker == Marker::Abort => {}
+            _ => {
+                self.held_by(producer)?;
+                match next.status {
+                    Status::Ongoing => {}
+                    _ if !ends_epoch => return as_decided,
+                    // A first write may be on its way, so an abort ends the epoch although nothing is open.
+                    _ if marker == Marker::Abort => {}
+                    _ => return Err(ErrorCode::InvalidTxnState),
+                }
+                if planted!(TransactionEndsEpoch, false, ends_epoch) {
+                    next.end_epoch(Some(Cause::EndTxn));
+                }
+            }
+        }
+        if let Status::Prepare(_) = next.status {
+            return Err(BUSY);
+        }
+        self.renew_id(&mut next, unused)?;
+        let holder = next.holder();
+        self.decide(next, marker);
+        Ok(holder)
+    }
+
+    fn decide(&mut self, mut next: Transaction, marker: Marker) {
+        next.status = Status::Prepare(marker);
+        self.store(next);
+        self.resume();
+    }
+
+    /// A clock that was set back does not lengthen the time-out.
+    fn time_left(&self, transaction: &Transaction) -> Duration {
+        let left = i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started).max(0);
+        Duration::from_millis(u64::try_from(left).unwrap_or(0))
+    }
+
+    /// Takes up an open transaction from its record.
+    pub(super) fn resume(&mut self) {
+        let Some(current) = self.current() else { return };
+        if current.status == Status::Ongoing {
+            return self.arm(self.time_left(current));
+        }
+        let ending = Ending {
+            unmarked: current.partitions().map(|(at, _)| at).collect(),
+            rounds: 0,
+            held: VecDeque::new(),
+        };
+        if ending.unmarked.is_empty() {
+            return self.complete();
+        }
+        self.volatile.ending.insert(self.id.to_owned(), ending);
+        self.send_markers();
+    }
+
+    pub(super) fn due(&mut self) {
+        let Some(mut next) = self.current().filter(|current| current.status == Status::Ongoing).cloned()
+        else {
+            return self.send_markers();
+        };
+        let (id, client) = (self.id.to_owned(), next.client.clone());
+        self.plan.event(TransactionEvent::TimedOut { id, client, timeout_ms: next.timeout_ms });
+        if planted!(TimeoutEndsEpoch, false, true) {
+            next.end_epoch(Some(Cause::Timeout));
+        }
+        self.decide(next, Marker::Abort);
+    }
+
+    /// One round: markers for the partitions that have not answered, and an answer for whoever has waited long enough.
+    fn send_markers(&mut self) {
+        let Some(current) = self.stored.as_ref().or(self.logged) else { return };
+        let serial = self.serial(current);
+        let (Status::Prepare(marker), Some(ending)) = (current.status, self.volatile.ending.get_mut(self.id))
+        else {
+            return;
+        };
+        let Transaction { producer, metadata_offset, .. } = *current;
+        let decision =
+            Decision { producer, serial, marker, metadata_offset, transactional_id: self.id.to_owned() };
+        self.plan.send_markers(decision, ending.unmarked.iter().copied().collect());
+        while let Some(held) = ending.held.pop_front_if(|held| held.until <= self.now.mono) {
+            self.plan.reply_now(held.token, TransactionCoordinator::refuse(held.request, BUSY));
+        }
+        ending.rounds = ending.rounds.saturating_add(1);
+        if ending.rounds == ROUND_REPORTED
+            && let Some((at, topic)) = current.partitions().find(|(at, _)| ending.unmarked.contains(at))
+        {
+            self.plan.event(TransactionEvent::Stuck {
+                id: self.id.to_owned(),
+                partition: format!("{topic}-{}", at.partition),
+            });
+        }
+        let pause = ROUND_PAUSE * ending.rounds.min(ROUNDS_GROWING);
+        self.arm(pause);
+    }
+
+    fn marked(&mut self, decision: &Decision, partition: TopicPartition) {
+        let is_awaited = self.current().is_some_and(|current| {
+            guard!(
+                MarkedThisTransaction,
+                (current.producer, self.serial(current)) == (decision.producer, decision.serial)
+            )
+        });
+        if let Some(ending) = self.volatile.ending.get_mut(self.id).filter(|_| is_awaited) {
+            ending.unmarked.remove(&partition);
+            if ending.unmarked.is_empty() {
+                self.complete();
+            }
+        }
+    }
+
+    fn complete(&mut self) {
+        let Some(mut next) = self.current().cloned() else { return };
+        let marker = next.status.marker().expect("only a decided transaction completes");
+        next.close(Status::Complete(marker));
+        self.store(next);
+        self.plan.cancel(TransactionTimer::Of(self.id.to_owned()));
+        for held in self.volatile.ending.remove(self.id).into_iter().flat_map(|ending| ending.held) {
+            self.request(held.token, held.request, held.has_fenced);
+        }
+    }
+}

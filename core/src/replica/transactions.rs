@@ -1,0 +1,129 @@
+//! What readers of committed records need to know of transactions that have ended in a partition.
+
+use super::EndedTransaction;
+use crate::batch::BatchHeader;
+use crate::ids::{Offset, ProducerId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A read ends before the marker of one more aborted transaction, so that its list stays short.
+const ABORTED_PER_READ: usize = 500;
+
+/// The records of one producer that a reader has to skip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aborted {
+    /// Who wrote them.
+    pub producer_id: ProducerId,
+    /// The offset of the first.
+    pub first_offset: Offset,
+    /// The offset of the marker.
+    pub last_offset: Offset,
+    /// No transaction that ends later begins before this offset. A search stops here.
+    pub stable_offset: Offset,
+}
+
+/// The aborted transactions of a log, in the order of their markers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AbortedIndex(Vec<Aborted>);
+
+impl From<Vec<Aborted>> for AbortedIndex {
+    fn from(entries: Vec<Aborted>) -> Self {
+        assert!(entries.is_sorted_by_key(|entry| entry.last_offset), "markers are in the order of the log");
+        Self(entries)
+    }
+}
+
+impl AbortedIndex {
+    pub(super) fn push(&mut self, aborted: Aborted) {
+        self.0.push(aborted);
+    }
+
+    fn position(&self, offset: Offset) -> usize {
+        self.0.partition_point(|entry| entry.last_offset < offset)
+    }
+
+    /// Those whose marker lies at or behind `from`, and before `until`.
+    pub fn marked_within(&self, from: Offset, until: Offset) -> &[Aborted] {
+        &self.0[self.position(from)..self.position(until.max(from))]
+    }
+
+    /// Those that may have records at or behind `from`, and before `until`.
+    pub fn within(&self, from: Offset, until: Offset) -> Vec<Aborted> {
+        let mut found = Vec::new();
+        for entry in self.0[self.position(from)..].iter().take_while(|_| from < until) {
+            found.extend((entry.first_offset < until).then_some(entry));
+            if entry.stable_offset >= until {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Where a read from `from` ends at the latest.
+    pub fn read_end(&self, from: Offset, until: Offset) -> Offset {
+        self.0.get(self.position(from) + ABORTED_PER_READ).map_or(until, |entry| entry.last_offset.min(until))
+    }
+
+    pub(super) fn truncate_start(&mut self, log_start: Offset) {
+        self.0.drain(..self.position(log_start));
+    }
+
+    pub(super) fn remove(&mut self, markers: &BTreeSet<Offset>) {
+        self.0.retain(|entry| !markers.contains(&entry.last_offset));
+    }
+}
+
+/// Aborted transactions by producer, to ask about single batches.
+#[derive(Clone, Debug, Default)]
+pub struct AbortedBatches(BTreeMap<(ProducerId, Offset), Offset>);
+
+impl AbortedBatches {
+    /// The batches of these transactions.
+    pub fn of(aborted: &[Aborted]) -> Self {
+        Self(
+            aborted
+                .iter()
+                .map(|entry| ((entry.producer_id, entry.last_offset), entry.first_offset))
+                .collect(),
+        )
+    }
+
+    /// Whether the batch is one of them.
+    pub fn contains(&self, batch: &BatchHeader) -> bool {
+        let is_around = |((id, _), first): (&(ProducerId, Offset), &Offset)| {
+            *id == batch.producer_id && *first <= batch.base_offset
+        };
+        batch.attributes.is_transactional()
+            && self.0.range((batch.producer_id, batch.base_offset)..).next().is_some_and(is_around)
+    }
+}
+
+/// Transactions whose marker is not committed yet. They still hold the last stable offset, because the next leader may lack
+/// the marker.
+#[derive(Debug, Default)]
+pub(super) struct Ending {
+    by_marker: VecDeque<EndedTransaction>,
+    first_offsets: BTreeSet<Offset>,
+}
+
+impl Ending {
+    pub(super) fn push(&mut self, ended: EndedTransaction) {
+        self.first_offsets.insert(ended.first_offset);
+        self.by_marker.push_back(ended);
+    }
+
+    pub(super) fn first_offset(&self) -> Option<Offset> {
+        self.first_offsets.first().copied()
+    }
+
+    pub(super) fn commit(&mut self, high_watermark: Offset) {
+        while let Some(ended) = self.by_marker.pop_front_if(|ended| ended.last_offset < high_watermark) {
+            self.first_offsets.remove(&ended.first_offset);
+        }
+    }
+
+    pub(super) fn truncate_end(&mut self, end: Offset) {
+        while let Some(ended) = self.by_marker.pop_back_if(|ended| ended.last_offset >= end) {
+            self.first_offsets.remove(&ended.first_offset);
+        }
+    }
+}
