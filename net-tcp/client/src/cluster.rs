@@ -3,6 +3,7 @@
 use super::connection::{Watch, retry};
 use super::waits::{Awaited, Wait, Waits};
 use super::{ClientError, ClientOptions, Connection, Dial};
+use highwater_core::coordinator::registry::key_type;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use highwater_protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
@@ -431,12 +432,22 @@ impl<D: Dial> Cluster<D> {
 
     /// Who coordinates a group, with retries.
     pub async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
-        let request = FindCoordinatorRequest {
-            key: group.into(),
-            coordinator_keys: vec![group.into()],
-            ..Default::default()
-        };
-        let what = Awaited::Coordinator(group.to_owned());
+        self.find_coordinator(key_type::GROUP, group, Awaited::Coordinator(group.to_owned())).await
+    }
+
+    /// Who coordinates a transactional id, with retries.
+    pub async fn transaction_coordinator(&self, id: &str) -> Result<BrokerId, ClientError> {
+        self.find_coordinator(key_type::TRANSACTION, id, Awaited::TransactionCoordinator(id.to_owned())).await
+    }
+
+    async fn find_coordinator(
+        &self,
+        key_type: i8,
+        key: &str,
+        what: Awaited,
+    ) -> Result<BrokerId, ClientError> {
+        let request =
+            FindCoordinatorRequest { key: key.into(), key_type, coordinator_keys: vec![key.into()] };
         let look = || async {
             let (_, answer) = self.ask(&request).await?;
             // Versions before 4 ask for one key and answer in other fields (KIP-699).

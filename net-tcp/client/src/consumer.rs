@@ -4,11 +4,12 @@
 //! record to read, as everywhere in Kafka.
 
 use super::membership::{Membership, MembershipOptions};
-use super::{ClientError, Cluster, Dial, LostRecords, Topic, offsets};
+use super::{ClientError, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
 use highwater_core::batch::Header;
 use highwater_core::client::consumer::{self, Position};
 use highwater_core::client::producer::Lane;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId};
+use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
@@ -92,6 +93,7 @@ pub struct Consumer<D: Dial> {
     looked_at: Option<Instant>,
     /// What was skipped.
     lost: Vec<LostRecords>,
+    isolation: Isolation,
 }
 
 #[derive(Debug)]
@@ -109,7 +111,15 @@ impl<D: Dial> Consumer<D> {
     ) -> Self {
         let position = |offset| Position { offset, leader_epoch: LeaderEpoch::NONE };
         let positions = partitions.into_iter().map(|(lane, offset)| (lane, offset.map(position))).collect();
-        Self { cluster, options, positions, group: None, looked_at: None, lost: Vec::new() }
+        Self {
+            cluster,
+            options,
+            positions,
+            group: None,
+            looked_at: None,
+            lost: Vec::new(),
+            isolation: Isolation::default(),
+        }
     }
 
     /// A member of a group, which shares the topics' partitions out among its members.
@@ -121,7 +131,33 @@ impl<D: Dial> Consumer<D> {
     ) -> Self {
         let membership = Membership::new(cluster.clone(), membership, topics.into_iter().collect());
         let group = Some(Group { membership, committed_at: Instant::now() });
-        Self { cluster, options, positions: BTreeMap::new(), group, looked_at: None, lost: Vec::new() }
+        Self {
+            cluster,
+            options,
+            positions: BTreeMap::new(),
+            group,
+            looked_at: None,
+            lost: Vec::new(),
+            isolation: Isolation::default(),
+        }
+    }
+
+    /// Skips the records of aborted transactions, and waits for those of open ones (`isolation.level=read_committed`).
+    #[must_use]
+    pub fn read_committed(self) -> Self {
+        Self { isolation: Isolation::ReadCommitted, ..self }
+    }
+
+    /// What [`Consumer::commit`] would commit, for a transaction to commit it instead; `None` without a group.
+    ///
+    /// Set `auto_commit` to `None`, and end the transaction before the next poll: that may hand the partitions to another member.
+    pub fn group_offsets(&self) -> Option<GroupOffsets> {
+        self.group.as_ref().map(|group| group.membership.offsets(self.read()))
+    }
+
+    /// Goes back to the committed offsets, or to where [`Reset`] says: the transaction that had the records was not committed.
+    pub fn rewind(&mut self) {
+        self.positions.values_mut().for_each(|position| *position = None);
     }
 
     /// The partitions read now, with the next offset of each once it is known.
@@ -236,7 +272,9 @@ impl<D: Dial> Consumer<D> {
             Reset::Refuse if unknown(&self.positions).is_empty() => return Ok(()),
             Reset::Refuse => return Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
         };
-        let found = offsets::list_all(&self.cluster, &unknown(&self.positions), timestamp).await?;
+        let found =
+            offsets::list_readable(&self.cluster, &unknown(&self.positions), timestamp, self.isolation)
+                .await?;
         for (lane, found) in found.offsets {
             let position = Position { offset: found.offset, leader_epoch: LeaderEpoch::NONE };
             self.positions.insert(lane, Some(position));
@@ -286,7 +324,9 @@ impl<D: Dial> Consumer<D> {
             };
             match known.leader(lane.partition) {
                 Ok((leader, epoch)) => {
-                    let request = requests.entry(leader).or_insert_with(|| fetch_request(&self.options));
+                    let request = requests
+                        .entry(leader)
+                        .or_insert_with(|| fetch_request(&self.options, self.isolation));
                     add(request, &known, lane.partition, epoch, position, self.options.partition_bytes_max);
                 }
                 Err(error) => leaderless = Some((lane.topic.clone(), error)),
@@ -373,7 +413,12 @@ impl<D: Dial> Consumer<D> {
             *at = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
             return Ok(());
         }
-        let fetched = consumer::read(data.records.unwrap_or_default(), position)
+        let aborted = data
+            .aborted_transactions
+            .iter()
+            .flatten()
+            .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)));
+        let fetched = consumer::read_committed(data.records.unwrap_or_default(), position, aborted.collect())
             .map_err(|error| ClientError::Kafka(ErrorCode::CorruptMessage, Some(error.to_string())))?;
         *at = Some(fetched.position);
         records.extend(fetched.records.into_iter().map(|record| ConsumedRecord {
@@ -388,8 +433,9 @@ impl<D: Dial> Consumer<D> {
     }
 }
 
-fn fetch_request(options: &ConsumerOptions) -> FetchRequest {
+fn fetch_request(options: &ConsumerOptions, isolation: Isolation) -> FetchRequest {
     FetchRequest {
+        isolation_level: isolation.level(),
         max_wait_ms: i32::try_from(options.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.fetch_bytes_min,
         max_bytes: options.fetch_bytes_max,

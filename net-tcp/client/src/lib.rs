@@ -5,7 +5,7 @@
 //!
 //! - [`Connection`]: one broker, pipelined requests by type;
 //! - [`Cluster`]: bootstrap, metadata, connections by broker, retries;
-//! - [`Producer`], [`Consumer`] and [`ShareConsumer`] on top of it.
+//! - [`Producer`], [`TransactionalProducer`], [`Consumer`] and [`ShareConsumer`] on top of it.
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +19,7 @@ pub mod offsets;
 mod producer;
 mod share;
 mod stream;
+mod transaction;
 mod waits;
 
 pub use cluster::{BrokerAddress, Cluster, ClusterOptions, Partition, Topic};
@@ -31,6 +32,7 @@ pub use share::{
     AcknowledgeType, FailureReason, LostAcknowledgement, ShareConsumer, ShareOptions, SharedRecord,
 };
 pub use stream::{FilePart, Stream};
+pub use transaction::{GroupOffsets, Transaction, TransactionOptions, TransactionalProducer};
 pub use waits::{Awaited, Wait};
 
 use std::future::Future;

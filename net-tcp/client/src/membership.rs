@@ -4,7 +4,7 @@
 //! [`assign_ranges`]. A task per generation sends the heartbeats and notes when the generation ends; whoever owns the
 //! membership looks with [`Membership::must_join`] and joins again.
 
-use super::{ClientError, Cluster, Connection, Dial};
+use super::{ClientError, Cluster, Connection, Dial, GroupOffsets};
 use highwater_core::client::consumer::{Assignment, Position, Subscriber, assign_ranges};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
@@ -86,6 +86,17 @@ impl<D: Dial> Membership<D> {
     /// Whether there is no generation to read in.
     pub(super) fn must_join(&self) -> bool {
         self.generation.as_ref().is_none_or(|generation| generation.is_over.load(Relaxed))
+    }
+
+    /// These positions in the name of this member. Without a generation they get one that no group has, and are refused.
+    pub(super) fn offsets(&self, positions: BTreeMap<Lane, Position>) -> GroupOffsets {
+        GroupOffsets {
+            group_id: self.options.group_id.clone(),
+            generation: self.generation.as_ref().map_or(0, |generation| generation.id),
+            member_id: self.member_id.clone(),
+            instance_id: self.options.instance_id.clone(),
+            positions,
+        }
     }
 
     /// Joins until a generation stands, and tells which partitions are this member's.
@@ -426,10 +437,10 @@ fn lanes(assignment: &Assignment) -> Vec<Lane> {
     assignment.iter().flat_map(of_topic).collect()
 }
 
-fn refused(code: ErrorCode) -> Result<(), ClientError> {
+pub(super) fn refused(code: ErrorCode) -> Result<(), ClientError> {
     if code.is_error() { Err(ClientError::kafka(code)) } else { Ok(()) }
 }
 
-fn millis(time: Duration) -> i32 {
+pub(super) fn millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }

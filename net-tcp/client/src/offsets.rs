@@ -3,6 +3,7 @@
 use super::{ClientError, Cluster, Dial, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -56,6 +57,16 @@ pub async fn list_all<'a, D: Dial>(
     lanes: impl IntoIterator<Item = &'a Lane>,
     timestamp: Timestamp,
 ) -> Result<FoundOffsets, ClientError> {
+    list_readable(cluster, lanes, timestamp, Isolation::ReadUncommitted).await
+}
+
+/// As [`list_all`]. For a reader of committed records the log ends at the last stable offset.
+pub async fn list_readable<'a, D: Dial>(
+    cluster: &Cluster<D>,
+    lanes: impl IntoIterator<Item = &'a Lane>,
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Result<FoundOffsets, ClientError> {
     let mut found = FoundOffsets::default();
     let mut requests: BTreeMap<BrokerId, ListOffsetsRequest> = BTreeMap::new();
     let mut topic: Option<Arc<Topic>> = None;
@@ -66,7 +77,7 @@ pub async fn list_all<'a, D: Dial>(
         };
         match known.leader(lane.partition) {
             Ok((leader, leader_epoch)) => {
-                let request = requests.entry(leader).or_insert_with(of_a_client);
+                let request = requests.entry(leader).or_insert_with(|| of_a_client(isolation));
                 add(request, lane, leader_epoch, timestamp);
             }
             Err(error) => found.fail(cluster, &lane.topic, error),
@@ -96,8 +107,8 @@ pub async fn list_all<'a, D: Dial>(
     Ok(found)
 }
 
-fn of_a_client() -> ListOffsetsRequest {
-    ListOffsetsRequest { replica_id: -1, ..Default::default() }
+fn of_a_client(isolation: Isolation) -> ListOffsetsRequest {
+    ListOffsetsRequest { replica_id: -1, isolation_level: isolation.level(), ..Default::default() }
 }
 
 fn add(request: &mut ListOffsetsRequest, lane: &Lane, leader_epoch: LeaderEpoch, timestamp: Timestamp) {

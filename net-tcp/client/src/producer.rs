@@ -90,6 +90,14 @@ enum Command {
     Flush(oneshot::Sender<()>),
 }
 
+/// What a transaction shares with the producer of its records.
+#[derive(Debug)]
+pub(super) struct Sending {
+    pub(super) transactional_id: String,
+    /// The first record or offset that was given up.
+    pub(super) failure: tokio::sync::OnceCell<SendError>,
+}
+
 /// Where a record's fate is told.
 #[derive(Debug)]
 struct Fate {
@@ -165,13 +173,21 @@ impl<D: Dial> Producer<D> {
     /// A producer; an idempotent one gets its identity first.
     pub async fn new(cluster: Cluster<D>, options: ProducerOptions) -> Result<Self, ClientError> {
         let identity = if options.idempotent { Some(identify(&cluster).await?) } else { None };
+        let accumulator = Accumulator::new(options.settings, identity);
+        Ok(Self::start(cluster, options, accumulator, None))
+    }
+
+    pub(super) fn start(
+        cluster: Cluster<D>,
+        options: ProducerOptions,
+        accumulator: Accumulator,
+        transaction: Option<Arc<Sending>>,
+    ) -> Self {
         let (commands, queue) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster.clone(), &options, identity);
+        let driver = Driver::new(cluster.clone(), &options, accumulator, transaction);
         tokio::spawn(driver.run(queue));
         let room = Arc::new(Semaphore::new(options.buffer_bytes_max as usize));
-        Ok(Self {
-            inner: Arc::new(Inner { cluster, options, partitioners: Mutex::default(), room, commands }),
-        })
+        Self { inner: Arc::new(Inner { cluster, options, partitioners: Mutex::default(), room, commands }) }
     }
 
     /// Sends a record: to `partition` if given, else by its key, else to a partition that changes from batch to batch.
@@ -263,6 +279,7 @@ struct Shipment {
 struct Driver<D> {
     cluster: Cluster<D>,
     accumulator: Accumulator,
+    transaction: Option<Arc<Sending>>,
     acks: Acks,
     started: Instant,
     token_next: u64,
@@ -278,12 +295,14 @@ impl<D: Dial> Driver<D> {
     fn new(
         cluster: Cluster<D>,
         options: &ProducerOptions,
-        identity: Option<(ProducerId, ProducerEpoch)>,
+        accumulator: Accumulator,
+        transaction: Option<Arc<Sending>>,
     ) -> Self {
         let (settled, settlements) = mpsc::unbounded_channel();
         Self {
             cluster,
-            accumulator: Accumulator::new(options.settings, identity),
+            accumulator,
+            transaction,
             acks: options.acks,
             started: Instant::now(),
             token_next: 0,
@@ -366,6 +385,9 @@ impl<D: Dial> Driver<D> {
 
     fn tell(&mut self, deliveries: Vec<Delivery>) {
         for Delivery { token, result } in deliveries {
+            if let (Some(transaction), Err(error)) = (&self.transaction, &result) {
+                let _ = transaction.failure.set(SendError::Delivery(error.clone()));
+            }
             if let Some(fate) = self.fates.remove(&token) {
                 let partition = fate.partition;
                 // Waiting is optional.
@@ -419,7 +441,8 @@ impl<D: Dial> Driver<D> {
         let queue = self.brokers.entry(leader).or_insert_with(|| {
             let (queue, shipments) = mpsc::unbounded_channel();
             let (cluster, settled, acks) = (self.cluster.clone(), self.settled.clone(), self.acks);
-            tokio::spawn(async move { serve_broker(&cluster, leader, acks, shipments, settled).await });
+            let id = self.transaction.as_ref().map(|transaction| transaction.transactional_id.clone());
+            tokio::spawn(async move { serve_broker(&cluster, leader, acks, id, shipments, settled).await });
             queue
         });
         assert!(queue.send(shipment).is_ok(), "a broker's task lives as long as its queue");
@@ -442,11 +465,13 @@ async fn serve_broker<D: Dial>(
     cluster: &Cluster<D>,
     broker: BrokerId,
     acks: Acks,
+    transactional_id: Option<String>,
     mut shipments: mpsc::UnboundedReceiver<Shipment>,
     settled: Settlements,
 ) {
     while let Some(Shipment { batches }) = shipments.recv().await {
         let request = produce_request(&batches, acks, cluster.options().client.request_max);
+        let request = ProduceRequest { transactional_id: transactional_id.clone(), ..request };
         let begun = match cluster.broker(broker).await {
             Ok(connection) if acks == Acks::None => connection.send_unanswered(&request).map(|()| None),
             Ok(connection) => connection.begin(&request).await.map(Some),

@@ -29,6 +29,8 @@ pub enum Awaited {
     Leader(String, PartitionIndex),
     /// The answer to a request that a broker has.
     Answer(BrokerAddress, ApiKey),
+    /// The coordinator of a transactional id.
+    TransactionCoordinator(String),
 }
 
 /// Something that is waited for.
