@@ -8,7 +8,7 @@ pub use crate::start::setup::{NodeSetup, OpenMetaStore, Platform, StartError};
 use crate::config::Roles;
 use crate::controller::{ControllerCell, Host};
 use crate::forward::Forwarder;
-use crate::partition::{Rolled, Shell};
+use crate::partition::{Rolled, Shell, TransactionPost};
 use crate::peers::Peers;
 use crate::registration::{Desk, Membership, peer_address};
 use crate::registry::Registry;
@@ -120,6 +120,7 @@ impl Node {
         let replication = Replication::new(Arc::downgrade(&view), clock.clone(), peers.clone());
         let shell = Arc::new(Shell {
             replication: replication.clone(),
+            transactions: TransactionPost::new(Arc::downgrade(&view), peers.clone()),
             clock: clock.clone(),
             workers,
             timers: Arc::new(Timers::new(clock.clone())),

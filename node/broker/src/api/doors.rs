@@ -8,7 +8,6 @@ use super::{Call, Responder};
 use crate::controller::ControllerCell;
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::registration::Membership;
 use crate::requests::creation::OnBehalf;
 use crate::requests::fetches::FetchHub;
 use crate::requests::left::ask_left;
@@ -17,10 +16,11 @@ use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
 use crate::share::Shares;
+use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
 use highwater_core::coordinator::registry::{CoordinatorTopic, TopicSettings};
-use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
 use highwater_core::share::{Left, Undone};
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
@@ -137,6 +137,10 @@ impl Access {
 
     pub(super) fn serves_share_groups(&self) -> bool {
         self.node.serves_share_groups()
+    }
+
+    pub(super) fn serves_transactions(&self) -> bool {
+        self.node.image().level(TRANSACTION_VERSION) > 0
     }
 
     pub(super) fn uuid(&self) -> [u8; 16] {
@@ -286,10 +290,19 @@ impl Coordinator<'_> {
         self.kind.leader_of(&self.node.image(), self.key).map(|(_, leader)| leader)
     }
 
+    /// The partition in whose cell it runs, wherever that is.
+    pub(super) fn partition(self) -> Option<TopicPartition> {
+        self.kind.partition_of(&self.node.image(), self.key)
+    }
+
+    /// A producer id for a transactional id that has none, or has used up its epochs.
+    pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
+        Cluster(self.node).unused_producer_id()
+    }
+
     /// The partition of this broker in whose cell it runs.
     pub(super) fn here(self) -> Result<Arc<Partition>, ErrorCode> {
-        let id =
-            self.kind.partition_of(&self.node.image(), self.key).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let id = self.partition().ok_or(ErrorCode::CoordinatorNotAvailable)?;
         // Whoever leads the partition has a replica.
         self.node.registry().get(id).ok_or(ErrorCode::NotCoordinator)
     }
@@ -312,8 +325,11 @@ impl<'a> Cluster<'a> {
         self.0.controller()
     }
 
-    pub(super) const fn membership(self) -> &'a Arc<Membership> {
-        self.0.membership()
+    /// `None` while the next block of ids is on its way from the controller.
+    pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
+        let id = self.0.membership().producer_ids().take();
+        self.0.membership().refill_producer_ids();
+        id
     }
 
     pub(super) fn log_dir(self, request: DescribeLogDirsRequest) -> DescribeLogDirsResult {

@@ -4,15 +4,16 @@
 //! them. A request whose partitions all answer at once is answered without ever being kept; only one that waits
 //! (for replicas, or for the disk under `highwater.acks.durable`) becomes a [`Pending`].
 
-use super::{Call, Responder};
+use super::{Call, Responder, transactions};
 use crate::api::doors::Access;
 use crate::api::doors::Operation::Write;
 use crate::partition::settings::batch_rules;
 use crate::partition::{Partition, Waiter};
 use crate::requests::gathering::{Answer, Gathering};
 use bytes::Bytes;
-use highwater_core::batch::{BatchError, Scratch, ValidBatch, validate_with};
+use highwater_core::batch::{BatchError, Rules, Scratch, ValidBatch, validate_with};
 use highwater_core::client::producer::DISK_IS_FULL;
+use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::ids::BrokerId;
 use highwater_core::quota::QuotaKind;
 use highwater_core::replica::{Acks, ProduceError, Produced};
@@ -29,6 +30,11 @@ use std::time::Duration;
 /// The one client that may write to internal topics, as in Kafka.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
+/// From this version producers know TRANSACTION_ABORTABLE.
+const ABORTABLE_SINCE: i16 = 11;
+/// From this version the broker adds partitions to transactions (KIP-890).
+const IMPLIED_SINCE: i16 = 12;
+
 /// Serves a produce request.
 pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
     let acks = match request.acks {
@@ -36,8 +42,9 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
         -1 => Acks::All,
         _ => return refuse_all(call, request, ErrorCode::InvalidRequiredAcks),
     };
-    if request.transactional_id.is_some() {
-        // Transactions are not served, and InitProducerId said so; nobody can have begun one.
+    let transaction =
+        request.transactional_id.as_deref().map(|id| transactions::named(&call, id, IMPLIED_SINCE));
+    if transaction.is_some() && !call.broker.has(&TRANSACTIONS) && !call.broker.serves_transactions() {
         return refuse_all(call, request, ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let mut answers = Answers::begin(request, call.broker.id());
@@ -47,12 +54,18 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
     for asked in request.partitions() {
         bytes += asked.partition.records.as_ref().map_or(0, Bytes::len);
         let index = answers.add(&asked);
-        let done = match prepare(&call, &asked, &mut scratch) {
-            Ok((partition, batch)) => partition.produce(batch, acks, || {
-                let pending = waiting.get_or_insert_with(Gathering::new).clone();
-                pending.expect_one();
-                Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
-            }),
+        let waiter = || {
+            let pending = waiting.get_or_insert_with(Gathering::new).clone();
+            pending.expect_one();
+            Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
+        };
+        let done = match prepare(&call, &asked, transaction.is_some(), &mut scratch) {
+            Ok((partition, batch)) => {
+                match transaction.filter(|_| batch.header().attributes.is_transactional()) {
+                    Some(transaction) => partition.produce_in(transaction, batch, acks, waiter),
+                    None => partition.produce(batch, acks, waiter),
+                }
+            }
             Err(refusal) => {
                 call.broker.counters().produce_errors.fetch_add(1, Relaxed);
                 answers.refuse(index, &refusal);
@@ -99,6 +112,7 @@ enum Refusal {
 fn prepare(
     call: &Call<'_>,
     asked: &InTopic<'_, PartitionProduceData>,
+    takes_transactional: bool,
     scratch: &mut Scratch,
 ) -> Result<(Arc<Partition>, ValidBatch), Refusal> {
     let found = call.partition(Write, asked.topic, asked.partition.index);
@@ -111,7 +125,8 @@ fn prepare(
     }
     let rules = batch_rules(&partition.config(), call.broker.clock().timestamp(), call.responder.version());
     let bytes = asked.partition.records.clone().unwrap_or_default();
-    let batch = validate_with(scratch, bytes, &rules).map_err(Refusal::Batch)?;
+    let batch =
+        validate_with(scratch, bytes, &Rules { takes_transactional, ..rules }).map_err(Refusal::Batch)?;
     Ok((partition, batch))
 }
 
@@ -232,7 +247,7 @@ fn explanation(code: ErrorCode, broker: BrokerId) -> Option<String> {
         }
         ErrorCode::InvalidTopicException => "only brokers write to internal topics",
         ErrorCode::InvalidRequiredAcks => "acks is 0, 1 or -1 (all)",
-        ErrorCode::TransactionalIdAuthorizationFailed => "this broker does not serve transactions",
+        ErrorCode::TransactionalIdAuthorizationFailed => transactions::NOT_SERVED,
         _ => return None,
     };
     Some(text.to_owned())
@@ -248,7 +263,7 @@ struct Finish {
 }
 
 impl Finish {
-    fn send(mut self, answers: Answers) {
+    fn send(mut self, mut answers: Answers) {
         self.throttle = self.throttle.max(self.responder.handler_throttle());
         if self.is_silent {
             return match answers.first_error() {
@@ -261,6 +276,9 @@ impl Finish {
         }
         let header = self.responder.header();
         let mut writer = ProduceResponseWriter::new(header, answers.topics.len());
+        for answer in &mut answers.partitions {
+            answer.error_code = transactions::abortable(answer.error_code, header.version >= ABORTABLE_SINCE);
+        }
         let mut partitions = answers.partitions.iter();
         for (topic, count) in &answers.topics {
             let topic = match topic {

@@ -10,8 +10,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Gives an idempotent producer its id (KIP-98). A transactional one is refused for good: transactions are not
-/// served yet, and a retriable error would keep it waiting for ever.
+/// Gives an idempotent producer its id (KIP-98). A transactional one gets it from its coordinator.
 pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) {
     let refused = |error_code| InitProducerIdResponse {
         error_code,
@@ -19,24 +18,19 @@ pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) 
         producer_epoch: -1,
         ..Default::default()
     };
-    if let Some(transactional_id) = &request.transactional_id {
-        transactions::tell_refusal(call.broker, transactional_id);
-        let code = match transactional_id.is_empty() {
-            true => ErrorCode::InvalidRequest,
-            false => transactions::REFUSAL,
-        };
-        return call.responder.send(&refused(code));
-    }
+
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return call.responder.send(&refused(ErrorCode::InvalidRequest));
     }
-    let membership = call.cluster(IdempotentWrite).membership();
-    let response = match membership.producer_ids().take() {
+    if let Some(id) = &request.transactional_id {
+        return transactions::init(call, id, request);
+    }
+    let response = match call.cluster(IdempotentWrite).unused_producer_id() {
         Some(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
-        // The next block is on its way from the controller.
+
         None => refused(ErrorCode::CoordinatorLoadInProgress),
     };
-    membership.refill_producer_ids();
+
     call.responder.send(&response);
 }
 
@@ -73,7 +67,7 @@ fn describe_partition(call: &Call<'_>, topic: &str, partition_index: i32) -> Par
                     producer_epoch: i32::from(producer.epoch.0),
                     last_sequence: producer.last_sequence.0,
                     last_timestamp: producer.last_timestamp.0,
-                    coordinator_epoch: -1,
+                    coordinator_epoch: producer.coordinator_epoch.0,
                     current_txn_start_offset: producer.transaction_start.0,
                 })
                 .collect(),

@@ -11,12 +11,14 @@ mod rolled;
 pub mod settings;
 mod state;
 mod storage;
+mod transactions;
 mod waiter;
 
 pub use highwater_core::cell::{FollowChange, IsrProposal};
 pub use open::{OpenError, Opened, Opening, Snapshot, Tail};
 pub use replicate::LeaderView;
 pub use rolled::Rolled;
+pub use transactions::TransactionPost;
 pub use waiter::{Waiter, Woken};
 
 use crate::peers::Peers;
@@ -30,6 +32,7 @@ use crate::storage::flusher::{Flush, Flusher};
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{FlushJob, FlushNote, Log, ReadPlan, StartNote};
 use highwater_core::batch::ValidBatch;
+use highwater_core::cell::Cell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::hosted::records_of;
@@ -38,8 +41,8 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::notices::Notices;
 use highwater_core::replica::{
-    Acks, ActiveProducer, EpochEnd, FetchBounds, FetchFrom, Input, Isolation, ListedOffset, ProduceError,
-    Produced, Replica, Reply,
+    Aborted, Acks, ActiveProducer, EpochEnd, FetchBounds, FetchFrom, Input, Isolation, ListedOffset,
+    ProduceError, Produced, Replica, Reply,
 };
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
@@ -80,6 +83,8 @@ pub struct Shell {
     pub peers: Arc<Peers>,
     /// Who tells other brokers what happens to replicas here.
     pub replication: Arc<dyn ReplicaWatcher>,
+    /// The way between coordinators of transactions and partitions.
+    pub transactions: Arc<TransactionPost>,
     /// The node's group commit.
     pub flusher: Arc<Flusher>,
     /// The node's jobs that may block.
@@ -123,6 +128,8 @@ pub struct Fetched {
     pub bounds: FetchBounds,
     /// The stretches of segment files to send.
     pub plan: ReadPlan,
+    /// The transactions in them that a reader of committed records has to skip.
+    pub aborted: Vec<Aborted>,
     /// A replica that is nearer to the consumer, which is to ask there instead (KIP-392).
     pub preferred: Option<BrokerId>,
 }
@@ -197,12 +204,12 @@ impl Partition {
     /// Hands a request to the replica. Returns its reply if this step gives one; only otherwise is a waiter made.
     fn request(
         &self,
-        input: impl FnOnce(Token) -> Input,
+        hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Reply, CellBroken>> {
         let reply = self.under_lock(|state, now, deliveries| {
             let token = state.cell.token();
-            state.cell.input(now, input(token));
+            hand_in(&mut state.cell, now, token);
             state.run(now, deliveries);
             let reply = deliveries.take_direct(token);
             if reply.is_none() {
@@ -239,7 +246,7 @@ impl Partition {
             self.shell.replication.propose(self.id, proposal);
         }
         for delivery in deliveries.ready {
-            waiter::deliver(delivery, &self.topic, self.id);
+            waiter::deliver(delivery, self);
         }
     }
 
@@ -309,7 +316,16 @@ impl Partition {
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Produced, ProduceError>> {
         let input = |token| Input::Produce { token, batch, acks, leader_epoch: None };
-        self.request(input, waiter).map(|reply| match reply {
+        self.append(|cell, now, token| cell.input(now, input(token)), waiter)
+    }
+
+    /// Hands in a request that is answered as a produce.
+    fn append(
+        &self,
+        hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<Result<Produced, ProduceError>> {
+        self.request(hand_in, waiter).map(|reply| match reply {
             Ok(Reply::Produced(result)) => result,
             Ok(Reply::RecordsDeleted(_)) => panic!("a produce was answered as a deletion"),
             Err(CellBroken) => Err(OFFLINE.into()),
@@ -322,7 +338,8 @@ impl Partition {
         before: Offset,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Offset, ErrorCode>> {
-        self.request(|token| Input::DeleteRecords { token, before }, waiter).map(|reply| match reply {
+        let input = |token| Input::DeleteRecords { token, before };
+        self.request(|cell, now, token| cell.input(now, input(token)), waiter).map(|reply| match reply {
             Ok(Reply::RecordsDeleted(result)) => result,
             Ok(Reply::Produced(_)) => panic!("a deletion was answered as a produce"),
             Err(CellBroken) => Err(OFFLINE),
@@ -341,12 +358,24 @@ impl Partition {
             let state = self.cell.lock()?;
             let bounds = state.cell.replica().fetch_bounds(from)?;
             if bounds.diverging.is_some() {
-                return Ok(Ok(Fetched { bounds, plan: ReadPlan::default(), preferred: None }));
+                return Ok(Ok(Fetched {
+                    bounds,
+                    plan: ReadPlan::default(),
+                    aborted: Vec::new(),
+                    preferred: None,
+                }));
             }
-            let plan = state.storage.log.read(from.offset, bytes_max, bounds.end, is_first_whole);
+            let (end, aborted) = state.cell.replica().aborted_for(from, &bounds);
+            let mut plan = state.storage.log.read(from.offset, bytes_max, end, is_first_whole);
             drop(state);
+            if let Ok(plan) = &mut plan
+                && end < bounds.end
+            {
+                // Waiting would not make this answer longer.
+                plan.bytes_there = plan.bytes_there.max(bytes_max);
+            }
             let checked = plan.and_then(|plan| plan.check().map(|()| plan));
-            Ok(checked.map(|plan| Fetched { bounds, plan, preferred: None }))
+            Ok(checked.map(|plan| Fetched { bounds, plan, aborted, preferred: None }))
         })
     }
 

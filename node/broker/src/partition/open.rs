@@ -4,7 +4,7 @@ use super::state::State;
 use super::{Partition, Shell};
 use crate::partition::settings;
 use crate::runtime::cell::CellLock;
-use crate::storage::log::{DataDir, Log, LogError, RecoveryReport};
+use crate::storage::log::{AbortedFile, DataDir, Log, LogError, RecoveryReport};
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
@@ -71,6 +71,8 @@ pub struct Snapshot {
     pub producers: Vec<u8>,
     /// The last batch that it covers.
     pub tail: Tail,
+    /// The files that hold its aborted transactions.
+    pub aborted: Vec<AbortedFile>,
 }
 
 /// Tells the log that a snapshot was made of from one that a power cut took back and that grew again since: the
@@ -91,7 +93,7 @@ impl Tail {
     }
 }
 
-/// A snapshot as it is stored.
+/// A snapshot as it is stored. Its files of aborted transactions follow; earlier releases wrote none.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u8,
@@ -116,12 +118,13 @@ impl Snapshot {
             producers: self.producers.clone(),
             tail: self.tail,
         };
-        postcard::to_allocvec(&stored).expect("numbers and bytes always encode")
+        postcard::to_allocvec(&(stored, &self.aborted)).expect("numbers and bytes always encode")
     }
 
     /// Reads [`Snapshot::encode`]'s bytes; `None` for anything else.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut stored: Stored = postcard::from_bytes(bytes).ok()?;
+        let (mut stored, rest) = postcard::take_from_bytes::<Stored>(bytes).ok()?;
+        let aborted = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
         if stored.version != SNAPSHOT_VERSION {
             return None;
         }
@@ -133,7 +136,7 @@ impl Snapshot {
             }
         }
         let Stored { start, end, producers, tail, .. } = stored;
-        Some(Self { start: Offset(start), end: Offset(end), epochs, producers, tail })
+        Some(Self { start: Offset(start), end: Offset(end), epochs, producers, tail, aborted })
     }
 }
 
@@ -187,7 +190,7 @@ impl Opening<'_> {
             tracing::warn!(topic = %self.topic, partition = self.id.partition.0, "{cut}");
         }
         let (recovery, replayed_bytes) = loop {
-            match replay(self.snapshot.as_ref(), &log) {
+            match replay(self.snapshot.as_ref(), &mut log) {
                 Err(OpenError::Log(LogError::Corrupt(suspect))) if self.keeps_damaged => {
                     // Read again without what cannot be read.
                     let Some(damage) = log.examine(&suspect) else {
@@ -223,7 +226,7 @@ impl Opening<'_> {
 }
 
 /// What the replica derives from its log, and the bytes of the batches that it took.
-fn replay(snapshot: Option<&Snapshot>, log: &Log) -> Result<(Recovery, u64), OpenError> {
+fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64), OpenError> {
     let (mut recovery, from) = begin(snapshot, log);
     let mut replayed_bytes = 0;
     if from < log.end() {
@@ -251,13 +254,15 @@ pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
 }
 
 /// Where to begin reading: behind the checkpoint if it fits the log, else at the log's start.
-fn begin(snapshot: Option<&Snapshot>, log: &Log) -> (Recovery, Offset) {
+fn begin(snapshot: Option<&Snapshot>, log: &mut Log) -> (Recovery, Offset) {
     let (log_start, log_end) = (log.log_start(), log.end());
     // A checkpoint of more than the log holds, or of another batch, was made before a power cut took the tail.
     if let Some(snapshot) = snapshot.filter(|s| s.end <= log_end && s.end >= log_start && fits(s, log))
-        && let Ok((producers, end)) = Producers::from_snapshot(&snapshot.producers)
+        && let Ok((mut producers, end)) = Producers::from_snapshot(&snapshot.producers)
         && end == snapshot.end
+        && let Some(aborted) = log.load_aborted(&snapshot.aborted)
     {
+        *producers.aborted_mut() = aborted;
         let epochs = snapshot.epochs.clone();
         let recovery = Recovery::from_checkpoint(log_start, end, epochs, (producers, end));
         return (recovery, end);
@@ -300,19 +305,21 @@ mod tests {
     #[test]
     fn a_checkpoint_of_a_log_that_has_got_back_what_was_deleted_is_not_used() {
         let dir = tempfile::tempdir().expect("a directory");
-        let log = log(dir.path());
+        let mut log = log(dir.path());
+        let end = log.end();
+        let tail = Tail::of(&log, end).expect("there are batches");
         let snapshot = |start: i64, entries: &[(i32, i64)]| {
             let mut epochs = Epochs::new();
             entries.iter().for_each(|(e, s)| assert!(epochs.assign(LeaderEpoch(*e), Offset(*s))));
-            let tail = Tail::of(&log, log.end()).expect("there are batches");
-            let producers = Producers::new().snapshot(log.end());
-            let made = Snapshot { start: Offset(start), end: log.end(), epochs, producers, tail };
+
+            let producers = Producers::new().snapshot(end);
+            let made = Snapshot { aborted: Vec::new(), start: Offset(start), end, epochs, producers, tail };
             Snapshot::decode(&made.encode()).expect("its own bytes")
         };
-        let (_, from) = begin(Some(&snapshot(0, &[(1, 0), (2, 1)])), &log);
+        let (_, from) = begin(Some(&snapshot(0, &[(1, 0), (2, 1)])), &mut log);
         assert_eq!(from, log.end(), "it covers everything");
         // Records 0 and 1 were deleted when it was made; the crash came before that was noted.
-        let (_, from) = begin(Some(&snapshot(2, &[(2, 2)])), &log);
+        let (_, from) = begin(Some(&snapshot(2, &[(2, 2)])), &mut log);
         assert_eq!(from, Offset(0), "the epochs of records 0 and 1 are to be read from the log");
     }
 
@@ -339,6 +346,6 @@ mod tests {
         assert_eq!(ended.collect::<Vec<_>>(), [(7, 3..=6, Marker::Abort), (8, 4..=7, Marker::Commit)]);
         assert_eq!(producers.first_unstable_offset(), Some(Offset(5)));
         assert_eq!(producers_of(&log).unwrap(), producers);
-        assert_eq!(replay(None, &log).unwrap().0.finish(log.end(), log.end()).producers, producers);
+        assert_eq!(replay(None, &mut log).unwrap().0.finish(log.end(), log.end()).producers, producers);
     }
 }

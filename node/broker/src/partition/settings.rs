@@ -8,6 +8,7 @@ use highwater_core::batch::{self, Rules};
 use highwater_core::config::{BROKER, BrokerConfig, ConfigMap, TopicConfig};
 use highwater_core::coordinator::CoordinatorConfig;
 use highwater_core::coordinator::group::GroupConfig;
+use highwater_core::coordinator::transaction::TransactionConfig;
 use highwater_core::ids::TopicPartition;
 use highwater_core::quorum::QuorumConfig;
 use highwater_core::replica;
@@ -109,7 +110,13 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
         ..GroupConfig::default()
     };
     let offsets_commit_timeout = millis(i64::from(broker.offsets.commit_timeout_ms));
-    CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group }
+    let transaction = TransactionConfig {
+        timeout_ms_max: broker.transaction_timeout_ms_max,
+        id_expiration_ms: i64::from(broker.transactions.id_expiration_ms),
+        expiration_check_interval: millis(i64::from(broker.transactions.expiration_check_interval_ms)),
+        ..TransactionConfig::default()
+    };
+    CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction }
 }
 
 /// `segment.jitter.ms` keeps the partitions of a topic from rolling all at once. Kafka draws it; here it follows

@@ -93,13 +93,20 @@ impl State {
     }
 
     /// The producer state and epochs as of the log's end.
-    pub(super) fn snapshot(&self) -> Option<open::Snapshot> {
+    pub(super) fn snapshot(&mut self) -> Option<open::Snapshot> {
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
         let end = replica.log_end();
         let tail = open::Tail::of(&self.storage.log, end)?;
         let (start, epochs) = (replica.log_start(), replica.epochs().clone());
-        Some(open::Snapshot { start, end, epochs, producers, tail })
+        let aborted = self.storage.log.save_aborted(replica.producers().aborted());
+        let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
+        Some(open::Snapshot { start, end, epochs, producers, tail, aborted })
+    }
+
+    /// The last checkpoint no longer fits, although the log has not grown.
+    pub(super) const fn outdate_snapshot(&mut self) {
+        self.snapshot_end = Offset(-1);
     }
 
     /// Whether the log has grown since the last checkpoint.

@@ -1,7 +1,8 @@
 //! Those who wait for a partition, and the delivery of what they wait for once its lock is free again.
 
+use super::Partition;
 use highwater_core::cell::{self, Delivery};
-use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::ids::Offset;
 use highwater_core::replica::{ProduceError, Produced, Reply};
 use highwater_protocol::ErrorCode;
 use std::fmt;
@@ -53,15 +54,16 @@ impl Waiter {
 pub(super) type Deliveries = cell::Deliveries<Waiter, ()>;
 
 /// Tells somebody. Must be called without any cell's lock.
-pub(super) fn deliver(delivery: Delivery<Waiter, ()>, topic: &str, id: TopicPartition) {
+pub(super) fn deliver(delivery: Delivery<Waiter, ()>, from: &Partition) {
     match delivery {
         Delivery::Replied(waiter, reply) => waiter.answer(reply),
         Delivery::Woken(waiter) => waiter.wake(),
         Delivery::Coordinated(answer) => answer(&mut ()),
+        Delivery::Transaction(message) => from.shell.transactions.send(*message),
         // One line per event, for the operator: every rebalance with who and why.
         Delivery::Event(event) => tracing::info!("{event}"),
         Delivery::ReplayFailed(error) => {
-            let partition = id.partition.0;
+            let (topic, partition) = (&*from.topic, from.id.partition.0);
             tracing::error!(topic, partition, ?error, "a record of an internal topic was not applied");
         }
     }

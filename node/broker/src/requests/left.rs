@@ -10,13 +10,14 @@ use highwater_core::batch::{BatchHeader, TimestampType};
 use highwater_core::coordinator::share_state::peer::{ShareAnswer, ShareQuestion};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::replica::AbortedBatches;
 use highwater_core::share::{Left, Undone};
 use highwater_core::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// In a compacted topic so many batches are looked at. Behind them every offset counts as a record.
+/// In a compacted topic, or among transactions, so many batches are looked at. Behind them every offset counts as a record.
 const BATCHES_COUNTED_MAX: usize = 500;
 /// And so many for one question, however many partitions it names: others wait meanwhile.
 pub(crate) const BATCHES_ASKED_MAX: usize = 20_000;
@@ -34,8 +35,7 @@ const LEADERS_MAX: Duration = Duration::from_secs(2);
 /// The partition cannot be read here.
 pub(crate) fn left(partition: &Partition, undone: &Undone, batches: &mut usize) -> Result<Left, ErrorCode> {
     let (end, log_start) = partition.watermarks()?;
-    let is_compacted = partition.config().cleanup_policy.compact;
-    let here_max = if is_compacted { BATCHES_COUNTED_MAX.min(*batches) } else { 0 };
+    let here_max = BATCHES_COUNTED_MAX.min(*batches);
     let mut here = here_max;
     let (mut records, mut written) = (0, None);
     for (first, last) in undone.within(log_start, end) {
@@ -144,10 +144,11 @@ fn heard(asked: &[(TopicPartition, Undone)], answer: Result<ShareAnswer, ErrorCo
     }
 }
 
-/// How many records there are from `first` to `last`. Compaction leaves holes, which only the batches tell of: `batches` says how
-/// many may still be looked at.
+/// How many records there are from `first` to `last`. Compaction leaves holes, and transactions leave markers and aborted records.
+/// Only the batches tell of these: `batches` says how many may still be looked at.
 fn count(partition: &Partition, (first, last): (Offset, Offset), batches: &mut usize) -> i64 {
     let (mut at, mut records) = (first, 0);
+    let is_compacted = partition.config().cleanup_policy.compact;
     while at <= last {
         let rest = last.0 - at.0 + 1;
         if *batches == 0 {
@@ -156,6 +157,10 @@ fn count(partition: &Partition, (first, last): (Offset, Offset), batches: &mut u
         *batches -= 1;
         match search(partition, at) {
             Some(Searched::Behind(next)) => at = next,
+            Some(Searched::Found(header)) if !is_compacted && !header.attributes.is_transactional() => {
+                return records + rest;
+            }
+            Some(Searched::Found(header)) if is_aborted(partition, &header) => at = header.next_offset(),
             Some(Searched::Found(header)) => {
                 records += records_within(&header, at, last);
                 at = header.next_offset();
@@ -164,6 +169,16 @@ fn count(partition: &Partition, (first, last): (Offset, Offset), batches: &mut u
         }
     }
     records
+}
+
+fn is_aborted(partition: &Partition, batch: &BatchHeader) -> bool {
+    let around = || {
+        partition.inspect(|replica, _| {
+            replica.producers().aborted().within(batch.base_offset, batch.next_offset())
+        })
+    };
+    batch.attributes.is_transactional()
+        && around().is_ok_and(|around| AbortedBatches::of(&around).contains(batch))
 }
 
 fn records_within(header: &BatchHeader, first: Offset, last: Offset) -> i64 {

@@ -1,8 +1,10 @@
 //! The batches that a share group may take records of: their offsets, and where they lie.
 
-use crate::storage::log::{FileRegion, ReadPlan};
+use crate::partition::Fetched;
+use crate::storage::log::FileRegion;
 use highwater_core::batch::{BatchHeader, HEADER_BYTES};
 use highwater_core::ids::Offset;
+use highwater_core::replica::AbortedBatches;
 use highwater_core::share::Acquired;
 use std::io;
 
@@ -24,16 +26,17 @@ pub(super) struct Batch {
 pub(super) struct Found {
     /// The batches with records.
     pub(super) batches: Vec<Batch>,
-    /// Offsets between them for which there are no records, each from the first to the last.
+    /// Offsets between them for which there are no records, or only aborted ones, each from the first to the last.
     pub(super) missing: Vec<(Offset, Offset)>,
 }
 
 /// The batches of a plan from `from` on, as many as it takes to have so many offsets. Reads nothing but headers.
-pub(super) fn batches_of(plan: &ReadPlan, from: Offset, offsets_max: usize) -> io::Result<Found> {
+pub(super) fn batches_of(fetched: &Fetched, from: Offset, offsets_max: usize) -> io::Result<Found> {
     let mut found = Found::default();
     let mut offsets = 0;
     let mut next = from;
-    for region in &plan.regions {
+    let aborted = AbortedBatches::of(&fetched.aborted);
+    for region in &fetched.plan.regions {
         let mut headers = Headers { region, at: 0, window: Vec::new(), window_at: 0 };
         while let Some((header, batch)) = headers.next()? {
             let (first, last) = (header.base_offset, header.next_offset().plus(-1));
@@ -43,7 +46,7 @@ pub(super) fn batches_of(plan: &ReadPlan, from: Offset, offsets_max: usize) -> i
             if next < first {
                 found.missing.push((next, first.plus(-1)));
             }
-            if header.attributes.is_control() {
+            if header.attributes.is_control() || aborted.contains(&header) {
                 found.missing.push((first, last));
             } else if last >= from {
                 offsets += usize::try_from(last.0 - first.max(from).0 + 1).unwrap_or(0);

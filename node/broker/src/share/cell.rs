@@ -181,7 +181,7 @@ impl ShareCell {
                 return Err(code);
             }
         };
-        let Found { batches, missing } = batches_of(&fetched.plan, at, records_max).map_err(|error| {
+        let Found { batches, missing } = batches_of(&fetched, at, records_max).map_err(|error| {
             tracing::error!(topic = %self.partition.topic(), partition = self.key.partition.partition.0, %error, "reading for a share group failed");
             ErrorCode::KafkaStorageError
         })?;

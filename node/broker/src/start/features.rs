@@ -16,15 +16,24 @@ const METADATA_VERSION: i16 = 30;
 /// The feature of share groups (KIP-932), which brokers speak about with each other.
 pub const SHARE_VERSION: &str = "share.version";
 
+/// The feature of transactions. At level 0 there are none, because older nodes write no markers. At level 2 clients that can
+/// take a new epoch for each transaction (KIP-890).
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// What a new cluster begins with. One that is there is given newer levels by its operator, once all its nodes know them.
-pub const FINALIZED: &[(&str, i16)] =
-    &[("metadata.version", METADATA_VERSION), (FORMAT_FEATURE, FORMAT_NEWEST), (SHARE_VERSION, 1)];
+pub const FINALIZED: &[(&str, i16)] = &[
+    ("metadata.version", METADATA_VERSION),
+    (FORMAT_FEATURE, FORMAT_NEWEST),
+    (SHARE_VERSION, 1),
+    (TRANSACTION_VERSION, 2),
+];
 
 /// The range of each feature that this release can serve.
 const SUPPORTED: &[(&str, i16, i16)] = &[
     ("metadata.version", 7, METADATA_VERSION),
     (FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_NEWEST),
     (SHARE_VERSION, 0, 1),
+    (TRANSACTION_VERSION, 0, 2),
 ];
 
 /// What a broker announces that does not play the role of a controller: it cannot be made a voter. No feature that

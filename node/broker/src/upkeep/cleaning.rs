@@ -5,7 +5,7 @@
 
 use crate::partition::Partition;
 use crate::runtime::cell::CellBroken;
-use crate::storage::log::{Cleaning, CleaningRules, CleaningStep, KEY_BYTES, LogError};
+use crate::storage::log::{CleanedTransactions, Cleaning, CleaningRules, CleaningStep, KEY_BYTES, LogError};
 use crate::view::View;
 use highwater_core::config::BrokerConfig;
 use highwater_core::time::Timestamp;
@@ -72,8 +72,14 @@ impl Cleaner {
         let keys_max = keys_max(&view.broker_config());
         while let Some(waiting) = self.waiting.pop_front() {
             let Some(partition) = waiting.upgrade() else { continue };
+            let are_all_in_sync = view
+                .image()
+                .partition(partition.id())
+                .is_some_and(|state| state.isr.len() == state.replicas.len());
             // A broken cell keeps its log as it is.
-            if let Ok(Some(cleaning)) = partition.plan_cleaning(keys_max, view.clock().now().wall) {
+            if let Ok(Some(cleaning)) =
+                partition.plan_cleaning(keys_max, are_all_in_sync, view.clock().now().wall)
+            {
                 return Some(Pass { partition: waiting, cleaning });
             }
         }
@@ -103,6 +109,7 @@ impl Pass {
             CleaningStep::More => Ok(false),
             CleaningStep::Done => Ok(true),
             CleaningStep::Swap => {
+                partition.forget_aborted(self.cleaning.take_emptied()).map_err(broken)?;
                 partition.with_log(|log| log.swap_cleaned(&mut self.cleaning)).map_err(broken)??;
                 Ok(false)
             }
@@ -126,7 +133,12 @@ fn tell_failure(partition: &Partition, error: &LogError) {
 
 impl Partition {
     /// Plans a pass, with the bounds that the replica knows.
-    fn plan_cleaning(&self, keys_max: usize, now: Timestamp) -> Result<Option<Cleaning>, CellBroken> {
+    fn plan_cleaning(
+        &self,
+        keys_max: usize,
+        are_all_in_sync: bool,
+        now: Timestamp,
+    ) -> Result<Option<Cleaning>, CellBroken> {
         self.with_machines(|replica, log| {
             if !replica.lost().is_empty() {
                 // What the lost records replaced may be the newest that is left of a key.
@@ -134,11 +146,14 @@ impl Partition {
             }
             let rules = CleaningRules {
                 bound: replica.high_watermark().min(replica.last_stable_offset()),
-                producer_offsets: replica.producers().iter().filter_map(|(_, p)| p.last_offset()).collect(),
+                producer_offsets: replica.producers().last_offsets().collect(),
                 keys_max,
             };
             // A segment that has waited long enough is finished even if nobody appends any more.
-            log.plan_cleaning(rules, now)
+            let cleaning = log.plan_cleaning(rules, now)?;
+            let aborted =
+                replica.producers().aborted().marked_within(replica.log_start(), replica.next_offset());
+            Some(cleaning.with_transactions(CleanedTransactions::new(aborted, are_all_in_sync)))
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The shell around a fetch's cell: its lock, its partitions' files, its deadline and its connection.
 
-use super::response::{self, topic_ref};
+use super::response::{self, Records, topic_ref};
 use crate::api::Responder;
 use crate::api::doors::Access;
 use crate::api::doors::Operation::Read;
@@ -8,7 +8,7 @@ use crate::partition::{Fetched, Partition, Waiter, Woken};
 use crate::requests::caller::Caller;
 use crate::requests::fetches::{Session, WaitingFetch, Watch, unwatch};
 use crate::runtime::timers::Timed;
-use crate::storage::log::FileRegion;
+
 use highwater_core::cell::{
     FetchCell, FetchHome, FetchReply, FetchStep, FetchWanted, PartitionRead, Readable, SessionLock, ToWatch,
 };
@@ -34,12 +34,12 @@ pub(crate) struct Pending {
 
 #[derive(Debug)]
 struct Inner {
-    cell: FetchCell<Session, Vec<FileRegion>>,
+    cell: FetchCell<Session, Records>,
     /// Present until the answer has left.
     responder: Option<Responder>,
 }
 
-type Step = FetchStep<Arc<Partition>, Vec<FileRegion>, Watch>;
+type Step = FetchStep<Arc<Partition>, Records, Watch>;
 
 impl Pending {
     pub(super) fn new(
@@ -65,7 +65,7 @@ impl Pending {
     }
 
     /// Takes a step under the lock, and carries it out without. Whether the fetch is over.
-    fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Vec<FileRegion>>) -> Step) -> bool {
+    fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Records>) -> Step) -> bool {
         let mut inner = self.lock();
         let step = step(&mut inner.cell);
         let responder = inner.responder.take_if(|_| step.reply.is_some());
@@ -104,7 +104,7 @@ impl Pending {
         self.broker.timers().arm(deadline, me);
     }
 
-    fn send(&self, responder: Responder, mut reply: FetchReply<Vec<FileRegion>>) {
+    fn send(&self, responder: Responder, mut reply: FetchReply<Records>) {
         let bytes = reply.answers.iter().flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
         let throttle =
             self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), || {
@@ -112,7 +112,7 @@ impl Pending {
                     .answers
                     .iter_mut()
                     .flat_map(|(_, outcome)| outcome)
-                    .for_each(|read| read.records.clear());
+                    .for_each(|read| read.records = Records::default());
             });
         let readable_from =
             |wanted: &FetchPartition| self.find(wanted).ok()?.readable_from(wanted.fetch_offset);
@@ -136,7 +136,7 @@ impl Pending {
 
 impl Readable for &Pending {
     type Partition = Arc<Partition>;
-    type Records = Vec<FileRegion>;
+    type Records = Records;
 
     fn now(&self) -> Instant {
         self.broker.clock().mono()
@@ -168,12 +168,12 @@ impl Readable for &Pending {
         partition: &Arc<Partition>,
         from: FetchFrom,
         limit: ReadLimit,
-    ) -> Result<PartitionRead<Vec<FileRegion>>, ErrorCode> {
-        let Fetched { bounds, plan, preferred } =
+    ) -> Result<PartitionRead<Records>, ErrorCode> {
+        let Fetched { bounds, plan, aborted, preferred } =
             partition.fetch(from, limit.bytes_max, limit.at_least_one_batch)?;
         Ok(PartitionRead {
             bounds,
-            records: plan.regions,
+            records: Records { regions: plan.regions, aborted },
             bytes: plan.bytes,
             bytes_there: plan.bytes_there,
             preferred,

@@ -8,16 +8,24 @@ use bytes::Bytes;
 use highwater_core::cell::{FetchReply, PartitionRead};
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::Offset;
+use highwater_core::replica::Aborted;
 use highwater_net_tcp::Part;
 use highwater_protocol::fetch::{FetchResponseWriter, Piece};
-use highwater_protocol::messages::{FetchResponseEpochEndOffset, PartitionData};
+use highwater_protocol::messages::{AbortedTransaction, FetchResponseEpochEndOffset, PartitionData};
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{EncodeError, ErrorCode, Uuid};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Where the batches of one partition lie, and which transactions among them were aborted.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    pub(super) regions: Vec<FileRegion>,
+    pub(super) aborted: Vec<Aborted>,
+}
+
 /// What became of one partition.
-type PartitionAnswer = (FetchPartition, Result<PartitionRead<Vec<FileRegion>>, ErrorCode>);
+type PartitionAnswer = (FetchPartition, Result<PartitionRead<Records>, ErrorCode>);
 
 /// A piece of a response.
 pub(in crate::api) enum FetchPiece {
@@ -52,7 +60,7 @@ pub(super) fn send_error(responder: Responder, code: ErrorCode) {
 /// `readable_from` tells where to read on, if the records that were asked for are lost.
 pub(super) fn send(
     responder: Responder,
-    FetchReply { session_id, answers }: FetchReply<Vec<FileRegion>>,
+    FetchReply { session_id, answers }: FetchReply<Records>,
     readable_from: impl Fn(&FetchPartition) -> Option<Offset>,
     is_committed_only: bool,
     throttle: Duration,
@@ -123,7 +131,13 @@ fn partition(
                 data.diverging_epoch =
                     FetchResponseEpochEndOffset { epoch: end.epoch.0, end_offset: end.end.0 };
             }
-            (data, fetched.records)
+            if let Some(listed) = &mut data.aborted_transactions {
+                listed.extend(fetched.records.aborted.iter().map(|aborted| AbortedTransaction {
+                    producer_id: aborted.producer_id.0,
+                    first_offset: aborted.first_offset.0,
+                }));
+            }
+            (data, fetched.records.regions)
         }
     }
 }

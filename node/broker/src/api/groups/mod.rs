@@ -6,12 +6,14 @@
 mod offsets;
 mod share;
 mod share_offsets;
+mod transactional;
 
 pub(super) use offsets::{offset_commit, offset_delete, offset_fetch};
 pub(super) use share::{describe as share_describe, heartbeat as share_heartbeat};
 pub(super) use share_offsets::{
     alter as share_offsets_alter, delete as share_offsets_delete, describe as share_offsets_describe,
 };
+pub(super) use transactional::txn_offset_commit;
 
 use super::{Call, Responder, doors, transactions};
 use crate::api::doors::Access;
@@ -23,7 +25,7 @@ use highwater_core::coordinator::group::questions::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
 use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
-use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, key_type};
+use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
 use highwater_core::ids::TopicPartition;
 use highwater_protocol::messages::{
     ConsumerGroupHeartbeatResponse, Coordinator, DeletableGroupResult, DeleteGroupsRequest,
@@ -36,16 +38,20 @@ use std::collections::BTreeMap;
 use std::convert::identity;
 use std::sync::Arc;
 
-/// Finds the coordinators of groups, having `__consumer_offsets` created at the first time. Kafka's brokers ask for those of
+/// Finds the coordinators of groups and transactions. The first request creates their topic. Kafka's brokers ask for those of
 /// share groups' states, which only this broker's own kind finds here.
 pub(super) fn find_coordinator(call: Call<'_>, request: FindCoordinatorRequest) {
-    if request.key_type == key_type::TRANSACTION {
+    let is_served = match request.key_type {
+        key_type::SHARE => !call.responder.is_client() && call.broker.serves_share_groups(),
+        key_type::TRANSACTION => call.broker.serves_transactions(),
+        _ => true,
+    };
+    if request.key_type == key_type::TRANSACTION && !is_served {
         let subject = request.coordinator_keys.first().unwrap_or(&request.key);
         transactions::tell_refusal(call.broker, subject);
     }
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
-    let is_served = request.key_type != key_type::SHARE
-        || (!call.responder.is_client() && call.broker.serves_share_groups());
+
     let topic = CoordinatorTopic::of_key_type(request.key_type).filter(|_| is_served);
     let is_old = call.conn.state.software.is_none();
     let answer = move |responder: Responder| {
@@ -105,18 +111,29 @@ fn coordinator(
         error_message: Some(why.to_owned()),
         ..Default::default()
     };
+    let is_unserved = kind == key_type::TRANSACTION && !broker.serves_transactions();
     let id = match kind {
         key_type::GROUP => broker.coordinator(Describe, &OFFSETS, &key).broker(),
+        key_type::TRANSACTION if !is_unserved => broker.coordinator(Describe, &TRANSACTIONS, &key).broker(),
         // Old clients are led here, and hear of it when they ask for a producer id.
         key_type::TRANSACTION if is_old && version <= 2 => Some(broker.id()),
         // The first question of every transactional producer, and the last whose answer has room for a reason.
         key_type::TRANSACTION => {
             return refused(key, transactions::coordinator_refusal(version), transactions::NOT_SERVED);
         }
-        _ => return refused(key, ErrorCode::InvalidRequest, "only groups have a coordinator here"),
+        _ => {
+            return refused(
+                key,
+                ErrorCode::InvalidRequest,
+                "only groups and transactions have a coordinator here",
+            );
+        }
     };
     let endpoint = id.and_then(|id| Some((id, broker.endpoint(id, listener)?)));
     match endpoint {
+        None if kind == key_type::TRANSACTION => {
+            refused(key, ErrorCode::CoordinatorNotAvailable, "the transaction's coordinator is not known yet")
+        }
         None => refused(key, ErrorCode::CoordinatorNotAvailable, "the group's coordinator is not known yet"),
         Some((id, endpoint)) => Coordinator {
             key,
@@ -124,7 +141,7 @@ fn coordinator(
             host: endpoint.host,
             port: i32::from(endpoint.port),
             error_code: ErrorCode::None,
-            error_message: (kind == key_type::TRANSACTION).then(|| transactions::NOT_SERVED.to_owned()),
+            error_message: is_unserved.then(|| transactions::NOT_SERVED.to_owned()),
         },
     }
 }

@@ -9,7 +9,9 @@ use crate::api::doors::Operation::{Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::gathering::collect;
 use highwater_core::coordinator::group::may_tell_offsets;
-use highwater_core::coordinator::group::questions::{OffsetCommit, OffsetDelete, OffsetFetch};
+use highwater_core::coordinator::group::questions::{
+    OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
+};
 use highwater_core::ids::{PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_protocol::messages::{
@@ -28,8 +30,23 @@ const IDS_SINCE: i16 = 10;
 
 /// Serves OffsetCommit.
 pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitRequest) {
-    let image = call.topics(Read).image();
-    let uses_ids = call.responder.version() >= IDS_SINCE;
+    let refused = keep_known(&call.topics(Read).image(), &mut request, call.responder.version() >= IDS_SINCE);
+    if request.topics.is_empty() && !refused.is_empty() {
+        return call.responder.send(&OffsetCommitResponse { topics: refused, ..Default::default() });
+    }
+    let group_id = request.group_id.clone();
+    let asked = OffsetCommit(call.responder.version(), request);
+    ask(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, |response| {
+        with_refused(response, refused)
+    });
+}
+
+/// Gives each topic of a commit its other name. Takes out the partitions that do not exist, and returns their answers.
+pub(super) fn keep_known(
+    image: &MetadataImage,
+    request: &mut OffsetCommitRequest,
+    uses_ids: bool,
+) -> Vec<OffsetCommitResponseTopic> {
     let mut refused = Vec::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
@@ -54,16 +71,17 @@ pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitReq
         }
     }
     request.topics = known;
-    if request.topics.is_empty() && !refused.is_empty() {
-        return call.responder.send(&OffsetCommitResponse { topics: refused, ..Default::default() });
-    }
-    let group_id = request.group_id.clone();
-    let asked = OffsetCommit(call.responder.version(), request);
-    ask(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, move |mut response| {
-        let key = |topic: &OffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id);
-        merge(&mut response.topics, refused, key, |topic, more| topic.partitions.extend(more.partitions));
-        response
-    });
+    refused
+}
+
+/// The coordinator's answer together with what [`keep_known`] has refused.
+pub(super) fn with_refused(
+    mut response: OffsetCommitResponse,
+    refused: Vec<OffsetCommitResponseTopic>,
+) -> OffsetCommitResponse {
+    let key = |topic: &OffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id);
+    merge(&mut response.topics, refused, key, |topic, more| topic.partitions.extend(more.partitions));
+    response
 }
 
 fn has_partition(topic: &Topic, index: i32) -> bool {
@@ -141,7 +159,7 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
                 part.complete(vec![OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }]);
             }
             Ok(partition) => {
-                partition.ask(OffsetFetch(group), move |mut answer| {
+                let then = move |mut answer: OffsetFetchResponseGroup| {
                     if are_all_asked {
                         answer.topics.retain_mut(|topic| is_current(&image, topic));
                         merge_equal(&mut answer.topics);
@@ -150,7 +168,11 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
                         answer.topics.extend(unknown);
                     }
                     part.complete(vec![answer]);
-                });
+                };
+                match request.require_stable {
+                    true => partition.ask(StableOffsetFetch(group), then),
+                    false => partition.ask(OffsetFetch(group), then),
+                }
             }
         }
     }

@@ -8,7 +8,7 @@
 //! no lock: loop { match cleaning.step(bytes)? { More => {}, Swap => lock: log.swap_cleaned(&mut cleaning)?, Done => break } }
 //! lock:    log.finish_cleaning(cleaning)
 //! ```
-//! What stays whatever its keys: control batches (their data may be anywhere, ST-09), everything at or above the
+//! What stays whatever its keys: [markers](super::markers) that are still needed (ST-09), everything at or above the
 //! bound (high watermark, last stable offset, active segment), and the last batch of each copy
 //! and of each live producer, emptied, so that end offsets and sequences are never lost (ST-10). Tombstones stay
 //! for `delete.retention.ms` behind the first pass that saw them as newest; the batch says until when (KIP-534).
@@ -25,7 +25,7 @@ use super::scan::{Batches, Checked};
 use super::segment::{
     CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name, swap_name,
 };
-use super::{Log, LogConfig};
+use super::{CleanedTransactions, Log, LogConfig};
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, Builder, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -101,6 +101,7 @@ pub struct Cleaning {
     dir: PathBuf,
     context: LogContext,
     config: LogConfig,
+    transactions: CleanedTransactions,
     rules: CleaningRules,
     now: Timestamp,
     generation: u64,
@@ -167,6 +168,7 @@ impl Log {
             groups: Vec::new(),
             copy: None,
             stats: CleaningStats::default(),
+            transactions: CleanedTransactions::default(),
             rules,
             now,
         })
@@ -305,6 +307,18 @@ impl Copy {
 }
 
 impl Cleaning {
+    /// Tells the pass about the log's transactions, before its first step.
+    #[must_use]
+    pub fn with_transactions(self, transactions: CleanedTransactions) -> Self {
+        Self { transactions, ..self }
+    }
+
+    /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
+    /// the producer's records until a marker that never comes.
+    pub fn take_emptied(&mut self) -> BTreeSet<Offset> {
+        std::mem::take(&mut self.transactions.emptied)
+    }
+
     /// Whether the log has more dirty keys than this pass remembers: another pass is to follow.
     pub const fn is_partial(&self) -> bool {
         self.is_partial
@@ -372,7 +386,8 @@ impl Cleaning {
             Checked::Batch(batch, bytes) => {
                 source.file.check(&(batch.position..batch.end()))?;
                 let size = bytes.len() as u64;
-                if !batch.header.attributes.is_control() {
+                if !batch.header.attributes.is_control() && !self.transactions.aborted.contains(&batch.header)
+                {
                     let keys = keys(bytes)
                         .map_err(|cause| source.corrupt(batch.position, batch.header.base_offset, cause))?;
                     if !self.newest.add(keys.iter().map(|(key, offset)| (&key[..], *offset))) {
@@ -489,27 +504,31 @@ impl Cleaning {
         bytes: &Bytes,
         is_last: bool,
     ) -> Result<Option<(BatchHeader, Bytes)>, String> {
-        if header.attributes.is_control() || header.base_offset >= self.map_end {
+        let must_stay = is_last || self.rules.producer_offsets.contains(&header.last_offset());
+        let is_needless_marker = self.transactions.observe(header) && !must_stay;
+        if (header.attributes.is_control() && !is_needless_marker) || header.base_offset >= self.map_end {
             return Ok(Some((*header, bytes.clone())));
         }
         let is_expired = header.attributes.has_delete_horizon() && header.base_timestamp <= self.now;
+        let is_aborted = self.transactions.aborted.contains(header);
         let mut kept = Vec::new();
         let mut count = 0;
         for record in records(bytes).map_err(|e| e.to_string())? {
             let record = record.map_err(|e| e.to_string())?;
             count += 1;
-            if self.stays(&record, is_expired) {
+            let stays =
+                if is_needless_marker { !is_expired } else { !is_aborted && self.stays(&record, is_expired) };
+            if stays {
                 kept.push(record);
             }
         }
         self.stats.records_kept += kept.len() as u64;
         self.stats.records_dropped += (count - kept.len()) as u64;
-        let needs_horizon =
-            !header.attributes.has_delete_horizon() && kept.iter().any(|record| record.value.is_none());
+        let needs_horizon = !header.attributes.has_delete_horizon()
+            && kept.iter().any(|record| is_needless_marker || record.value.is_none());
         if kept.len() == count && !needs_horizon && count > 0 {
             return Ok(Some((*header, bytes.clone())));
         }
-        let must_stay = is_last || self.rules.producer_offsets.contains(&header.last_offset());
         if kept.is_empty() && !must_stay {
             return Ok(None);
         }

@@ -18,11 +18,12 @@
 //! Files: [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
 //! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`data_dir`] (the directory
 //! of all logs), [`owner`] (whose it is), [`removal`] (logs that go), [`file`] (descriptors), [`trust`] and [`damage`]
-//! (what is checked before it is read, and what is done about damage).
+//! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions).
 //!
 //! **Invariant.** After a write or sync error nothing is appended any more ([`LogError::Poisoned`]), and nothing
 //! below the recovery point is ever cut away because it does not parse (ST-01, ST-05, ST-06).
 
+mod aborted;
 mod blocks;
 mod checkpoint;
 mod cleaner;
@@ -34,6 +35,7 @@ mod file;
 mod flush;
 mod identity;
 mod index;
+mod markers;
 mod newest_keys;
 mod owner;
 mod read;
@@ -46,6 +48,7 @@ mod search;
 mod segment;
 mod trust;
 
+pub use aborted::AbortedFile;
 pub use checkpoint::{LastRun, RECOVERY_POINTS_FILE, RecoveryPlace, RecoveryPoint, RecoveryPoints};
 pub use cleaner::{Cleaning, CleaningRules, CleaningStats, CleaningStep};
 pub use config::LogConfig;
@@ -54,6 +57,7 @@ pub use data_dir::{DataDir, DataDirConfig, DataDirError, FORMAT_VERSION, FoundLo
 pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushNote, FlushScope, StartNote, SyncTarget};
+pub use markers::CleanedTransactions;
 // The command line is no part of a simulated node.
 pub use index::{FoundIndex, IndexFile};
 

@@ -22,8 +22,8 @@ use super::flush::FlushState;
 use super::index::{FoundIndex, HEADER_BYTES, Index, IndexFile};
 use super::scan::{Batches, Checked, Fault, Headers, continuation};
 use super::segment::{
-    CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name, parse_file_name,
-    parse_swap_name,
+    ABORTED_EXTENSION, CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name,
+    parse_file_name, parse_swap_name,
 };
 use super::trust::hole_at;
 use super::{Damage, Log, LogConfig, salvage};
@@ -217,10 +217,10 @@ impl Opening<'_> {
         for DirEntry { name, len, .. } in &entries {
             let Some((base, end)) = parse_swap_name(name) else { continue };
             // The crash may have come between the removals of an old segment's files.
-            self.remove(&self.dir.join(file_name(base, INDEX_EXTENSION)))?;
+            self.remove_indexes(base)?;
             let replaced: Vec<Offset> = files.range(base..end).map(|(b, _)| *b).collect();
             for old in replaced {
-                self.remove(&self.dir.join(file_name(old, INDEX_EXTENSION)))?;
+                self.remove_indexes(old)?;
                 self.remove(&self.dir.join(file_name(old, LOG_EXTENSION)))?;
                 files.remove(&old);
             }
@@ -244,7 +244,7 @@ impl Opening<'_> {
         for pair in bases.windows(2) {
             if pair[1] <= point.log_start {
                 self.remove(&self.dir.join(file_name(pair[0], LOG_EXTENSION)))?;
-                self.remove(&self.dir.join(file_name(pair[0], INDEX_EXTENSION)))?;
+                self.remove_indexes(pair[0])?;
                 files.remove(&pair[0]);
             }
         }
@@ -283,7 +283,7 @@ impl Opening<'_> {
     fn remove_all(&self, files: &mut BTreeMap<Offset, u64>) -> Result<(), LogError> {
         while let Some((base, _)) = files.pop_last() {
             self.remove(&self.dir.join(file_name(base, LOG_EXTENSION)))?;
-            self.remove(&self.dir.join(file_name(base, INDEX_EXTENSION)))?;
+            self.remove_indexes(base)?;
         }
         Ok(())
     }
@@ -599,7 +599,7 @@ impl Opening<'_> {
         // Newest first: a crash meanwhile leaves a prefix with a tail, as before.
         for base in later.into_iter().rev() {
             self.remove(&self.dir.join(file_name(base, LOG_EXTENSION)))?;
-            self.remove(&self.dir.join(file_name(base, INDEX_EXTENSION)))?;
+            self.remove_indexes(base)?;
         }
         segment.truncate(segment.size, segment.end)?;
         // What was cut must not come back behind what is appended next.
@@ -633,6 +633,11 @@ impl Opening<'_> {
     fn file(&self, base: Offset, extension: &str) -> Arc<SegmentFile> {
         let path = self.dir.join(file_name(base, extension));
         SegmentFile::existing(self.context.disk.clone(), self.context.files.clone(), path)
+    }
+
+    fn remove_indexes(&self, base: Offset) -> Result<(), LogError> {
+        self.remove(&self.dir.join(file_name(base, ABORTED_EXTENSION)))?;
+        self.remove(&self.dir.join(file_name(base, INDEX_EXTENSION)))
     }
 
     fn remove(&self, path: &Path) -> Result<(), LogError> {

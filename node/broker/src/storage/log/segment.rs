@@ -1,11 +1,11 @@
 //! One segment: a file of batches, its index, and what is known about both without reading them.
 
-use super::LogConfig;
 use super::blocks::Blocks;
 use super::error::{Corruption, LogError};
 use super::file::{OpenFiles, SegmentFile};
 use super::index::{Index, IndexIdentity, SpanCheck};
 use super::scan::{Headers, Located, Unreadable};
+use super::{AbortedFile, LogConfig};
 use crate::storage::disk::{Disk, OpId, Submitted, Writeback};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
@@ -19,6 +19,8 @@ pub(super) const LOG_EXTENSION: &str = "log";
 /// Extension of a segment's index.
 pub(super) const INDEX_EXTENSION: &str = "index";
 
+/// Extension of a segment's index of aborted transactions.
+pub(super) const ABORTED_EXTENSION: &str = "txnindex";
 /// What files of a cleaning that has not been decided end with.
 pub(super) const CLEANED_EXTENSION: &str = "cleaned";
 /// Extension of a cleaned file that is to replace the segments in its name's range.
@@ -98,6 +100,8 @@ pub(super) struct Segment {
     pub(super) created: Timestamp,
     /// The timestamp of the first batch, from which `segment.ms` counts.
     pub(super) first_timestamp: Option<Timestamp>,
+    /// What its file of aborted transactions is known to hold.
+    pub(super) aborted: Option<AbortedFile>,
     blocks: Blocks,
 }
 
@@ -132,7 +136,17 @@ impl Segment {
         index: Index,
         created: Timestamp,
     ) -> Self {
-        Self { base, end, size, file, index, created, first_timestamp: None, blocks: Blocks::new(size) }
+        Self {
+            base,
+            end,
+            size,
+            file,
+            index,
+            created,
+            first_timestamp: None,
+            aborted: None,
+            blocks: Blocks::new(size),
+        }
     }
 
     /// Whether the next batch of this size belongs into another segment (Kafka's `LogSegment.shouldRoll`).
@@ -304,6 +318,7 @@ impl Segment {
         self.size = position;
         self.end = end;
         self.blocks.cut(position);
+        self.aborted = None;
         if position == 0 {
             self.first_timestamp = None;
         }
@@ -346,10 +361,11 @@ impl Segment {
     }
 
     /// What is to be removed, now, in this order: an index must not outlive its segment.
-    pub(super) fn removal(&self, dir: &Path) -> [PathBuf; 2] {
+    pub(super) fn removal(&self, dir: &Path) -> [PathBuf; 3] {
         self.file.remove_begins();
         self.index.file().into_iter().for_each(|file| file.remove_begins());
-        [INDEX_EXTENSION, LOG_EXTENSION].map(|extension| dir.join(file_name(self.base, extension)))
+        [ABORTED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION]
+            .map(|extension| dir.join(file_name(self.base, extension)))
     }
 
     /// The identity of the index of a segment at `base`.

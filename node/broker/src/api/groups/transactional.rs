@@ -1,0 +1,77 @@
+//! TxnOffsetCommit (28): offsets that count once their transaction is committed. The coordinator gets them in the shape of an
+//! OffsetCommit.
+
+use super::offsets::{keep_known, with_refused};
+use super::{Call, OFFSETS};
+use crate::api::doors::Operation::Read;
+use crate::api::transactions;
+use highwater_core::coordinator::Question;
+use highwater_core::coordinator::group::questions::TxnOffsetCommit;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+    OffsetCommitResponsePartition, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+
+/// From this version producers know TRANSACTION_ABORTABLE.
+const ABORTABLE_SINCE: i16 = 4;
+/// From this version the request does the work of AddOffsetsToTxn (KIP-890).
+const IMPLIED_SINCE: i16 = 5;
+/// From this version topics have ids instead of names (KIP-1319).
+const IDS_SINCE: i16 = 6;
+
+/// Serves TxnOffsetCommit.
+pub(in crate::api) fn txn_offset_commit(call: Call<'_>, mut request: TxnOffsetCommitRequest) {
+    let (version, id) = (call.responder.version(), std::mem::take(&mut request.transactional_id));
+    let transaction = transactions::named(&call, &id, IMPLIED_SINCE);
+    let producer = transactions::producer(request.producer_id, request.producer_epoch);
+    let mut commit = commit_of(request);
+    let refused = keep_known(&call.topics(Read).image(), &mut commit, version >= IDS_SINCE);
+    let partition = match commit.group_id.is_empty() || commit.topics.is_empty() {
+        true => Err(ErrorCode::InvalidGroupId),
+        false => transactions::may_exist(call.broker, &id)
+            .and_then(|()| call.coordinator(Read, &OFFSETS, &commit.group_id).here()),
+    };
+    let (commit, responder) = (TxnOffsetCommit(producer, version, commit), call.responder);
+    let answer = move |answer| responder.send(&response_of(with_refused(answer, refused), version));
+    match partition {
+        Ok(partition) => partition.commit_offsets_in(transaction, commit, answer),
+        Err(code) => answer(commit.refused(code)),
+    }
+}
+
+fn commit_of(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
+    let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        committed_metadata: partition.committed_metadata,
+    };
+    let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    OffsetCommitRequest {
+        group_id: request.group_id,
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+fn response_of(answer: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
+    let partition = |partition: OffsetCommitResponsePartition| TxnOffsetCommitResponsePartition {
+        partition_index: partition.partition_index,
+        error_code: transactions::abortable(partition.error_code, version >= ABORTABLE_SINCE),
+    };
+    let topics = answer.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+}

@@ -1,0 +1,146 @@
+//! ListTransactions (66), DescribeTransactions (65) and WriteTxnMarkers (27): what operators do with transactions (KIP-664).
+
+use super::{ask, producer};
+use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::{Call, Responder};
+use crate::partition::Waiter;
+use crate::requests::gathering::{Answer, Gathering, collect};
+use highwater_core::batch::{Marker, Serial};
+use highwater_core::coordinator::registry::TRANSACTIONS;
+use highwater_core::coordinator::transaction::{ListFilter, id_pattern, questions};
+use highwater_core::guard;
+use highwater_core::ids::LeaderEpoch;
+use highwater_core::replica::{ProduceError, Produced};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsResponseTransactionState,
+    ListTransactionsRequest, ListTransactionsResponse, WritableTxnMarker, WritableTxnMarkerPartitionResult,
+    WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use highwater_protocol::topics::TopicRef;
+use std::collections::BTreeSet;
+
+/// Serves ListTransactions for all partitions that this broker leads. One that loads makes the whole answer retriable.
+pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
+    let (partitions, responder) = (call.cluster(Describe).coordinators(&TRANSACTIONS), call.responder);
+    let matches = match id_pattern(request.transactional_id_pattern.as_deref()) {
+        Ok(matches) => matches,
+        Err(error_code) => {
+            return responder.send(&ListTransactionsResponse { error_code, ..Default::default() });
+        }
+    };
+    let (filter, unknown_state_filters) = ListFilter::of(request);
+    let gathering = collect(partitions.len(), Vec::new(), move |parts: Vec<Result<Vec<_>, _>>| {
+        let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
+        for part in parts {
+            match part {
+                Ok(listed) => response.transaction_states.extend(listed),
+                Err(_) => response.error_code = ErrorCode::CoordinatorLoadInProgress,
+            }
+        }
+        response.transaction_states.retain(|listed| matches(&listed.transactional_id));
+        responder.send(&response);
+    });
+    for partition in partitions {
+        let part = gathering.clone();
+        partition.ask(questions::List(filter.clone()), move |listed| part.complete(vec![listed]));
+    }
+}
+
+/// Serves DescribeTransactions.
+pub(in crate::api) fn describe(call: Call<'_>, request: DescribeTransactionsRequest) {
+    // Each id once: an answer may be far longer than its question.
+    let (ids, responder) = (BTreeSet::from_iter(request.transactional_ids), call.responder);
+    let gathering = collect(ids.len(), Vec::new(), |transaction_states| {
+        responder.send(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
+    });
+    for id in ids {
+        let (part, transactional_id) = (gathering.clone(), id.clone());
+        ask(call.broker, Describe, &id, questions::Describe(id.clone()), move |answer| {
+            let refused = |error_code| DescribeTransactionsResponseTransactionState {
+                error_code,
+                transactional_id,
+                ..Default::default()
+            };
+            part.complete(vec![answer.unwrap_or_else(refused)]);
+        });
+    }
+}
+
+/// Serves WriteTxnMarkers, with which an operator ends a transaction that no coordinator knows. Ours do not use it.
+pub(in crate::api) fn write_markers(call: Call<'_>, request: WriteTxnMarkersRequest) {
+    call.cluster(Alter);
+    let gathering = Gathering::new();
+    let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
+    for marker in request.markers {
+        let mut topics = Vec::new();
+        for topic in &marker.topics {
+            let mut partitions = Vec::new();
+            for &partition_index in &topic.partition_indexes {
+                let (place, part) = ([markers.len(), topics.len(), partitions.len()], gathering.clone());
+                let waiter = || {
+                    part.expect_one();
+                    Waiter::Produced(Box::new(move |result| part.complete((place, code_of(result)))))
+                };
+                let (Ok(error_code) | Err(error_code)) =
+                    write_marker(&call, &marker, (&topic.name, partition_index), waiter);
+                partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
+            }
+            topics.push(WritableTxnMarkerTopicResult { name: topic.name.clone(), partitions });
+        }
+        markers.push(WritableTxnMarkerResult { producer_id: marker.producer_id, topics });
+    }
+    let deadline = call.deadline(call.broker.broker_config().request_timeout_ms);
+    gathering.start_until(
+        Marking(call.responder, WriteTxnMarkersResponse { markers }),
+        deadline,
+        call.broker.timers(),
+    );
+}
+
+/// Returns the partition's answer so far, or why it was not asked.
+fn write_marker(
+    call: &Call<'_>,
+    asked: &WritableTxnMarker,
+    (topic, index): (&str, i32),
+    waiter: impl FnOnce() -> Waiter,
+) -> Result<ErrorCode, ErrorCode> {
+    let partition = call.partition(Alter, TopicRef::Name(topic), index)?;
+    if !call.broker.serves_transactions() {
+        return Err(super::REFUSAL);
+    }
+    if asked.producer_id < 0 || asked.producer_epoch < 0 {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let producer = producer(asked.producer_id, asked.producer_epoch);
+    let open_in = partition.inspect(|replica, _| {
+        replica.producers().get(producer.id).and_then(|known| known.open_transaction.and(Some(known.epoch)))
+    })?;
+    // Where each transaction has its own epoch, a marker in the epoch of the open one is late (KIP-1228).
+    if asked.transaction_version >= 2 && !guard!(MarkerOnce, open_in != Some(producer.epoch)) {
+        return Err(ErrorCode::InvalidProducerEpoch);
+    }
+    let marker = if asked.transaction_result { Marker::Commit } else { Marker::Abort };
+    let serial =
+        Serial { coordinator_epoch: LeaderEpoch(asked.coordinator_epoch), number: Serial::UNNUMBERED };
+    Ok(partition.write_marker(producer, marker, serial, waiter).map_or(ErrorCode::RequestTimedOut, code_of))
+}
+
+fn code_of(result: Result<Produced, ProduceError>) -> ErrorCode {
+    result.map_or_else(|error| error.code, |_| ErrorCode::None)
+}
+
+/// An answer some of whose markers are not committed yet.
+struct Marking(Responder, WriteTxnMarkersResponse);
+
+impl Answer for Marking {
+    type Part = ([usize; 3], ErrorCode);
+
+    fn add(&mut self, ([marker, topic, partition], code): Self::Part) {
+        self.1.markers[marker].topics[topic].partitions[partition].error_code = code;
+    }
+
+    fn finish(self) {
+        self.0.send(&self.1);
+    }
+}

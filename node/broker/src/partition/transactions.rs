@@ -1,0 +1,118 @@
+//! A partition's part in transactions, and the way of messages between its cell and their coordinators.
+
+use super::{Partition, Waiter};
+use crate::peers::{FrameHandler, Peers};
+use crate::runtime::cell::CellBroken;
+use crate::view::View;
+use highwater_core::batch::{Marker, Serial, ValidBatch};
+use highwater_core::cell::InTransaction;
+use highwater_core::coordinator::group::questions::TxnOffsetCommit;
+use highwater_core::coordinator::transaction::{Route, TxnMessage};
+use highwater_core::coordinator::{Producer, Question};
+use highwater_core::ids::Offset;
+use highwater_core::replica::{Acks, Input, ProduceError, Produced};
+use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::OffsetCommitResponse;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+/// The version of the frames that is written and read.
+const VERSION: u8 = 0;
+
+impl Partition {
+    /// As [`Partition::produce`], for a batch of a transaction.
+    pub fn produce_in(
+        &self,
+        transaction: InTransaction<'_>,
+        batch: ValidBatch,
+        acks: Acks,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<Result<Produced, ProduceError>> {
+        self.append(|cell, now, token| cell.produce_in(now, transaction, token, batch, acks), waiter)
+    }
+
+    /// As [`Partition::produce`], for the marker of an operator.
+    pub fn write_marker(
+        &self,
+        producer: Producer,
+        marker: Marker,
+        serial: Serial,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<Result<Produced, ProduceError>> {
+        self.append(|cell, now, token| cell.write_marker(now, token, producer, marker, serial), waiter)
+    }
+
+    /// As [`Partition::ask`], for the offsets of a transaction.
+    pub fn commit_offsets_in(
+        &self,
+        transaction: InTransaction<'_>,
+        commit: TxnOffsetCommit,
+        then: impl FnOnce(OffsetCommitResponse) + Send + 'static,
+    ) {
+        let mut asked = Some((commit, then));
+        // A broken cell does not even look at it.
+        let _ = self.step(|state, now| {
+            let Some((commit, then)) = asked.take() else { return };
+            state.cell.commit_offsets_in(now, transaction, commit, |(), answer| then(answer));
+        });
+        if let Some((commit, then)) = asked {
+            then(commit.refused(ErrorCode::NotCoordinator));
+        }
+    }
+
+    /// Compaction is about to replace segments, and with them perhaps these markers.
+    pub(crate) fn forget_aborted(&self, markers: BTreeSet<Offset>) -> Result<(), CellBroken> {
+        self.step(|state, now| {
+            state.cell.input(now, Input::Cleaned(markers));
+            state.outdate_snapshot();
+        })
+    }
+}
+
+/// Carries messages about transactions from cell to cell. Senders repeat what gets lost.
+#[derive(Debug)]
+pub struct TransactionPost {
+    view: Weak<View>,
+    peers: Arc<Peers>,
+}
+
+impl TransactionPost {
+    /// Begins to take the messages of other brokers.
+    pub fn new(view: Weak<View>, peers: Arc<Peers>) -> Arc<Self> {
+        let post = Arc::new(Self { view, peers });
+        post.peers.handle(FrameKind::Transaction, Arc::<Self>::downgrade(&post));
+        post
+    }
+
+    /// No lock may be held: a cell of this broker takes its step at once.
+    pub(super) fn send(&self, message: TxnMessage) {
+        let Some(view) = self.view.upgrade() else { return };
+        let Some((leader, route)) = message.route(&view.image()) else { return };
+        if leader == view.id() {
+            return self.deliver(route);
+        }
+        let _ =
+            self.peers.send(leader, Class::Bulk, Frame::new(FrameKind::Transaction, VERSION, route.encode()));
+    }
+
+    fn deliver(&self, Route { to, message }: Route) {
+        if let Some(partition) = self.view.upgrade().and_then(|view| view.registry().get(to)) {
+            // A broken cell is about to get another leader.
+            let _ = partition.step(|state, now| state.cell.transaction_message(now, message));
+        }
+    }
+}
+
+impl FrameHandler for TransactionPost {
+    fn received(&self, from: &PeerIdentity, frame: Frame) {
+        match Route::decode(&frame.header).filter(|_| frame.version == VERSION) {
+            Some(route) => self.deliver(route),
+            None => tracing::warn!(
+                from = from.id.0,
+                version = frame.version,
+                "a message of another broker about a transaction cannot be read"
+            ),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The index of aborted transactions: a `.txnindex` file beside each segment that has abort markers.
+//!
+//! Readers are served from memory. The files only spare the next start the reading of the whole log, so they are never synced:
+//! the partition's checkpoint has their checksums, and if one does not match, the log is read after all.
+
+use super::segment::{ABORTED_EXTENSION, file_name};
+use super::{Log, LogError};
+use crate::storage::disk::{OpenMode, read_exact_at};
+use highwater_core::batch::crc32c;
+use highwater_core::ids::{Offset, ProducerId};
+use highwater_core::replica::{Aborted, AbortedIndex};
+use serde::{Deserialize, Serialize};
+
+/// As in Kafka: version 0 in two bytes, then producer id, first offset, marker's offset and stable offset, big-endian.
+const ENTRY_BYTES: usize = 34;
+
+/// What the file of one segment begins with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbortedFile {
+    segment: Offset,
+    entries: usize,
+    marker_last: Offset,
+    crc: u32,
+}
+
+impl Log {
+    /// Writes the files whose entries have changed. Returns what a checkpoint needs to trust them.
+    pub fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<AbortedFile>, LogError> {
+        let mut files = Vec::new();
+        for at in 0..self.segments.len() {
+            let segment = &self.segments[at];
+            let entries = index.marked_within(segment.base, segment.end);
+            let Some(marker_last) = entries.last().map(|entry| entry.last_offset) else { continue };
+            let file = match segment
+                .aborted
+                .filter(|file| (file.entries, file.marker_last) == (entries.len(), marker_last))
+            {
+                Some(file) => file,
+                None => AbortedFile {
+                    segment: segment.base,
+                    entries: entries.len(),
+                    marker_last,
+                    crc: self.write_aborted(segment.base, entries)?,
+                },
+            };
+            self.segments[at].aborted = Some(file);
+            files.push(file);
+        }
+        Ok(files)
+    }
+
+    fn write_aborted(&self, segment: Offset, entries: &[Aborted]) -> Result<u32, LogError> {
+        self.check_writable()?;
+        let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
+        for entry in entries {
+            bytes.extend([0, 0]);
+            let fields =
+                [entry.producer_id.0, entry.first_offset.0, entry.last_offset.0, entry.stable_offset.0];
+            bytes.extend(fields.map(i64::to_be_bytes).as_flattened());
+        }
+        let path = self.dir.join(file_name(segment, ABORTED_EXTENSION));
+        let disk = self.context.disk.without_spare_room().unwrap_or_else(|| self.context.disk.clone());
+        let written = disk.open(&path, OpenMode::CreateEmpty).and_then(|file| file.write_now(0, &bytes));
+        written.map(|()| crc32c(&bytes)).map_err(LogError::io("write", &path))
+    }
+
+    /// Reads what [`Log::save_aborted`] wrote; `None` if any of it is lost or damaged.
+    pub fn load_aborted(&mut self, files: &[AbortedFile]) -> Option<AbortedIndex> {
+        let mut entries = Vec::new();
+        for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {
+            let at = self.segments.binary_search_by_key(&expected.segment, |segment| segment.base).ok()?;
+            let path = self.dir.join(file_name(expected.segment, ABORTED_EXTENSION));
+            let file = self.context.disk.open(&path, OpenMode::Read).ok()?;
+            let there = file.len().ok()?;
+            let mut bytes =
+                vec![0; expected.entries.checked_mul(ENTRY_BYTES).filter(|len| *len as u64 <= there)?];
+            read_exact_at(&*file, &mut bytes, 0).ok()?;
+            self.segments[at].aborted = Some((crc32c(&bytes) == expected.crc).then_some(*expected)?);
+            entries.extend(bytes.as_chunks().0.iter().map(decode));
+        }
+        Some(entries.into())
+    }
+}
+
+fn decode(entry: &[u8; ENTRY_BYTES]) -> Aborted {
+    let field = |at: usize| i64::from_be_bytes(entry[2..].as_chunks().0[at]);
+    Aborted {
+        producer_id: ProducerId(field(0)),
+        first_offset: Offset(field(1)),
+        last_offset: Offset(field(2)),
+        stable_offset: Offset(field(3)),
+    }
+}
