@@ -7,6 +7,7 @@ mod load;
 mod report;
 mod rows;
 mod target;
+mod transactions;
 
 use super::connect::{self, ConnectArgs};
 use super::output::progress;
@@ -22,14 +23,15 @@ use target::Target;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater bench
-      all rows on 127.0.0.1:9092, in a topic that is deleted afterwards
+      the usual rows on 127.0.0.1:9092, in a topic that is deleted afterwards
   highwater bench --row produce-1 --row produce-32 --seconds 10 --pid $(pgrep -x highwater)
       two rows, with the CPU time that the broker took
   highwater bench --against 127.0.0.1:9093 --rounds 5
       the same rows turn about on another broker, and the ratio of the medians
 
 Rows: batches (large batches, several in flight), produce-1 and produce-32 (requests of one record, 1 and 32 in \
-flight), fetch (reading back what `batches` wrote), latency (from the send of a record until a waiting fetch has it).
+flight), fetch (reading back what `batches` wrote), latency (from the send of a record until a waiting fetch has it). \
+The rows transactions and read-committed run only if you name them.
 Client and brokers share this machine's CPUs: numbers compare brokers, they are not a broker's limit.")]
 pub(super) struct BenchArgs {
     /// Only these rows; may be repeated
@@ -44,9 +46,12 @@ pub(super) struct BenchArgs {
     /// Bytes of a record's value
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..1 << 20))]
     record_bytes: u32,
-    /// Records of a large batch
+    /// Records of a large batch, or of a transaction
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..100_000))]
     batch_records: u32,
+    /// Partitions that a transaction writes to; the other rows use one
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
+    partitions: i32,
     /// How large batches are compressed
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
@@ -69,6 +74,7 @@ struct Shape {
     duration: Duration,
     record_bytes: usize,
     batch_records: usize,
+    partitions: i32,
     codec: highwater_core::batch::Codec,
 }
 
@@ -79,18 +85,21 @@ pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         duration: Duration::from_secs(args.seconds),
         record_bytes: args.record_bytes as usize,
         batch_records: args.batch_records as usize,
+        partitions: args.partitions,
         codec: args.compression.codec(),
     };
     for pid in [pid, against_pid].into_iter().flatten() {
         report::cpu_ms(pid).map_err(|error| CliError::usage(format!("--pid {pid}: {error}")))?;
     }
-    let rows = if args.rows.is_empty() { Row::ALL.to_vec() } else { args.rows.clone() };
+    let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
     connect::block_on(async {
-        let mut targets =
-            vec![Target::prepare(args.connect.connect().await?, &args.connect.bootstrap, pid).await?];
+        let mut targets = vec![
+            Target::prepare(args.connect.connect().await?, &args.connect.bootstrap, pid, args.partitions)
+                .await?,
+        ];
         if let Some(address) = &args.against {
             let prepared = match connect::reach(address, "--against").await {
-                Ok(cluster) => Target::prepare(cluster, address, against_pid).await,
+                Ok(cluster) => Target::prepare(cluster, address, against_pid, args.partitions).await,
                 Err(error) => Err(error),
             };
             match prepared {

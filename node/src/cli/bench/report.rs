@@ -97,7 +97,7 @@ impl Report {
             let medians: Vec<_> = of_row.iter().map(|samples| Sample::median(samples)).collect();
             let number = |sample: &Sample| match row {
                 Row::Latency => sample.p50_us,
-                Row::Batches | Row::Fetch => sample.mb_per_s,
+                Row::Batches | Row::Fetch | Row::Transactions | Row::ReadCommitted => sample.mb_per_s,
                 Row::Produce1 | Row::Produce32 => sample.requests_per_s,
             };
             let ratio = match medians.as_slice() {

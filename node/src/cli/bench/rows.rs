@@ -1,10 +1,10 @@
 //! The rows: what load each one is.
 
 use super::super::CliError;
-use super::Shape;
 use super::load::{Prepared, Socket, prepare};
 use super::report::{Meter, Sample};
 use super::target::Target;
+use super::{Shape, transactions};
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_core::batch::{BatchHeader, Builder, Codec};
@@ -13,6 +13,7 @@ use highwater_protocol::messages::{
     ProduceResponse, TopicProduceData,
 };
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 
 /// One kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -29,13 +30,20 @@ pub(super) enum Row {
     Fetch,
     /// From the send of a record until a waiting fetch has it
     Latency,
+    /// Transactions of --batch-records records; the times are those of the commits
+    Transactions,
+    /// Reading such transactions back, of which every tenth was aborted
+    ReadCommitted,
 }
 
 /// As many as an idempotent producer may have (KIP-98).
 const BATCHES_IN_FLIGHT: usize = 5;
+/// How much a row reads over and over.
+pub(super) const STRETCH_BYTES: usize = 64 << 20;
 
 impl Row {
-    pub(super) const ALL: [Self; 5] =
+    /// The rows that run unless others are named.
+    pub(super) const USUAL: [Self; 5] =
         [Self::Batches, Self::Produce1, Self::Produce32, Self::Fetch, Self::Latency];
 
     pub(super) const fn name(self) -> &'static str {
@@ -45,6 +53,8 @@ impl Row {
             Self::Produce32 => "produce-32",
             Self::Fetch => "fetch",
             Self::Latency => "latency",
+            Self::Transactions => "transactions",
+            Self::ReadCommitted => "read-committed",
         }
     }
 
@@ -56,12 +66,14 @@ impl Row {
             Self::Produce32 => produce(target, shape, one_record(shape), 32),
             Self::Fetch => fetch(target, shape),
             Self::Latency => latency(target, shape),
+            Self::Transactions => Handle::current().block_on(transactions::write(target, shape)),
+            Self::ReadCommitted => Handle::current().block_on(transactions::read(target, shape)),
         }
     }
 }
 
 /// Bytes that compress about as well as text does, the same in every run.
-fn value(n: usize, seed: usize) -> Vec<u8> {
+pub(super) fn value(n: usize, seed: usize) -> Vec<u8> {
     let mut state = seed as u64 ^ 0x9e37_79b9_7f4a_7c15;
     let next = |_| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -135,7 +147,7 @@ fn fetched(answer: FetchResponse) -> Result<Bytes, CliError> {
 }
 
 /// The offset behind the last whole batch, and how many records and bytes those are.
-fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
+pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
     let (mut records, mut bytes) = (0, 0);
     while let Ok(header) = BatchHeader::parse(data)
         && header.size_bytes() <= data.len()
@@ -172,7 +184,6 @@ fn produce(
 
 /// Reads a stretch of large batches over and over.
 fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
-    const STRETCH_BYTES: usize = 64 << 20;
     let (batch, _) = batches(shape);
     let write = produce_request(target, batch.clone())?;
     let mut socket = Socket::connect(target)?;

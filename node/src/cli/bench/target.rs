@@ -13,21 +13,26 @@ use std::time::SystemTime;
 
 /// Everything that a row needs to know of a broker.
 pub(super) struct Target {
-    cluster: Client,
+    pub(super) cluster: Client,
     /// As it was named on the command line.
     pub(super) address: String,
     pub(super) pid: Option<u32>,
     pub(super) topic: String,
     pub(super) topic_id: Uuid,
-    /// The leader of the topic's partition.
+    /// The leader of the topic's first partition.
     pub(super) leader: SocketAddr,
     pub(super) produce_version: i16,
     pub(super) fetch_version: i16,
 }
 
 impl Target {
-    /// Creates the topic, of one partition.
-    pub(super) async fn prepare(cluster: Client, address: &str, pid: Option<u32>) -> Result<Self, CliError> {
+    /// Creates the topic.
+    pub(super) async fn prepare(
+        cluster: Client,
+        address: &str,
+        pid: Option<u32>,
+        partitions: i32,
+    ) -> Result<Self, CliError> {
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
         let name = format!("highwater-bench-{}-{nanos}", std::process::id());
         let failed = |error| CliError::call(format!("no topic for the load on {address}"), &error);
@@ -35,7 +40,7 @@ impl Target {
             |name: &str, value: &str| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
         let topic = CreatableTopic {
             name: name.clone(),
-            num_partitions: 1,
+            num_partitions: partitions,
             replication_factor: 1,
             assignments: Vec::new(),
             // Long runs must not fill the disk.
