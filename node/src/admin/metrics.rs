@@ -8,7 +8,8 @@ use super::{Running, Stage};
 use highwater_broker::api::NodeService;
 use highwater_broker::node::Node;
 use highwater_broker::storage::integrity::Integrity;
-use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::coordinator::registry::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::transaction::TransactionCoordinator;
 use highwater_core::metadata::{BrokerState, leader_imbalance};
 use highwater_core::quorum::ReplicaStatus;
 use highwater_core::share::ShareFigures;
@@ -67,6 +68,7 @@ impl Collector for Metrics {
             page.groups(node)?;
             page.lags(&self.lags)?;
             page.share_groups(node)?;
+            page.transactions(node)?;
             page.disk(node)?;
         }
         Ok(())
@@ -337,6 +339,35 @@ impl Page<'_> {
         }
         let help = "Rebalances of the groups that this broker coordinates";
         self.counters("highwater_group_rebalances", help, "group", highest(rebalances).0)
+    }
+
+    /// The open transactions that this broker coordinates. While a coordinator loads they are unknown, and left out.
+    fn transactions(&mut self, node: &Node) -> fmt::Result {
+        let topic = node.image().topic(TRANSACTIONS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+        let mut started = Vec::new();
+        for partition in topic.unwrap_or_default() {
+            let is_known = partition.inspect_coordinators(|coordinators, _| {
+                let shard =
+                    coordinators.get::<TransactionCoordinator>().filter(|shard| shard.leads_in().is_some());
+                let durable = shard.and_then(|shard| shard.durable());
+                started.extend(
+                    durable.into_iter().flat_map(|durable| durable.open()).map(|(_, open)| open.started),
+                );
+                shard.is_none() || durable.is_some()
+            });
+            if matches!(is_known, Ok(false)) {
+                return Ok(());
+            }
+        }
+        self.gauge(
+            "highwater_open_transactions",
+            "Open transactions that this broker coordinates",
+            as_gauge(started.len()),
+        )?;
+        let age_ms =
+            started.into_iter().min().map_or(0, |oldest| node.clock().timestamp().ms_since(oldest).max(0));
+        let help = "Age of the oldest open transaction that this broker coordinates; 0 without one";
+        self.gauge("highwater_oldest_open_transaction_seconds", help, age_ms as f64 / 1000.0)
     }
 
     /// How late the groups are that this broker coordinates.

@@ -24,6 +24,7 @@ pub mod serve;
 mod settings;
 mod sim;
 mod topic;
+mod txn;
 mod waiting;
 mod work;
 
@@ -88,6 +89,9 @@ enum Command {
     /// List, describe, alter and delete groups, and move their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// List, describe and abort transactions
+    #[command(subcommand, aliases = ["transaction", "transactions"])]
+    Txn(txn::TxnCommand),
     /// Run a command for each record of a topic, with retries and dead letters
     Work(work::WorkArgs),
     /// Show records that share groups have given up, and send them back
@@ -133,6 +137,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Produce(args) => produce::run(args, output),
         Command::Consume(args) => consume::run(args, output),
         Command::Group(command) => group::run(command, output),
+        Command::Txn(command) => txn::run(command, output),
         Command::Work(args) => work::run(args, output),
         Command::Dlq(command) => dlq::run(command, output),
         Command::Log(command) => log::run(command, output),

@@ -228,6 +228,7 @@ fn awaited(waits: &[Wait], outlook: &Outlook) -> Option<String> {
         many => return Some(format!("{many} partitions have no leader: {}", listed(&leaderless))),
     }
     let coordinator = waits.iter().find_map(|wait| match &wait.what {
+        Awaited::TransactionCoordinator(id) => Some(format!("transaction {id} has no coordinator")),
         Awaited::Coordinator(group) => Some(format!("group {group} has no coordinator")),
         _ => None,
     });

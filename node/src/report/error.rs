@@ -122,6 +122,9 @@ pub(crate) fn advice(error: &ClientError) -> &'static str {
             "\n  stop the group's consumers first; `highwater group describe GROUP` shows them"
         }
         ClientError::Kafka(ErrorCode::GroupIdNotFound, _) => "\n  `highwater group list` shows what there is",
+        ClientError::Kafka(ErrorCode::TransactionalIdNotFound, _) => {
+            "\n  `highwater txn list --all` shows what there is"
+        }
         ClientError::WrongAddress { .. } => {
             "\n  start the broker with --advertise HOST:PORT (advertised.listeners), an address that clients reach"
         }

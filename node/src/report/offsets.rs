@@ -4,6 +4,7 @@ use super::CliError;
 use super::client::Client;
 use highwater_client::ClientError;
 use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -17,7 +18,7 @@ pub(crate) const LATEST: Timestamp = Timestamp(-1);
 pub(crate) const EARLIEST: Timestamp = Timestamp(-2);
 
 /// A partition by its topic's name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub(crate) struct Place {
     pub(crate) topic: String,
     pub(crate) partition: PartitionIndex,
@@ -63,8 +64,18 @@ pub(crate) async fn list(
     places: &[Place],
     timestamp: Timestamp,
 ) -> Result<BTreeMap<Place, i64>, CliError> {
+    list_readable(cluster, places, timestamp, Isolation::ReadUncommitted).await
+}
+
+/// As [`list`]. For a reader of committed records the log ends at the last stable offset.
+pub(crate) async fn list_readable(
+    cluster: &Client,
+    places: &[Place],
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Result<BTreeMap<Place, i64>, CliError> {
     let found = cluster.retry(|| async {
-        let found = list_once(cluster, places, timestamp).await;
+        let found = list_once(cluster, places, timestamp, isolation).await;
         if found.is_err() {
             for place in places {
                 cluster.forget(&place.topic);
@@ -79,9 +90,10 @@ async fn list_once(
     cluster: &Client,
     places: &[Place],
     timestamp: Timestamp,
+    isolation: Isolation,
 ) -> Result<BTreeMap<Place, i64>, ClientError> {
     let places = places.iter().map(|place| (place, NO_AGE));
-    let answers = ask(cluster, places, timestamp, NO_GROUP).await?;
+    let answers = ask(cluster, places, timestamp, isolation, NO_GROUP).await?;
     Ok(answers.into_iter().map(|(place, answer)| (place, answer.offset)).filter(|(_, at)| *at >= 0).collect())
 }
 
@@ -93,7 +105,7 @@ pub(crate) async fn looks(
 ) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, CliError> {
     let asked = cluster.retry(|| async {
         let places = offsets.iter().map(|(place, offset)| (place, *offset));
-        let answers = ask(cluster, places, LATEST, share_group).await;
+        let answers = ask(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
         if answers.is_err() {
             offsets.keys().for_each(|place| cluster.forget(&place.topic));
         }
@@ -112,6 +124,7 @@ async fn ask(
     cluster: &Client,
     places: impl Iterator<Item = (&Place, i64)>,
     timestamp: Timestamp,
+    isolation: Isolation,
     share_group: &str,
 ) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, ClientError> {
     let mut by_leader: BTreeMap<BrokerId, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
@@ -130,6 +143,7 @@ async fn ask(
         let topic = |(name, partitions): (&str, _)| ListOffsetsTopic { name: name.to_owned(), partitions };
         let request = ListOffsetsRequest {
             replica_id: -1,
+            isolation_level: isolation.level(),
             topics: topics.into_iter().map(topic).collect(),
             share_group: share_group.to_owned(),
             ..Default::default()

@@ -20,6 +20,7 @@ mod sought;
 mod sums;
 mod together;
 mod topics;
+mod transactions;
 mod viewer;
 
 pub(crate) use account::Caller;
@@ -60,6 +61,7 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/topic", get(topic))
         .route("/api/groups", get(group_list))
         .route("/api/group", get(group))
+        .route("/api/transactions", get(transaction_list))
         .route("/api/records", get(record_list))
         .route("/api/record", get(record))
         .route("/api/letters", get(letter_list))
@@ -180,6 +182,10 @@ async fn group_list(
 
 async fn group(Looking(viewer): Looking, Query(named): Query<Named>, headers: HeaderMap) -> Response {
     live::show(&headers, groups::OneGroup::new(&viewer, named.name)).await
+}
+
+async fn transaction_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
+    live::show(&headers, transactions::Transactions(viewer.transactions.look())).await
 }
 
 /// The records there are, or for whoever takes events those to come.

@@ -3,6 +3,7 @@
 use super::cluster::{self, Snapshot};
 use super::groups::{self, Groups};
 use super::shared::Shared;
+use super::transactions;
 use crate::platform::InnerDial;
 use crate::report::client::{Client, Route};
 use highwater_broker::node::Node;
@@ -29,12 +30,13 @@ pub(in crate::admin) struct Viewer {
     client: Mutex<Option<Client>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
+    pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
 }
 
 impl Viewer {
     pub(in crate::admin) fn new(node: &Arc<Node>, peer_port: SocketAddr) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
-            let (of_cluster, of_groups) = (me.clone(), me.clone());
+            let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             Self {
                 node: Arc::downgrade(node),
                 peer_port,
@@ -42,6 +44,10 @@ impl Viewer {
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
                     Box::new(move |last| Box::pin(cluster::look(of_cluster.clone(), last))),
+                ),
+                transactions: Shared::new(
+                    GROUPS_INTERVAL,
+                    Box::new(move |_| Box::pin(transactions::look(of_transactions.clone()))),
                 ),
                 groups: Shared::new(
                     GROUPS_INTERVAL,

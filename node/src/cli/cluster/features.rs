@@ -7,7 +7,7 @@ use super::each::{Heard, each_broker};
 use super::state::accept;
 use crate::report::client::Client;
 use clap::{Args, ValueEnum};
-use highwater_broker::start::features::SHARE_VERSION;
+use highwater_broker::start::features::{SHARE_VERSION, TRANSACTION_VERSION};
 use highwater_core::metadata::FORMAT_FEATURE;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -24,6 +24,8 @@ const BROUGHT: &[(&str, i16, &str)] = &[
     (FORMAT_FEATURE, 1, "brokers report a failed log, and another replica leads"),
     (FORMAT_FEATURE, 2, "settings of client metrics (KIP-714) are kept"),
     (SHARE_VERSION, 1, "share groups (KIP-932), which work on a topic as on a queue"),
+    (TRANSACTION_VERSION, 1, "transactions (KIP-98)"),
+    (TRANSACTION_VERSION, 2, "a new producer epoch for each transaction (KIP-890)"),
 ];
 
 /// Flags of `highwater cluster features`.

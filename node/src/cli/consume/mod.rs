@@ -16,6 +16,7 @@ use highwater_broker::runtime::os;
 use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::replica::Isolation;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -62,6 +63,9 @@ pub(super) struct ConsumeArgs {
     /// Read as a member of this group
     #[arg(short, long)]
     group: Option<String>,
+    /// With read_committed, skip aborted transactions and stop before open ones
+    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
+    isolation_level: String,
     /// Skip records that a broker's disk has damaged, and name their offsets on standard error
     #[arg(long)]
     skip_lost: bool,
@@ -85,14 +89,25 @@ pub(super) fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
 
 async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<(), CliError> {
     let places = places(args, &cluster).await?;
-    let ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
+    let is_committed_only = args.isolation_level == "read_committed";
+    let mut ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
+    if is_committed_only {
+        let stable =
+            offsets::list_readable(&cluster, &places, offsets::LATEST, Isolation::ReadCommitted).await?;
+        if let Some((place, at)) =
+            stable.iter().find(|(place, at)| ends.get(*place).is_some_and(|end| *at < end))
+        {
+            note(format!("an open transaction holds {place} at offset {at}; `highwater txn list` shows it"));
+        }
+        ends = stable;
+    }
     let consumer = match &args.group {
         Some(group) => join(args, group, cluster),
         None => assign(args, &places, &ends, cluster).await?,
     };
     let ends = ends.into_iter().map(|(place, end)| (lane(&place), Offset(end)));
     let mut reading = Reading {
-        consumer,
+        consumer: if is_committed_only { consumer.read_committed() } else { consumer },
         ends: if args.follow { None } else { Some(ends.collect()) },
         left: args.count.unwrap_or(u64::MAX),
         printer: Printer {

@@ -8,6 +8,7 @@ use crate::report::client::Client;
 use crate::report::datetime;
 use crate::report::groups::describe::{Group, describe};
 use crate::report::groups::lag;
+use crate::report::transactions::holds::HeldBy;
 use clap::Args;
 use highwater_core::time::Timestamp;
 use serde::Serialize;
@@ -75,6 +76,14 @@ async fn show(args: &DescribeArgs, cluster: &Client, output: Output) -> Result<(
     })
 }
 
+fn held_by(HeldBy { hold, transactional_id, open_seconds }: &HeldBy) -> String {
+    let cause = match transactional_id {
+        Some(id) => format!("transaction {id} has been open for {}", lag::duration(*open_seconds)),
+        None => format!("producer {} has an open transaction; see `highwater txn list`", hold.producer_id),
+    };
+    format!("with read_committed it stops at offset {} of {}: {cause}\n", hold.first_offset, hold.place)
+}
+
 fn human(group: &Group) -> String {
     let members = count(group.members.len() as u64, "member", "members");
     let behind = match group.lag {
@@ -85,6 +94,7 @@ fn human(group: &Group) -> String {
         "group {} is {} with {members}, {behind} (coordinator: broker {})\n",
         group.group, group.state, group.coordinator
     );
+    out.extend(group.held_by.iter().map(held_by));
     if let Some(sharing) = &group.share {
         out.push_str(&describe_share::human(group, sharing));
     } else if !group.partitions.is_empty() {

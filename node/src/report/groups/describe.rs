@@ -8,6 +8,7 @@ use super::work::Work;
 use crate::report::CliError;
 use crate::report::client::Client;
 use crate::report::offsets::{self, Place};
+use crate::report::transactions::holds::{HeldBy, ahead_of};
 use highwater_protocol::Message;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, DescribedGroup, DescribedGroupMember, DescribedRebalance,
@@ -31,6 +32,8 @@ pub(crate) struct Group {
     pub(crate) partitions: Vec<Partition>,
     /// The last ones that the coordinator remembers; none from brokers that do not tell.
     pub(crate) rebalances: Vec<Rebalance>,
+    /// Open transactions at which the group stops if it reads committed records only.
+    pub(crate) held_by: Vec<HeldBy>,
     /// Only of share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) share: Option<Sharing>,
@@ -124,6 +127,7 @@ pub(crate) async fn describe(cluster: &Client, name: &str) -> Result<Group, CliE
         lag: lag.map_or(Some(0), |lag| lag.records),
         lag_seconds: lag.and_then(|lag| lag.seconds),
         members: described.members.iter().map(Member::new).collect(),
+        held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances: described.rebalances.iter().map(Rebalance::new).collect(),
         coordinator: broker.0,

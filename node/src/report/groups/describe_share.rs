@@ -8,6 +8,7 @@ use crate::report::CliError;
 use crate::report::client::Client;
 use crate::report::letters::topics;
 use crate::report::offsets::{self, Place};
+use crate::report::transactions::holds::ahead_of;
 use highwater_core::share::ShareFigures;
 use highwater_protocol::messages::{
     ShareGroupDescribeResponseDescribedGroup, ShareGroupDescribeResponseMember,
@@ -70,6 +71,7 @@ pub(crate) async fn describe(
         lag: lag.map_or(Some(0), |lag| lag.records),
         lag_seconds: lag.and_then(|lag| lag.seconds),
         members: described.members.iter().map(member).collect(),
+        held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances: Vec::new(),
         coordinator: broker.0,

@@ -10,6 +10,7 @@ import { duration, known, number, short, time } from "./format.js";
 import { follow } from "./live.js";
 import { behind, table } from "./parts.js";
 import { renderShare } from "./share.js";
+import { heldBy } from "./transactions.js";
 
 /** @param {any} look */
 function render(look) {
@@ -60,5 +61,5 @@ function render(look) {
 export function openGroup(main, name) {
   const content = h("div");
   main.append(h("div", { class: "tools" }, h("h1", null, name)), content, command("group", "describe", name));
-  return follow("group", { name }, (look) => show(content, look.share ? renderShare(look) : render(look)), (why) => show(content, h("p", { class: "problem" }, why)));
+  return follow("group", { name }, (look) => show(content, [...heldBy(look), ...(look.share ? renderShare(look) : render(look))]), (why) => show(content, h("p", { class: "problem" }, why)));
 }

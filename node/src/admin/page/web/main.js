@@ -13,6 +13,7 @@ import { openMessages } from "./messages.js";
 import { openOverview } from "./overview.js";
 import { openTopic } from "./topic.js";
 import { openTopics } from "./topics.js";
+import { openTransactions } from "./transactions.js";
 
 /**
  * Shows a view in an element, and returns what ends it.
@@ -25,6 +26,7 @@ const VIEWS = {
   topics: { label: "Topics", open: openTopics },
   messages: { label: "Messages", open: openMessages },
   groups: { label: "Groups", open: openGroups },
+  transactions: { label: "Transactions", open: openTransactions },
   topic: { open: openTopic },
   group: { open: openGroup },
   letters: { open: openLetters },
@@ -102,7 +104,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key === "/") {
     event.preventDefault();
     openFinder();
-  } else if (/^[1-4]$/.test(event.key)) {
+  } else if (/^[1-5]$/.test(event.key)) {
     location.hash = `#/${Object.keys(VIEWS)[Number(event.key) - 1]}`;
   }
 });

@@ -1,0 +1,124 @@
+//! `highwater txn abort`
+
+use super::super::connect::ConnectArgs;
+use super::super::{CliError, Output};
+use crate::report::client::Client;
+use crate::report::offsets::Scope;
+use crate::report::transactions::holds::{self, Hold};
+use crate::report::transactions::{Transaction, ask, describe, refused};
+use clap::Args;
+use highwater_client::ClientError;
+use highwater_protocol::messages::{
+    EndTxnRequest, InitProducerIdRequest, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use serde::Serialize;
+
+/// Flags of `highwater txn abort`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater txn abort billing-1
+      aborts its open transaction; the producer gets PRODUCER_FENCED and has to start again
+  highwater txn abort --hanging orders:0
+      aborts the transactions in that partition that no coordinator knows")]
+pub(in crate::cli) struct AbortArgs {
+    /// The transactional id
+    #[arg(value_name = "ID", required_unless_present = "hanging")]
+    id: Option<String>,
+    /// Abort the hanging transactions of a topic, or of some of its partitions
+    #[arg(long, value_name = "TOPIC[:N,N]", conflicts_with = "id", value_parser = Scope::parse)]
+    hanging: Option<Scope>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Default, Serialize)]
+struct Aborted {
+    aborted: Vec<String>,
+    hanging: Vec<Hold>,
+}
+
+/// Aborts one transaction by its coordinator, or hanging ones by their partitions.
+pub(super) fn run(args: &AbortArgs, output: Output) -> Result<(), CliError> {
+    let done = args.connect.run(|cluster| async move {
+        let mut done = Aborted::default();
+        if let Some(id) = &args.id {
+            abort(&cluster, id).await?;
+            done.aborted.push(id.clone());
+        }
+        if let Some(scope) = &args.hanging {
+            done.hanging = abort_hanging(&cluster, scope).await?;
+        }
+        Ok(done)
+    })?;
+    output.print(&done, |done| {
+        let named = done
+            .aborted
+            .iter()
+            .map(|id| format!("transaction {id} is aborted, and its producer is fenced\n"));
+        let hanging = |hold: &Hold| {
+            format!("the transaction at offset {} of {} is aborted\n", hold.first_offset, hold.place)
+        };
+        named.chain(done.hanging.iter().map(hanging)).collect()
+    })
+}
+
+async fn abort(cluster: &Client, id: &str) -> Result<(), CliError> {
+    let Transaction { state, producer_id, producer_epoch, timeout_ms, .. } = describe(cluster, id).await?;
+    if state != "Ongoing" {
+        return Err(CliError::new(format!(
+            "transaction {id} is {state}: only one that is Ongoing can be aborted"
+        )));
+    }
+    // In the producer's name, so that it fails if the producer commits first.
+    let end =
+        EndTxnRequest { transactional_id: id.to_owned(), producer_id, producer_epoch, committed: false };
+    let ended = ask(cluster, id, &end, |answer, _| refused(answer.error_code).map(|()| answer)).await;
+    let ended = ended.map_err(|error| CliError::call(format!("transaction {id} was not aborted"), &error))?;
+    let fence = InitProducerIdRequest {
+        transactional_id: Some(id.to_owned()),
+        transaction_timeout_ms: timeout_ms,
+        producer_id: ended.producer_id,
+        producer_epoch: ended.producer_epoch,
+    };
+    let fenced = ask(cluster, id, &fence, |answer, _| refused(answer.error_code)).await;
+    fenced.map_err(|error| {
+        CliError::call(
+            format!("transaction {id} is aborted, but some partitions may still lack its marker"),
+            &error,
+        )
+    })
+}
+
+async fn abort_hanging(cluster: &Client, scope: &Scope) -> Result<Vec<Hold>, CliError> {
+    let mut places = super::places(cluster, Some(&[&scope.topic])).await?;
+    places.retain(|place| scope.partitions.is_empty() || scope.partitions.contains(&place.partition.0));
+    let hanging = holds::hanging(cluster, &places).await?;
+    if hanging.is_empty() {
+        return Err(CliError::new("no transaction hangs there\n  `highwater txn list` shows the open ones"));
+    }
+    for hold in &hanging {
+        write_marker(cluster, hold)
+            .await
+            .map_err(|error| CliError::call(format!("{} has not confirmed the abort", hold.place), &error))?;
+    }
+    Ok(hanging)
+}
+
+/// Once only: a second marker could meet the producer's next transaction.
+async fn write_marker(cluster: &Client, hold: &Hold) -> Result<(), ClientError> {
+    let marker = WritableTxnMarker {
+        producer_id: hold.producer_id,
+        producer_epoch: i16::try_from(hold.producer_epoch).unwrap_or(i16::MAX),
+        transaction_result: false,
+        coordinator_epoch: hold.coordinator_epoch.max(0),
+        topics: vec![WritableTxnMarkerTopic {
+            name: hold.place.topic.clone(),
+            partition_indexes: vec![hold.place.partition.0],
+        }],
+        ..Default::default()
+    };
+    let (leader, _) = cluster.leader(&hold.place.topic, hold.place.partition).await?;
+    let answer = cluster.send_to(leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
+    let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
+    topics.flat_map(|topic| &topic.partitions).try_for_each(|partition| refused(partition.error_code))
+}

@@ -1,0 +1,110 @@
+//! `highwater txn describe`
+
+use super::super::connect::ConnectArgs;
+use super::super::output::{align_right, note, table, text};
+use super::super::{CliError, Output};
+use crate::report::client::Client;
+use crate::report::datetime;
+use crate::report::groups::lag::duration;
+use crate::report::groups::list::{TopicLag, listing};
+use crate::report::transactions::holds::{self, Hold};
+use crate::report::transactions::{Transaction, describe};
+use clap::Args;
+use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::time::Timestamp;
+use serde::Serialize;
+
+/// Flags of `highwater txn describe`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater txn describe billing-1
+  highwater txn describe billing-1 --json | jq '.transactions[0].holds'")]
+pub(in crate::cli) struct DescribeArgs {
+    /// Transactional ids
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Description {
+    transactions: Vec<Described>,
+}
+
+#[derive(Serialize)]
+struct Described {
+    #[serde(flatten)]
+    transaction: Transaction,
+    holds: Vec<Hold>,
+    /// Groups that are behind in the topics that it holds.
+    groups_behind: Vec<String>,
+}
+
+/// Describes ids in the order named.
+pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
+    let transactions = args.connect.run(|cluster| async move {
+        let mut transactions = Vec::new();
+        for id in &args.ids {
+            transactions.push(in_full(&cluster, id).await?);
+        }
+        Ok(transactions)
+    })?;
+    output.print(&Description { transactions }, |all| {
+        Vec::from_iter(all.transactions.iter().map(human)).join("\n")
+    })
+}
+
+async fn in_full(cluster: &Client, id: &str) -> Result<Described, CliError> {
+    let transaction = describe(cluster, id).await?;
+    let holds = holds::of(cluster, std::slice::from_ref(&transaction)).await?;
+    let groups = if holds.is_empty() { Vec::new() } else { listing(cluster, None, note).await? };
+    let is_held =
+        |of: &TopicLag| of.lag.records != Some(0) && holds.iter().any(|hold| hold.place.topic == of.topic);
+    let groups_behind = groups
+        .into_iter()
+        .filter(|group| group.topics.iter().any(is_held))
+        .map(|group| group.group)
+        .collect();
+    Ok(Described { transaction, holds, groups_behind })
+}
+
+fn human(Described { transaction, holds, groups_behind }: &Described) -> String {
+    let Transaction { transactional_id: id, state, producer_id, producer_epoch, coordinator, .. } =
+        transaction;
+    let client = transaction.client.as_deref().unwrap_or("unknown");
+    let mut out = format!("transaction {id} is {state} (coordinator: broker {coordinator})\n");
+    out.push_str(&format!("client {client}, producer id {producer_id}, epoch {producer_epoch}\n"));
+    let Some(started) = transaction.started.map(|at| datetime::format(Timestamp(at))) else { return out };
+    if transaction.open_seconds.is_none() {
+        return out + &format!("it began at {started}\n");
+    }
+    let (open, timeout) =
+        (duration(transaction.open_seconds), duration(Some(f64::from(transaction.timeout_ms) / 1000.0)));
+    let next = if state == "Ongoing" {
+        format!("its time-out is {timeout}")
+    } else {
+        "these partitions lack its marker".to_owned()
+    };
+    out.push_str(&format!("open for {open}, since {started}; {next}\n"));
+    let mut table = table(["TOPIC", "PARTITION", "FIRST OFFSET", "OFFSETS HELD UP"]);
+    align_right(&mut table, &[1, 2, 3]);
+    for place in &transaction.partitions {
+        let hold = holds.iter().find(|hold| hold.place == *place);
+        let figure = |of: fn(&Hold) -> i64| hold.map_or_else(|| "-".to_owned(), |hold| of(hold).to_string());
+        table.add_row([
+            place.topic.clone(),
+            place.partition.to_string(),
+            figure(|hold| hold.first_offset),
+            figure(|hold| hold.held_offsets),
+        ]);
+    }
+    out.push_str(&text(&table));
+    if !groups_behind.is_empty() {
+        out.push_str(&format!("groups that are behind in these topics: {}\n", groups_behind.join(", ")));
+    }
+    if holds.iter().any(|hold| hold.place.topic == OFFSETS_TOPIC) {
+        out.push_str("it holds offsets of a group: a member that takes over those partitions waits for it\n");
+    }
+    out
+}

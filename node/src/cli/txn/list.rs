@@ -1,0 +1,77 @@
+//! `highwater txn list`
+
+use super::super::connect::ConnectArgs;
+use super::super::output::{align_right, count, table, text};
+use super::super::{CliError, Output};
+use crate::report::groups::lag::duration;
+use crate::report::transactions::holds::{self, Hold};
+use crate::report::transactions::{Transaction, listing};
+use clap::Args;
+use serde::Serialize;
+
+/// Flags of `highwater txn list`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater txn list
+  highwater txn list --all --json | jq -r '.transactions[].transactional_id'")]
+pub(in crate::cli) struct ListArgs {
+    /// Show only transactional ids with this text
+    #[arg(value_name = "TEXT")]
+    filter: Option<String>,
+    /// Also show ids without an open transaction
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Listing {
+    transactions: Vec<Transaction>,
+    hanging: Vec<Hold>,
+}
+
+/// Lists the transactions of every coordinator, and those that only partitions know.
+pub(super) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
+    let mut found = args.connect.run(|cluster| async move {
+        let transactions = listing(&cluster, args.all).await?;
+        let hanging = holds::hanging(&cluster, &super::places(&cluster, None).await?).await?;
+        Ok(Listing { transactions, hanging })
+    })?;
+    found
+        .transactions
+        .retain(|of| args.filter.as_ref().is_none_or(|filter| of.transactional_id.contains(filter.as_str())));
+    output.print(&found, |found| human(found, args.all))
+}
+
+fn human(Listing { transactions, hanging }: &Listing, all: bool) -> String {
+    let mut table =
+        table(["TRANSACTIONAL ID", "STATE", "OPEN FOR", "TIME-OUT", "PARTITIONS", "CLIENT", "COORDINATOR"]);
+    align_right(&mut table, &[2, 3, 4]);
+    for of in transactions {
+        table.add_row([
+            &of.transactional_id,
+            &of.state,
+            &duration(of.open_seconds),
+            &duration(Some(f64::from(of.timeout_ms) / 1000.0)),
+            &of.partitions.len().to_string(),
+            of.client.as_deref().unwrap_or("-"),
+            &of.coordinator.to_string(),
+        ]);
+    }
+    let mut out = match (transactions.is_empty(), hanging.is_empty()) {
+        (false, _) => text(&table),
+        (true, false) => String::new(),
+        (true, true) if all => "no transactional ids\n".to_owned(),
+        (true, true) => "no open transactions; --all shows every transactional id\n".to_owned(),
+    };
+    for Hold { place, first_offset, held_offsets, producer_id, .. } in hanging {
+        let (held, topic, partition) =
+            (count(held_offsets.unsigned_abs(), "offset", "offsets"), &place.topic, place.partition);
+        out.push_str(&format!(
+            "a transaction of producer {producer_id} hangs at offset {first_offset} of {place} and holds up {held}\n  \
+             no coordinator knows it: `highwater txn abort --hanging {topic}:{partition}` ends it\n"
+));
+    }
+    out
+}

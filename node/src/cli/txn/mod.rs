@@ -1,0 +1,43 @@
+//! `highwater txn`: list, describe and abort transactions.
+
+mod abort;
+mod describe;
+mod list;
+
+use super::{CliError, Output};
+use crate::report::client::Client;
+use crate::report::offsets::Place;
+use clap::Subcommand;
+
+/// What to do with transactions.
+#[derive(Debug, Subcommand)]
+pub(super) enum TxnCommand {
+    /// List open transactions, the oldest first
+    #[command(alias = "ls")]
+    List(list::ListArgs),
+    /// Show who has a transaction open, since when, and what it holds up
+    Describe(describe::DescribeArgs),
+    /// Abort a transaction, so that readers go on
+    Abort(abort::AbortArgs),
+}
+
+/// Runs one of them.
+pub(super) fn run(command: &TxnCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        TxnCommand::List(args) => list::run(args, output),
+        TxnCommand::Describe(args) => describe::run(args, output),
+        TxnCommand::Abort(args) => abort::run(args, output),
+    }
+}
+
+/// The partitions of some topics, or of all.
+async fn places(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<Place>, CliError> {
+    let metadata = cluster
+        .refresh(topics)
+        .await
+        .map_err(|error| CliError::call("partitions cannot be listed", &error))?;
+    let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)));
+    Ok(named
+        .flat_map(|(name, partitions)| partitions.iter().map(|at| Place::new(name, at.partition_index)))
+        .collect())
+}
