@@ -352,12 +352,12 @@ impl Client {
     }
 }
 
-fn accept(code: ErrorCode) -> Result<(), ClientError> {
+pub(crate) fn accept(code: ErrorCode) -> Result<(), ClientError> {
     if code == ErrorCode::None { Ok(()) } else { Err(ClientError::kafka(code)) }
 }
 
 /// Repeats a call as long as the broker asks for that.
-async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
+pub(crate) async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
     what: &str,
     mut call: impl FnMut() -> F,
 ) -> T {

@@ -202,6 +202,17 @@ impl Broker {
         panic!("the broker does not end\n{}", self.log());
     }
 
+    /// Runs a command against it. Answers what it printed, on both outputs.
+    pub(crate) fn command(&self, words: &str) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+        let ran = command
+            .args(words.split(' '))
+            .env("HIGHWATER_BOOTSTRAP", self.address().to_string())
+            .output()
+            .expect("it runs");
+        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
+    }
+
     /// One page of the admin port: its status and body.
     pub(crate) fn page(&self, path: &str) -> (u16, String) {
         let address: SocketAddr = self.told("admin").expect("an admin port").parse().expect("an address");

@@ -37,5 +37,6 @@ mod roles;
 mod serving;
 mod share_consumer;
 mod sharing;
+mod transactions;
 mod waiting;
 mod working;

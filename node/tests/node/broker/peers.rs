@@ -149,6 +149,7 @@ fn a_stale_broker_epoch_is_refused_and_the_log_says_why() {
         feature("metadata.version", 7, 30),
         feature(FORMAT_FEATURE, 1, FORMAT_NEWEST),
         feature("share.version", 0, 1),
+        feature("transaction.version", 0, 2),
     ];
     let registration = RegisterBroker {
         directory_id: hello("").from.directory_id,

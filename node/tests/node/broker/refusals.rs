@@ -87,8 +87,9 @@ async fn members_of_the_next_group_protocol_are_sent_to_the_classic_one() {
 }
 
 #[tokio::test]
-async fn a_transactional_producer_learns_that_there_are_no_transactions() {
+async fn a_transactional_producer_learns_that_transactions_are_not_turned_on() {
     let (broker, client) = start().await;
+    broker.command("cluster features downgrade transaction.version=0");
     // librdkafka, which asks with version 2, takes nothing but a missing permission as final.
     for (version, code) in [(2, ErrorCode::ClusterAuthorizationFailed), (6, ErrorCode::UnsupportedVersion)] {
         let request = FindCoordinatorRequest {

@@ -41,8 +41,9 @@ async fn records_are_deleted_where_a_client_may_do_so() {
 }
 
 #[tokio::test]
-async fn no_transaction_is_known_and_nothing_about_one_is_worth_a_retry() {
+async fn without_the_feature_nothing_about_a_transaction_is_worth_a_retry() {
     let broker = Serve::ephemeral().start();
+    broker.command("cluster features downgrade transaction.version=0");
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
     let (id, group) = ("tx".to_owned(), "readers".to_owned());
@@ -76,14 +77,15 @@ async fn no_transaction_is_known_and_nothing_about_one_is_worth_a_retry() {
     assert_eq!(client.connection.send(&offsets).await.unwrap().error_code, unmapped);
 
     let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: 1, ..Default::default() }];
-    let topics = vec![TxnOffsetCommitRequestTopic { name: "words".to_owned(), partitions }];
+    let topics =
+        vec![TxnOffsetCommitRequestTopic { name: "words".to_owned(), partitions, ..Default::default() }];
     let commit = TxnOffsetCommitRequest {
         transactional_id: id.clone(),
         group_id: group,
         topics,
         ..Default::default()
     };
-    let answer = client.connection.send(&commit).await.unwrap();
+    let answer = client.send_in(&commit, 5).await.unwrap();
     assert_eq!(answer.topics[0].partitions[0].error_code, unmapped);
 
     let end = EndTxnRequest { transactional_id: id, committed: true, ..Default::default() };

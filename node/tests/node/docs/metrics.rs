@@ -24,6 +24,7 @@ const SUBJECTS: Subjects = &[
          highwater_preferred highwater_quorum highwater_metadata",
     ),
     ("Consumer groups", "highwater_group"),
+    ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),
     ("Connections between nodes", "highwater_peer"),
     ("Process", "process_ highwater_build highwater_log_lines"),

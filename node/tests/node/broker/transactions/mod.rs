@@ -1,0 +1,161 @@
+//! Transactions over the real protocol, request by request.
+
+mod coordinator;
+mod offsets;
+mod operators;
+mod readers;
+
+use super::client::{Client, accept, patiently, produce_request};
+use super::harness::{Broker, PATIENCE, Serve};
+use highwater_broker::runtime::clock::Clock;
+use highwater_core::batch::{Builder, Codec};
+use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, EndTxnRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, ProduceRequest,
+};
+use std::time::{Duration, Instant};
+
+const TOPIC: &str = "words";
+const OK: ErrorCode = ErrorCode::None;
+
+fn small(serve: Serve) -> Serve {
+    serve
+        .set("transaction.state.log.num.partitions=1")
+        .set("offsets.topic.num.partitions=1")
+        .set("group.initial.rebalance.delay.ms=0")
+}
+
+async fn start() -> (Broker, Client) {
+    let broker = small(Serve::ephemeral()).args(["--admin", "127.0.0.1:0"]).start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic(TOPIC, 1, &[]).await;
+    (broker, client)
+}
+
+/// The values that a reader of committed records gets, and what it is told beside them.
+fn committed(broker: &Broker) -> String {
+    broker.command("consume words --isolation-level read_committed").trim().replace('\n', " ")
+}
+
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "{what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// A producer that sends each request by hand. A clone goes on in the epoch in which it was made.
+#[derive(Clone)]
+struct Writer {
+    client: Client,
+    id: &'static str,
+    producer_id: i64,
+    epoch: i16,
+    sequence: i32,
+    timeout_ms: i32,
+    /// From before KIP-890: it adds its partitions itself, and keeps its epoch.
+    is_old: bool,
+}
+
+impl Writer {
+    async fn new(client: &Client, id: &'static str) -> Self {
+        let request = FindCoordinatorRequest {
+            coordinator_keys: vec![id.to_owned()],
+            key_type: 1,
+            ..Default::default()
+        };
+        patiently("a coordinator", || async {
+            accept(client.connection.send(&request).await?.coordinators[0].error_code)
+        })
+        .await;
+        let mut writer = Self {
+            client: client.clone(),
+            id,
+            producer_id: -1,
+            epoch: -1,
+            sequence: 0,
+            timeout_ms: 600_000,
+            is_old: false,
+        };
+        until("an epoch", async || writer.init().await == OK).await;
+        writer
+    }
+
+    async fn old(client: &Client, id: &'static str) -> Self {
+        Self { is_old: true, ..Self::new(client, id).await }
+    }
+
+    fn identity(&self) -> (i64, i16) {
+        (self.producer_id, self.epoch)
+    }
+
+    fn take(&mut self, producer_id: i64, epoch: i16) {
+        if producer_id >= 0 {
+            (self.producer_id, self.epoch, self.sequence) = (producer_id, epoch, 0);
+        }
+    }
+
+    async fn init(&mut self) -> ErrorCode {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.id.to_owned()),
+            transaction_timeout_ms: self.timeout_ms,
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+        };
+        let answer = self.client.connection.send(&request).await.unwrap();
+        self.take(answer.producer_id, answer.producer_epoch);
+        answer.error_code
+    }
+
+    async fn add(&self) -> ErrorCode {
+        let request = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: self.id.to_owned(),
+            v3_and_below_producer_id: self.producer_id,
+            v3_and_below_producer_epoch: self.epoch,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![0],
+            }],
+            ..Default::default()
+        };
+        self.client.send_in(&request, 3).await.unwrap().results_by_topic_v3_and_below[0].results_by_partition
+            [0]
+        .partition_error_code
+    }
+
+    /// Writes a word under its first letter.
+    async fn write(&mut self, word: &str) -> ErrorCode {
+        let mut batch = Builder::new(Codec::None)
+            .idempotent(ProducerId(self.producer_id), ProducerEpoch(self.epoch), Sequence(self.sequence))
+            .transactional();
+        batch.push(Clock::wall(), Some(&word.as_bytes()[..1]), Some(word.as_bytes()), &[]);
+        let request = ProduceRequest {
+            transactional_id: Some(self.id.to_owned()),
+            ..produce_request(TOPIC, 0, batch.build().bytes().clone())
+        };
+        let answer = self.client.send_in(&request, if self.is_old { 9 } else { 12 }).await.unwrap();
+        let code = answer.responses[0].partition_responses[0].error_code;
+        self.sequence += i32::from(code == OK);
+        code
+    }
+
+    async fn end(&mut self, committed: bool) -> ErrorCode {
+        let request = EndTxnRequest {
+            transactional_id: self.id.to_owned(),
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+            committed,
+        };
+        let answer = self.client.send_in(&request, if self.is_old { 3 } else { 5 }).await.unwrap();
+        self.take(answer.producer_id, answer.producer_epoch);
+        answer.error_code
+    }
+
+    /// A whole transaction of one word.
+    async fn transact(&mut self, word: &str, committed: bool) {
+        assert_eq!([self.write(word).await, self.end(committed).await], [OK; 2], "{word}");
+    }
+}

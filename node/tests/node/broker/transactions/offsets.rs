@@ -1,0 +1,125 @@
+//! A group's offsets in transactions.
+
+use super::{Client, OK, Serve, TOPIC, Writer, small, start};
+use crate::broker::client::Membership;
+use highwater_client::{
+    Cluster, ClusterOptions, Consumer, ConsumerOptions, MembershipOptions, ProducerOptions, Reset, TcpDial,
+    TransactionOptions, TransactionalProducer,
+};
+use highwater_core::client::producer::NewRecord;
+use highwater_protocol::ErrorCode::{self, IllegalGeneration, UnstableOffsetCommit};
+use highwater_protocol::messages::{
+    OffsetFetchRequest, OffsetFetchRequestTopic, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+};
+
+const GROUP: &str = "readers";
+
+impl Writer {
+    async fn hold(&self, member: &Membership, committed_offset: i64) -> ErrorCode {
+        let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let request = TxnOffsetCommitRequest {
+            transactional_id: self.id.to_owned(),
+            group_id: GROUP.to_owned(),
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+            generation_id: member.generation,
+            member_id: member.member_id.clone(),
+            group_instance_id: None,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions,
+                ..Default::default()
+            }],
+        };
+        self.client.send_in(&request, 5).await.unwrap().topics[0].partitions[0].error_code
+    }
+}
+
+async fn stable(client: &Client) -> Result<i64, ErrorCode> {
+    let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.to_owned(), partition_indexes: vec![0] }]);
+    let request =
+        OffsetFetchRequest { group_id: GROUP.to_owned(), topics, require_stable: true, ..Default::default() };
+    let answer = &client.send_in(&request, 7).await.unwrap().topics[0].partitions[0];
+    if answer.error_code == OK { Ok(answer.committed_offset) } else { Err(answer.error_code) }
+}
+
+/// kafka#16072, redpanda#6423, redpanda#31483
+#[tokio::test]
+async fn the_commit_that_was_sent_later_wins_also_after_a_crash() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = small(Serve::at(root.path()));
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic(TOPIC, 1, &[]).await;
+    let member = client.join(GROUP).await;
+    let (mut a, mut b) = (Writer::new(&client, "a").await, Writer::new(&client, "b").await);
+
+    assert_eq!(a.hold(&Membership { generation: 99, ..member.clone() }, 1).await, IllegalGeneration);
+    assert_eq!(stable(&client).await, Ok(-1), "a refused offset is not pending");
+    assert_eq!((a.hold(&member, 2).await, stable(&client).await), (OK, Err(UnstableOffsetCommit)));
+    client.commit(&member, TOPIC, 0, 3).await.unwrap();
+    assert_eq!((a.end(true).await, stable(&client).await), (OK, Ok(3)));
+    assert_eq!(
+        [a.hold(&member, 4).await, b.hold(&member, 5).await, b.end(true).await, a.end(true).await],
+        [OK; 4]
+    );
+    assert_eq!((stable(&client).await, a.hold(&member, 6).await), (Ok(5), OK));
+    broker.kill();
+
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(
+        (client.committed(GROUP, TOPIC, 0).await, stable(&client).await),
+        (5, Err(UnstableOffsetCommit))
+    );
+    Writer::new(&client, "a").await;
+    assert_eq!(stable(&client).await, Ok(5), "the offsets of a dead producer are released");
+}
+
+#[tokio::test]
+async fn our_client_copies_each_record_once() {
+    let (broker, client) = start().await;
+    client.create_topic("copies", 1, &[]).await;
+    let mut writer = Writer::new(&client, "a").await;
+    for (word, committed) in [("one", true), ("none", false), ("two", true)] {
+        writer.transact(word, committed).await;
+    }
+    let cluster =
+        Cluster::new(TcpDial::default(), &broker.address().to_string(), ClusterOptions::default()).unwrap();
+    let options = ConsumerOptions { reset: Reset::Earliest, auto_commit: None, ..Default::default() };
+    let mut consumer =
+        Consumer::subscribe(cluster.clone(), options, MembershipOptions::of_group(GROUP), [TOPIC.to_owned()])
+            .read_committed();
+    let mut producer =
+        TransactionalProducer::new(cluster, ProducerOptions::default(), TransactionOptions::of_id("copier"))
+            .await
+            .unwrap();
+    for ending in ["drop", "abort", "fail", "commit"] {
+        let mut transaction = producer.begin().await.unwrap();
+        let mut records = Vec::new();
+        super::until("records", async || {
+            records = consumer.poll().await.unwrap();
+            !records.is_empty()
+        })
+        .await;
+        for record in records {
+            let copy = NewRecord { timestamp: record.timestamp, value: record.value, ..Default::default() };
+            transaction.send("copies", None, copy).await.unwrap().delivered().await.unwrap();
+        }
+        transaction.send_offsets(&consumer.group_offsets().unwrap()).await.unwrap();
+        match ending {
+            "drop" => drop(transaction),
+            "abort" => transaction.abort().await.unwrap(),
+            "fail" => {
+                let too_long = NewRecord { value: Some(vec![0; 2 << 20].into()), ..Default::default() };
+                transaction.send("copies", None, too_long).await.unwrap();
+                transaction.commit().await.unwrap_err();
+            }
+            _ => transaction.commit().await.unwrap(),
+        }
+        consumer.rewind();
+    }
+    assert_eq!(broker.command("consume copies --isolation-level read_committed"), "one\ntwo\n");
+    assert_eq!(stable(&client).await, Ok(6));
+}

@@ -1,0 +1,105 @@
+//! What readers of committed records get: beside open transactions, after restarts, after compaction.
+
+use super::{Client, OK, Serve, TOPIC, Writer, committed, small, start, until};
+use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+
+/// nisshi#689
+#[tokio::test]
+async fn readers_stop_before_an_open_transaction_even_if_its_beginning_is_deleted() {
+    let (broker, client) = start().await;
+    let (mut slow, mut quick) = (Writer::new(&client, "slow").await, Writer::new(&client, "quick").await);
+    quick.transact("before", true).await;
+    assert_eq!([slow.write("open").await, slow.write("open too").await], [OK; 2]);
+    quick.transact("after", true).await;
+    assert!(
+        committed(&broker).starts_with("before highwater: an open transaction holds words-0 at offset 2")
+    );
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 3 }];
+    let request = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }],
+        timeout_ms: 30_000,
+    };
+    client.connection.send(&request).await.unwrap();
+    assert_eq!(client.fetch(TOPIC, 0, 3).await.last_stable_offset, 3);
+    assert_eq!(slow.end(false).await, OK);
+    assert_eq!(committed(&broker), "after");
+}
+
+#[tokio::test]
+async fn the_index_of_aborted_transactions_is_built_again() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = small(Serve::at(root.path()));
+    let mut broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic(TOPIC, 1, &[]).await;
+    let (mut long, mut short) = (Writer::new(&client, "long").await, Writer::new(&client, "short").await);
+    assert_eq!(long.write("no").await, OK);
+    // More than one answer lists.
+    for n in 0..600 {
+        short.transact(&n.to_string(), n % 250 == 49).await;
+    }
+    assert_eq!(long.end(false).await, OK);
+    let index = root.path().join("words-0/00000000000000000000.txnindex");
+    for harm in ["none", "removed", "changed", "cut"] {
+        broker.stop_cleanly();
+        let mut bytes = std::fs::read(&index).unwrap();
+        assert_eq!(bytes.len(), 598 * 34);
+        bytes[9] ^= 4;
+        match harm {
+            "removed" => std::fs::remove_file(&index).unwrap(),
+            "changed" => std::fs::write(&index, bytes).unwrap(),
+            "cut" => std::fs::write(&index, &bytes[..50]).unwrap(),
+            _ => {}
+        }
+        broker = serve.start();
+        assert_eq!(committed(&broker), "49 299 549", "{harm}");
+    }
+}
+
+/// redpanda#15672, redpanda#4824
+#[tokio::test]
+async fn compaction_drops_aborted_records_and_then_the_markers_without_records() {
+    let root = tempfile::tempdir().unwrap();
+    let serve =
+        small(Serve::at(root.path())).set("log.cleaner.backoff.ms=20").set("log.initial.task.delay.ms=0");
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    let eager = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("delete.retention.ms", "0"),
+    ];
+    client.create_topic(TOPIC, 1, &eager).await;
+    let mut writer = Writer::new(&client, "a").await;
+    for (word, committed) in [("apple", true), ("avocado", false), ("banana", true), ("berry", true)] {
+        writer.transact(word, committed).await;
+    }
+    let offsets = async || {
+        Vec::from_iter(
+            client.read_all(TOPIC, 0).await.iter().map(|(offset, _)| *offset).filter(|offset| *offset < 8),
+        )
+    };
+    until("two records with their markers", async || {
+        writer.transact("zero", false).await;
+        offsets().await == [0, 1, 6, 7]
+    })
+    .await;
+    assert_eq!(committed(&broker), "apple berry");
+    broker.kill();
+    assert_eq!(committed(&serve.start()), "apple berry");
+}
+
+#[tokio::test]
+async fn a_share_group_gets_the_records_before_and_between_markers() {
+    let (broker, client) = start().await;
+    let mut writer = Writer::new(&client, "a").await;
+    for (word, committed) in [("one;", true), ("none;", false), ("two;", true)] {
+        writer.transact(word, committed).await;
+    }
+    broker.command("group alter careful --config share.isolation.level=read_committed");
+    for (group, words) in [("careful", "one;two;"), ("hasty", "one;none;two;")] {
+        let worked = broker.command(&format!("work words -g {group} --from-beginning --idle 2 -- cat"));
+        assert!(worked.replace('\n', "").starts_with(words), "{worked}");
+    }
+}
