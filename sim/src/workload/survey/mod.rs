@@ -2,6 +2,7 @@
 
 pub(super) mod admin;
 pub(super) mod records;
+pub(super) mod sharing;
 
 use crate::client::Client;
 use highwater_protocol::Request;
