@@ -7,6 +7,7 @@ use crate::rng::Rng;
 use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientOptions, Connection};
+use highwater_core::coordinator::registry::key_type;
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use highwater_protocol::schema::VersionRange;
@@ -136,6 +137,8 @@ pub enum To<'a> {
     Leader(PartitionKey),
     /// The coordinator of a group.
     Coordinator(&'a str),
+    /// The coordinator of a transactional id, which no group has as its name.
+    Transaction(&'a str),
     /// The active controller, or any broker, which forwards it.
     Controller,
 }
@@ -254,6 +257,7 @@ impl Client {
             To::Broker(broker) => broker,
             To::Leader(key) => self.leader(key).await?.0,
             To::Coordinator(group) => self.coordinator(group).await?,
+            To::Transaction(id) => self.find_coordinator(key_type::TRANSACTION, id).await?,
         };
         let host = self.routes().await?.hosts.get(&broker).cloned();
         if host.is_none() {
@@ -291,16 +295,18 @@ impl Client {
 
     /// The coordinator of a group; after a pause nobody.
     pub async fn coordinator(&mut self, group: &str) -> Option<i32> {
-        if let Some(known) = self.coordinators.get(group) {
+        self.find_coordinator(key_type::GROUP, group).await
+    }
+
+    async fn find_coordinator(&mut self, key_type: i8, key: &str) -> Option<i32> {
+        if let Some(known) = self.coordinators.get(key) {
             return Some(*known);
         }
-        let request = FindCoordinatorRequest {
-            key: group.to_owned(),
-            coordinator_keys: vec![group.to_owned()],
-            ..Default::default()
-        };
+        let request =
+            FindCoordinatorRequest { key: key.to_owned(), key_type, coordinator_keys: vec![key.to_owned()] };
         let host = self.any_host();
-        let version = self.version::<FindCoordinatorRequest>();
+        // Version 0 knows only groups.
+        let version = self.version::<FindCoordinatorRequest>().max(key_type.into());
         let answer = self.ask_host(&host, &request, version).await?;
         let (code, node_id) = answer
             .coordinators
@@ -310,7 +316,7 @@ impl Client {
             self.pause().await;
             return None;
         }
-        self.coordinators.insert(group.to_owned(), node_id);
+        self.coordinators.insert(key.to_owned(), node_id);
         Some(node_id)
     }
 

@@ -183,6 +183,8 @@ pub struct FreshCommit {
 pub struct History {
     /// How often a power cut took what its policy lets it take. What was known before is no promise behind it.
     pub losses: u64,
+    /// What the clients of transactions did and saw.
+    pub(crate) transactions: crate::transactions::Ledger,
     /// By topic id and number.
     pub partitions: BTreeMap<PartitionKey, PartitionHistory>,
     /// The same for partitions of compacted topics.

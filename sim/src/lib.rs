@@ -14,6 +14,7 @@ pub mod disk;
 pub mod meta_store;
 pub mod rng;
 pub mod scenario;
+mod transactions;
 
 #[cfg(madsim)]
 pub mod client;

@@ -35,7 +35,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The topics that are compacted: their batches change while they lie there.
-pub(crate) const COMPACTED: [&str; 3] = ["__consumer_offsets", "__share_group_state", PLACES];
+pub(crate) const COMPACTED: [&str; 5] = [
+    "__transaction_state",
+    crate::transactions::RECEIPTS,
+    "__consumer_offsets",
+    "__share_group_state",
+    PLACES,
+];
 
 /// Where a node of a cluster listens for the others.
 const PEER_PORT: u16 = 9192;
@@ -530,7 +536,10 @@ pub fn check_node(world: &World, node: &Node) {
         match dump {
             Ok(dump) => {
                 let known = history.partitions.remove(&key(&partition));
-                let Some(known) = known else { continue };
+                // Payments have oracles of their own.
+                let Some(known) = known.filter(|_| &**topic != crate::transactions::PAYMENTS) else {
+                    continue;
+                };
                 if is_alone {
                     history.judge("O1", records::acked_records_stay(&known, &dump));
                     history.judge("O2", records::seen_records_stay(&known, &dump));

@@ -56,6 +56,8 @@ pub struct Scenario {
     pub keeps: bool,
     /// Whether logs are damaged now and then. Drawn runs only.
     pub damages: bool,
+    /// Whether clients use transactions. Clusters only.
+    pub transacts: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -139,6 +141,7 @@ impl Default for Scenario {
             shares: false,
             keeps: false,
             damages: false,
+            transacts: false,
             removed: None,
             expect: Vec::new(),
             durable: None,
@@ -188,7 +191,7 @@ impl Scenario {
             partitions_permille: 10,
             ..Workload::default()
         };
-        Self { tier: vec![Tier::Direct], workload: Some(workload), ..Self::default() }
+        Self { tier: vec![Tier::Direct], transacts: true, workload: Some(workload), ..Self::default() }
     }
 
     /// Reads a scenario's text.

@@ -48,6 +48,7 @@ fn told() -> ClusterPlan {
         roams: true,
         shares: true,
         keeps: true,
+        transacts: true,
         damages: true,
         ..ClusterPlan::default()
     }

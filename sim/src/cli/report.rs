@@ -91,6 +91,7 @@ impl Tally {
         sum.acked += totals.acked;
         sum.read += totals.read;
         sum.shared += totals.shared;
+        sum.transactions += totals.transactions;
         sum.commits += totals.commits;
         sum.generations += totals.generations;
         sum.admin += totals.admin;
@@ -153,7 +154,7 @@ impl Tally {
         )?;
         writeln!(
             out,
-            "{} faults, {} crashes, {} elections; {} records acknowledged, {} read, {} shared, {} commits, {} generations, {} \
+            "{} faults, {} crashes, {} elections; {} records acknowledged, {} read, {} shared, {} transactions, {} commits, {} generations, {} \
              administrative requests",
             totals.faults,
             totals.crashes,
@@ -161,6 +162,7 @@ impl Tally {
             totals.acked,
             totals.read,
             totals.shared,
+            totals.transactions,
             totals.commits,
             totals.generations,
             totals.admin

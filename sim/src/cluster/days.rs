@@ -19,9 +19,16 @@ impl Cluster {
         topic: &TopicInfo,
     ) -> Option<()> {
         let world = self.world.clone();
+        world.history().partitions.values_mut().for_each(|known| known.is_retained = true);
+        let mut restless = || Client::new(&world, rng.fork(), "restless");
+        if self.watch(clients.spawn(ageing::commit_and_rebalance(restless(), topic.clone()))).await?.is_some()
+        {
+            world.forward.advance(Duration::from_secs(15 * 60));
+            self.pass(100).await;
+            self.watch(clients.spawn(ageing::check_restless(restless(), topic.clone()))).await?;
+        }
         self.watch(clients.spawn(ageing::commit(world.clone(), rng.fork(), topic.clone()))).await??;
         let mut client = || Client::new(&world, rng.fork(), "ageing");
-        world.history().partitions.values_mut().for_each(|known| known.is_retained = true);
         self.skip(5 * 24).await;
         self.watch(clients.spawn(mortal::await_removal(client(), ageing::GROUP))).await?;
         self.expect_offset(clients, (client(), topic), ageing::OFFSET, 0).await?;

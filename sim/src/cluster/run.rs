@@ -43,6 +43,9 @@ const SHARE_CONFIG: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.num.partitions", "2"),
 ];
 
+const TRANSACTION_CONFIG: [(&str, &str); 2] =
+    [("transaction.state.log.num.partitions", "2"), ("transaction.state.log.segment.bytes", "4096")];
+
 /// What a run is a function of, beside the build.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterPlan {
@@ -75,6 +78,8 @@ pub struct ClusterPlan {
     pub keeps: bool,
     /// Whether logs are damaged now and then. Seeds of before they were go without.
     pub damages: bool,
+    /// Whether clients use transactions.
+    pub transacts: bool,
     /// What is left out, to see whether it matters.
     pub without: Vec<Part>,
     /// Faults end after so many milliseconds at the latest.
@@ -94,8 +99,8 @@ impl ClusterPlan {
     /// The run of a scenario with everything as it should be.
     pub fn of_scenario(scenario: &Scenario) -> Self {
         if scenario.drawn {
-            let Scenario { roams, shares, keeps, damages, .. } = *scenario;
-            return Self { roams, shares, keeps, damages, ..Self::of(scenario.seed) };
+            let Scenario { roams, shares, keeps, damages, transacts, .. } = *scenario;
+            return Self { roams, shares, keeps, damages, transacts, ..Self::of(scenario.seed) };
         }
         Self {
             durable: scenario.durable,
@@ -105,6 +110,7 @@ impl ClusterPlan {
             faults: scenario.faults.clone(),
             reshape: Some(scenario.reshape.clone()),
             roams: scenario.roams,
+            transacts: scenario.transacts,
             clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
             ..Self::of(scenario.seed)
         }
@@ -124,6 +130,8 @@ pub enum Part {
     Reshape,
     /// Damaged logs.
     Damage,
+    /// The clients of transactions.
+    Transactions,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -131,7 +139,8 @@ pub enum Part {
 impl Part {
     /// All there are.
     pub fn all() -> impl Iterator<Item = Self> {
-        let parts = [Self::Shares, Self::Keeping, Self::Roaming, Self::Reshape, Self::Damage];
+        let parts =
+            [Self::Shares, Self::Keeping, Self::Roaming, Self::Reshape, Self::Damage, Self::Transactions];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
 
@@ -194,6 +203,11 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     let world = World::new(nodes, net, is_durable, plan.is_printing);
     *shared.lock().unwrap_or_else(PoisonError::into_inner) = Some(world.clone());
     let mut config = config(&mut rng, nodes, is_durable);
+    // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
+    plan.transacts &= plan.has(Part::Transactions) && (nodes >= 3 || is_durable);
+    if plan.transacts {
+        config.extend(TRANSACTION_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
     if plan.shares {
         config.extend(SHARE_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
@@ -243,6 +257,9 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     if plan.keeps {
         let mut rng = Rng::new(plan.seed ^ KEEPING);
         workload::keep(&world, &clients, &mut rng, &mut workload).await;
+    }
+    if plan.transacts {
+        workload::transacting::begin(&world, &clients, &mut Rng::new(!plan.seed), &mut workload).await;
     }
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));

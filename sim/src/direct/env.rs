@@ -10,6 +10,7 @@ use super::trace::Trace;
 use crate::rng::Rng;
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::share_state::ShareStateReply;
+use highwater_core::coordinator::transaction::TxnMessage;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
@@ -77,6 +78,8 @@ pub(crate) enum Local {
     ShareNews { partition: TopicPartition, watch: u64 },
     /// The keeper of the share group's state has answered, or cannot be reached.
     ShareAnswered { correlation: u64, answer: Result<ShareStateReply, ErrorCode> },
+    /// A message about a transaction is for another cell.
+    Transaction(Box<TxnMessage>),
     /// A follower stands elsewhere, or follows another leader than before.
     Moved { partition: TopicPartition, change: FollowChange },
 }
@@ -98,6 +101,8 @@ pub struct Totals {
     pub generations: u64,
     /// Records that members of the share group have finished with.
     pub shared: u64,
+    /// Transactions that were committed.
+    pub transactions: u64,
     /// Administrative requests that succeeded.
     pub admin: u64,
     /// Those of them that changed the cluster's shape.

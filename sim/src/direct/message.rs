@@ -3,12 +3,14 @@
 
 use super::network::Place;
 use super::node::store::StoredBatch;
+use crate::transactions::{Ask, Told};
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, ValidBatch};
 use highwater_core::cell::{FetchReply, PartitionRead, ShareAnswers};
 use highwater_core::coordinator::Reading;
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_core::coordinator::share_state::{ShareStateReply, ShareStateRequest};
+use highwater_core::coordinator::transaction::Route;
 use highwater_core::fetch::{FetchPartition, SessionRequest, TopicKey};
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -42,6 +44,8 @@ pub(crate) enum Message {
     ShareState { correlation: u64, at: TopicPartition, request: ShareStateRequest },
     /// Its answer.
     ShareStateReply { correlation: u64, reply: ShareStateReply },
+    /// Between the coordinator of a transaction and the leader of a partition.
+    Transaction(Box<Route>),
     /// A connection to the sender stands, or its process is gone: told by the network.
     Link { is_up: bool },
 }
@@ -54,6 +58,7 @@ impl Message {
             Self::Quorum { from, message, payload } => {
                 Self::Quorum { from: *from, message: message.clone(), payload: payload.clone() }
             }
+            Self::Transaction(route) => Self::Transaction(route.clone()),
             Self::BrokerRequest(request) => Self::BrokerRequest(request.clone()),
             Self::BrokerReply(reply) => Self::BrokerReply(reply.clone()),
             Self::ReplicaFetch(fetch) => Self::ReplicaFetch(fetch.clone()),
@@ -85,6 +90,7 @@ pub(crate) enum Request {
     Latest { partition: TopicPartition, leader_epoch: Option<LeaderEpoch> },
     Group { coordinator: PartitionIndex, request: Box<GroupRequest> },
     Share(Box<ShareRequest>),
+    Transactional(Box<Ask>),
     Admin(Box<AdminRequest>),
 }
 
@@ -160,6 +166,7 @@ pub(crate) enum Response {
     Latest(Result<(Offset, LeaderEpoch), ErrorCode>),
     Group(Box<GroupReply>),
     Share(Result<Shared, ErrorCode>),
+    Transactional(Box<Result<Told, ErrorCode>>),
     /// The code of the first item.
     Admin(ErrorCode),
 }

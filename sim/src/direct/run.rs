@@ -8,6 +8,7 @@ use super::clients::operator::{Operator, create};
 use super::clients::producer::{Kind, Producer};
 use super::clients::reshape::Reshaper;
 use super::clients::sharer::Sharer;
+use super::clients::transactor::Transactor;
 use super::env::{Env, Totals};
 use super::faults::FaultPlan;
 use super::network::{Network, Place};
@@ -21,7 +22,9 @@ use super::trace::Trace;
 use super::world::World;
 use crate::rng::Rng;
 use crate::scenario::{Reshape, Scenario, ScenarioError};
+use crate::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
 use highwater_core::config::ShareBegin;
+use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
 use highwater_core::replica::Acks;
 use serde::Serialize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -149,7 +152,7 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> Outcom
         trace_hash: world.env.trace.hash(),
         verdict,
         violation,
-        totals: world.env.totals,
+        totals: Totals { transactions: world.env.truth.transactions.committed(), ..world.env.totals },
         simulated_ns: world.env.now,
         story: world.env.trace.into_lines(),
         scenario: planned,
@@ -194,7 +197,8 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
         + workload.plain_producers
         + workload.consumers
         + workload.groups * workload.members
-        + workload.sharers;
+        + workload.sharers
+        + if scenario.transacts { ACTORS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
     let plan = FaultPlan::of(scenario, client_count, rng.fork());
@@ -228,6 +232,11 @@ fn clients(scenario: &Scenario, rng: &mut Rng) -> Vec<Client> {
         create(OFFSETS_TOPIC, 1 + i32::from(workload.groups > 1), factor, &[]),
     ];
     setup.extend((workload.sharers > 0).then(|| create(SHARE_STATE_TOPIC, 2, factor, &[])));
+    if scenario.transacts {
+        setup.extend(
+            [TRANSACTIONS_TOPIC, PAYMENTS, RECEIPTS].map(|topic| create(topic, PARTITIONS, factor, &[])),
+        );
+    }
     let is_unclean = scenario.reshape.contains(&Reshape::Unclean);
     setup.extend(is_unclean.then(|| create(EXPENDABLE, 1, 2, &[("min.insync.replicas", "1")])));
     let reshaper = Reshaper::new(scenario.reshape.clone(), workload.partitions_permille, nodes);
@@ -255,6 +264,9 @@ fn clients(scenario: &Scenario, rng: &mut Rng) -> Vec<Client> {
     }
     for _ in 0..workload.sharers {
         clients.push(Client::Sharer(Sharer::new(contact(&clients))));
+    }
+    for actor in Actor::all(&mut Rng::new(!scenario.seed)).into_iter().filter(|_| scenario.transacts) {
+        clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
     }
     clients
 }

@@ -281,6 +281,7 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.env.trace.tell(self.env.now, "run", "all faults end");
         self.is_healed = true;
+        self.env.truth.transactions.is_calm = true;
         self.env.network.heal();
         for disk in &mut self.env.disks {
             *disk = DiskMood::default();

@@ -21,6 +21,7 @@ pub struct Member {
     pub(super) member_id: String,
     /// That of a static member (KIP-345).
     instance_id: Option<String>,
+    pub(super) session_timeout_ms: i32,
     committed: i64,
 }
 
@@ -31,7 +32,15 @@ impl Member {
         if instance_id.is_some() {
             client.speak(ApiKey::JoinGroup, 5, i16::MAX);
         }
-        Self { client, group, topic, instance_id, member_id: String::new(), committed: 0 }
+        Self {
+            client,
+            group,
+            topic,
+            instance_id,
+            member_id: String::new(),
+            session_timeout_ms: 1000,
+            committed: 0,
+        }
     }
 
     /// Joins, works and joins again until the run stops.
@@ -61,8 +70,8 @@ impl Member {
             .map(|name| JoinGroupRequestProtocol { name: name.into(), metadata: metadata.clone() });
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
-            session_timeout_ms: 1000,
-            rebalance_timeout_ms: 2000,
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: 2 * self.session_timeout_ms,
             member_id: self.member_id.clone(),
             protocol_type: "consumer".into(),
             protocols: protocols.into(),

@@ -16,6 +16,7 @@ pub mod reshape;
 pub mod sharing;
 mod survey;
 pub mod told;
+pub mod transacting;
 
 use crate::client::{Client, TopicInfo, World};
 use crate::rng::Rng;
@@ -166,4 +167,6 @@ pub async fn share(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, work
         let [operator, producer] = ["grow", "grown"].map(|name| Client::new(world, rng.fork(), name));
         workload.tasks.push(clients.spawn(growth::grow(operator, producer, orders)));
     }
+    let wide = Client::new(world, rng.fork(), "wide-sharer");
+    workload.tasks.push(clients.spawn(survey::sharing::run(wide, workload.topics.clone())));
 }

@@ -30,7 +30,7 @@ fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
 }
 
 fn scenario(profile: Profile) -> Scenario {
-    Scenario { profile, ..Scenario::mixed() }
+    Scenario { profile, transacts: false, ..Scenario::mixed() }
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn every_guard_rejects_or_has_a_reason() {
     for seed in 1000..2200 {
         let profile = profiles[seed as usize % profiles.len()];
         let base = if profile == Profile::FailingLogs { failing_logs() } else { scenario(profile) };
-        let run_of = Scenario { seed, workload: Some(workload.clone()), ..base };
+        let run_of = Scenario { seed, workload: Some(workload.clone()), transacts: true, ..base };
         let outcome = run(&run_of, Options::default()).expect("nothing is removed");
         assert_eq!(outcome.violation, None, "seed {seed}, {profile:?}");
         for guard in outcome.guards.iter().filter(|guard| guard.rejects > 0) {
@@ -181,29 +181,114 @@ fn a_deposed_leader_that_writes_the_state_of_a_share_group_is_noticed() {
 /// PR-06 (KIP-966): a broker that is let in, and dies before its disk knows of it, counts as one that lost records.
 #[test]
 fn a_broker_let_in_before_its_disk_knows_of_it_is_noticed() {
-    found_by("LetInOnceRemembered", &Scenario::mixed(), &["O44"], 300);
+    found_by("LetInOnceRemembered", &scenario(Profile::Mixed), &["O44"], 300);
 }
 
 /// KIP-1222.
 #[test]
 fn a_renewal_that_gives_no_more_time_is_noticed() {
-    found_by("ShareRenewalFromNow", &Scenario::mixed(), &["O32"], 300);
+    found_by("ShareRenewalFromNow", &scenario(Profile::Mixed), &["O32"], 300);
 }
 
 /// The load takes the rebalance time-out for that of the session.
 #[test]
 fn a_member_that_a_reload_would_change_is_noticed() {
-    found_by("MemberReloadedWhole", &Scenario::mixed(), &["O24"], 300);
+    found_by("MemberReloadedWhole", &scenario(Profile::Mixed), &["O24"], 300);
 }
 
 /// Each heartbeat adds a whole lease to the one before.
 #[test]
 fn a_lease_that_outlasts_the_session_is_noticed() {
-    found_by("LeaseNotAddedUp", &Scenario::mixed(), &["O48"], 300);
+    found_by("LeaseNotAddedUp", &scenario(Profile::Mixed), &["O48"], 300);
 }
 
 /// The heartbeats of the living keep it in the group.
 #[test]
 fn a_dead_member_that_keeps_its_partitions_is_noticed() {
-    found_by("HeartbeatOfOneMember", &Scenario::mixed(), &["O23"], 300);
+    found_by("HeartbeatOfOneMember", &scenario(Profile::Mixed), &["O23"], 300);
+}
+
+/// Only the clients of transactions.
+fn transacting(profile: Profile) -> Scenario {
+    let workload = Workload {
+        idempotent_producers: 0,
+        plain_producers: 0,
+        consumers: 0,
+        groups: 0,
+        churn_permille: 0,
+        ..Workload::default()
+    };
+    Scenario { transacts: true, partitions: 1, workload: Some(workload), ..scenario(profile) }
+}
+
+/// TX-01 (KIP-890).
+#[test]
+fn a_late_write_that_opens_a_transaction_is_noticed() {
+    found_by("TransactionVerified", &transacting(Profile::Mixed), &["O27", "O28", "O29", "O31"], 1000);
+    // The marker has to overtake the confirmation.
+    let network = NetworkFaults { tail_permille: 60, ..NetworkFaults::default() };
+    found_by(
+        "TransactionStillOpen",
+        &Scenario { network: Some(network), ..transacting(Profile::None) },
+        &["O27", "O28", "O29", "O31"],
+        1000,
+    );
+}
+
+/// TX-01 (KIP-890, KAFKA-6119).
+#[test]
+fn an_epoch_that_outlives_its_transaction_is_noticed() {
+    found_by("TransactionEndsEpoch", &transacting(Profile::Mixed), &["O26", "O27", "O28"], 1000);
+    found_by("TimeoutEndsEpoch", &transacting(Profile::Mixed), &["O26", "O27", "O28"], 1000);
+}
+
+/// TX-01 (KIP-1228).
+#[test]
+fn a_marker_or_its_answer_that_counts_twice_is_noticed() {
+    found_by("MarkerOnce", &transacting(Profile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
+    found_by("MarkedThisTransaction", &transacting(Profile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
+}
+
+/// TX-03 (KAFKA-9807).
+#[test]
+fn a_read_behind_an_open_transaction_is_noticed() {
+    found_by("StableBeforeOpen", &transacting(Profile::None), &["O27"], 1000);
+}
+
+/// TX-04.
+#[test]
+fn a_coordinator_that_acts_on_what_its_successor_will_not_know_is_noticed() {
+    found_by("TransactionLogged", &transacting(Profile::Mixed), &["O26", "O28", "O31"], 1000);
+    found_by("MarkerAfterDecision", &transacting(Profile::Mixed), &["O26", "O28", "O31"], 1000);
+}
+
+/// TX-05.
+#[test]
+fn a_marker_of_a_deposed_coordinator_is_noticed() {
+    found_by("MarkerCoordinatorEpoch", &transacting(Profile::Zombie), &["O26", "O28"], 1000);
+}
+
+/// TX-06.
+#[test]
+fn a_request_of_an_old_epoch_is_noticed() {
+    found_by("TransactionEpoch", &transacting(Profile::None), &["O26", "O27", "O29", "O30"], 1000);
+}
+
+/// TX-07 (KAFKA-17507), KIP-447.
+#[test]
+fn an_offset_that_lags_behind_its_transaction_is_noticed() {
+    found_by("MarkerApplied", &transacting(Profile::Mixed), &["O30", "O31"], 1000);
+    found_by("OffsetStable", &transacting(Profile::Mixed), &["O30", "O31"], 1000);
+}
+
+/// ID-03.
+#[test]
+fn a_record_that_is_called_a_duplicate_of_an_aborted_one_is_noticed() {
+    found_by("DuplicateOfThisTransaction", &transacting(Profile::None), &["O26"], 1000);
+}
+
+/// OF-07 (KIP-207).
+#[test]
+fn a_latest_offset_that_falls_after_an_election_is_noticed() {
+    found_by("LatestOffsetKnown", &scenario(Profile::Mixed), &["O5"], 1000);
 }

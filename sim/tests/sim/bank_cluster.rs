@@ -196,3 +196,25 @@ fn a_member_that_died_with_its_coordinator_is_removed_in_time() {
     let outcome = run(&ClusterPlan { shares: true, faults: Some(faults), ..plan(Profile::None, 2) });
     assert_eq!(outcome.complaint, None, "{}", outcome.report());
 }
+
+/// ST-09 (KAFKA-8351).
+#[test]
+fn a_marker_that_is_cleaned_before_its_records_is_noticed() {
+    found_by(
+        "MarkerOutlivesRecords",
+        &ClusterPlan { transacts: true, ..plan(Profile::None, 12) },
+        &["O26", "O28", "O31"],
+    );
+}
+
+/// OF-05 (KAFKA-13636).
+#[test]
+fn an_offset_that_expires_in_a_rebalance_is_noticed() {
+    found_by("OffsetExpiryStable", &plan(Profile::None, 1), &["O20"]);
+}
+
+/// OF-06 (KAFKA-19154).
+#[test]
+fn an_offset_that_outlives_its_topic_is_noticed() {
+    found_by("OffsetTopicId", &plan(Profile::None, 3), &["O20"]);
+}

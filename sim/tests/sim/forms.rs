@@ -37,6 +37,7 @@ fn plan(seed: u64) -> ClusterPlan {
         reshape: Some(vec![Reshape::Replicas, Reshape::Leaders, Reshape::Unclean, Reshape::Voters]),
         shares: true,
         keeps: true,
+        transacts: true,
         ..ClusterPlan::of(seed)
     }
 }

@@ -8,6 +8,7 @@ pub(super) mod operator;
 pub(super) mod producer;
 pub(super) mod reshape;
 pub(super) mod sharer;
+pub(super) mod transactor;
 
 use crate::direct::env::Env;
 use crate::direct::message::Response;
@@ -18,6 +19,7 @@ use member::Member;
 use operator::Operator;
 use producer::Producer;
 use sharer::Sharer;
+use transactor::Transactor;
 
 /// A client of a run.
 #[derive(Debug)]
@@ -27,6 +29,7 @@ pub(crate) enum Client {
     Member(Member),
     Operator(Operator),
     Sharer(Sharer),
+    Transactor(Transactor),
     /// It has died without a word, and never comes back.
     Dead(Contact),
 }
@@ -39,6 +42,7 @@ impl Client {
             Self::Member(client) => client.contact(),
             Self::Operator(client) => client.contact(),
             Self::Sharer(client) => client.contact(),
+            Self::Transactor(client) => client.contact(),
             Self::Dead(contact) => contact,
         }
     }
@@ -51,6 +55,7 @@ impl Client {
             Self::Member(client) => client.awake(env),
             Self::Operator(client) => client.awake(env),
             Self::Sharer(client) => client.awake(env),
+            Self::Transactor(client) => client.awake(env),
             Self::Dead(_) => {}
         }
     }
@@ -63,6 +68,7 @@ impl Client {
             Self::Member(client) => client.answered(env, id, response),
             Self::Operator(client) => client.answered(env, id, response),
             Self::Sharer(client) => client.answered(env, id, response),
+            Self::Transactor(client) => client.answered(env, id, response),
             Self::Dead(_) => {}
         }
     }
@@ -75,6 +81,7 @@ impl Client {
             Self::Member(client) => client.reset(node),
             Self::Operator(client) => client.reset(node),
             Self::Sharer(client) => client.reset(node),
+            Self::Transactor(client) => client.reset(env, node),
             Self::Dead(_) => {}
         }
     }
@@ -86,7 +93,7 @@ impl Client {
             Self::Operator(client) => client.stop(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
-            Self::Consumer(_) | Self::Dead(_) => {}
+            Self::Transactor(_) | Self::Consumer(_) | Self::Dead(_) => {}
         }
     }
 }

@@ -19,6 +19,7 @@ use highwater_core::replica::{
     Acks, FetchFrom, Input, Isolation, ListedOffset, PartitionAnswer, PartitionChange, Recovery, Replica,
     Reply, Settings,
 };
+use highwater_core::time::Now;
 use std::collections::BTreeMap;
 
 /// The most batches in an answer.
@@ -228,7 +229,13 @@ impl Cell {
         token
     }
 
-    fn wait(&mut self, waiter: Waiter) -> Token {
+    /// Hands something to the machines and carries out what follows.
+    pub(super) fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut cell::Cell<Waiter, Env>, Now)) {
+        step(&mut self.core, env.clock());
+        self.run(env);
+    }
+
+    pub(super) fn wait(&mut self, waiter: Waiter) -> Token {
         let token = self.core.token();
         self.core.wait(token, waiter);
         token
@@ -285,6 +292,7 @@ impl Cell {
                 Delivery::Replied(waiter, reply) => self.reply(env, &waiter, reply),
                 Delivery::Woken(waiter) => self.wake(env, waiter),
                 Delivery::Coordinated(answer) => answer(env),
+                Delivery::Transaction(message) => env.local.push_back(Local::Transaction(message)),
                 Delivery::Event(event) => env.tell(event),
                 Delivery::ReplayFailed(error) => {
                     env.truth.complain("O24", format_args!("a record of a coordinator's log: {error:?}"));

@@ -79,5 +79,10 @@ pub(crate) fn of_coordinators() -> CoordinatorConfig {
         ..GroupConfig::default()
     };
     let ShardConfig { commit_timeout, append_bytes_max, .. } = ShardConfig::default();
-    CoordinatorConfig { append_bytes_max, offsets_commit_timeout: commit_timeout, group }
+    CoordinatorConfig {
+        append_bytes_max,
+        offsets_commit_timeout: commit_timeout,
+        group,
+        transaction: Default::default(),
+    }
 }

@@ -15,6 +15,7 @@ pub(super) mod replication;
 pub(super) mod sharing;
 pub(super) mod storage;
 pub(super) mod store;
+pub(crate) mod transacting;
 
 use crate::direct::budget::Losses;
 use crate::direct::env::Env;

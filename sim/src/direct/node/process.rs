@@ -18,6 +18,7 @@ use crate::direct::message::{Caller, Due, Message, Request, Response};
 use crate::direct::network::Place;
 use crate::direct::queue::{MILLI, Time};
 use highwater_core::coordinator::group::{GroupCoordinator, GroupRequest, may_tell_offsets};
+use highwater_core::coordinator::transaction::Route;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::Committed;
@@ -94,6 +95,7 @@ impl Process {
             Message::ShareStateReply { correlation, reply } => {
                 self.share(env, |shares, around| shares.answered(around, correlation, Ok(reply)));
             }
+            Message::Transaction(route) => self.transaction_message(env, *route),
             Message::Link { is_up } => self.link(env, broker, is_up),
         }
     }
@@ -134,7 +136,16 @@ impl Process {
             Request::Share(request) => {
                 self.share(env, |shares, around| shares.request(around, caller, *request));
             }
+            Request::Transactional(ask) => {
+                super::transacting::serve(env, cells, self.meta.image(), caller, *ask);
+            }
             Request::Admin(request) => administration::serve(env, &mut self.meta, caller, &request),
+        }
+    }
+
+    fn transaction_message(&mut self, env: &mut Env, Route { to, message }: Route) {
+        if let Some(cell) = self.partitions.cells.get_mut(&to) {
+            cell.step(env, |core, now| core.transaction_message(now, message));
         }
     }
 
@@ -321,6 +332,11 @@ impl Process {
             Local::ShareAnswered { correlation, answer } => {
                 self.share(env, |shares, around| shares.answered(around, correlation, answer));
             }
+            Local::Transaction(message) => match message.route(self.meta.image()) {
+                Some((leader, route)) if leader == env.here.broker() => self.transaction_message(env, route),
+                Some((leader, route)) => env.send_to(leader, Message::Transaction(Box::new(route))),
+                None => {}
+            },
             Local::Moved { partition, change } => self.partitions.follows(partition, change),
         }
     }

@@ -55,7 +55,30 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     clients_are_settled(world)?;
     members_are_alive(world)?;
     groups_are_stable(world)?;
+    transactions_have_ended(world)?;
     share_group_has_finished(world)
+}
+
+/// O31: no transaction stays open, and every payment has its receipt.
+fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
+    let truth = &world.env.truth;
+    if world.clients.iter().any(|client| matches!(client, Client::Transactor(_)))
+        && !truth.transactions.is_closed
+    {
+        return Err(("O31", truth.transactions.awaited.clone()));
+    }
+    let mut replicas = world.nodes.iter().flat_map(Node::cells).map(|cell| cell.replica());
+    match replicas.find(|replica| replica.last_stable_offset() < replica.high_watermark()) {
+        Some(open) => Err((
+            "O31",
+            format!(
+                "{} has an open transaction at {}",
+                truth.name_of(open.partition()),
+                open.last_stable_offset()
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// O35: the members of the share group bring every committed record to an end.

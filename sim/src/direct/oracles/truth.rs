@@ -78,6 +78,7 @@ pub(crate) struct Truth {
     pub(crate) groups: Groups,
     /// What members of the share group had, and what became of it.
     pub(crate) shares: Ledger,
+    pub(crate) transactions: crate::transactions::Ledger,
     pub(crate) locks: Locks,
     /// Where that group begins.
     pub(crate) begins: Begins,
@@ -410,7 +411,7 @@ impl PartitionTruth {
 
     /// O3, O4: sequences of one producer's epoch follow each other without a gap, each once.
     fn follows_in_sequence(&mut self, header: &BatchHeader) -> Result<(), String> {
-        if !header.has_producer_id() {
+        if header.base_sequence.0 < 0 || header.attributes.is_control() {
             return Ok(());
         }
         let (id, epoch) = (header.producer_id, header.producer_epoch);

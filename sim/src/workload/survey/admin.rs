@@ -138,6 +138,36 @@ async fn expect_offsets(
     Some(())
 }
 
+/// O20: a group's offset does not pass to a new topic of the same name.
+async fn create_again(
+    client: &mut Client,
+    old: TopicInfo,
+    deletion: &wire::DeleteTopicsRequest,
+) -> Option<TopicInfo> {
+    let group = format!("group-{}", old.name);
+    client.ask(To::Coordinator(&group), &group::commit(&group, &old, &[(0, 1)], -1, "")).await?;
+    client.ask(To::Controller, deletion).await?;
+    let new = admin::create(client, &old.name, 1, &[]).await?;
+    // By its id, because the coordinator's broker may still know the old topic under the name.
+    let topic =
+        wire::OffsetFetchRequestTopics { topic_id: new.id, partition_indexes: vec![0], ..Default::default() };
+    let asked = wire::OffsetFetchRequestGroup {
+        group_id: group.clone(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    let request = wire::OffsetFetchRequest { groups: vec![asked], ..Default::default() };
+    let answer = client.ask_in(To::Coordinator(&group), &request, 10).await?;
+    let mut told = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    if new.id != old.id && told.any(|partition| partition.committed_offset == 1) {
+        client
+            .world
+            .history()
+            .complain("O20", format_args!("the new {} has the offset of the deleted one", new.name));
+    }
+    Some(new)
+}
+
 /// O46: a dry run changes nothing. A topic is deleted by its name, and then again in the other versions.
 async fn create_and_delete(client: &mut Client, name: &str) -> Option<()> {
     let topic = admin::create(client, name, 1, &[]).await?;
@@ -156,6 +186,7 @@ async fn create_and_delete(client: &mut Client, name: &str) -> Option<()> {
     let named = wire::DeleteTopicState { name: Some(name.into()), ..Default::default() };
     let request =
         wire::DeleteTopicsRequest { topics: vec![named], topic_names: vec![name.into()], timeout_ms: 2000 };
+    let topic = create_again(client, topic, &request).await?;
     let first = any_version::<wire::DeleteTopicsRequest>(client);
     for version in std::iter::once(first).chain(wire::DeleteTopicsRequest::VERSIONS.iter()) {
         if !client.ask_in(To::Controller, &request, version).await?.responses.first()?.error_code.is_error() {
