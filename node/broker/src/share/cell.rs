@@ -116,7 +116,24 @@ impl ShareCell {
     }
 
     fn claim_again(&self) {
-        self.step(State::claim_again);
+        if !self.ends_if_replaced() {
+            self.step(State::claim_again);
+        }
+    }
+
+    /// Asked before work is tried again. Without a member, nothing else would tell the cell of an election.
+    fn ends_if_replaced(&self) -> bool {
+        let is_replaced = self.shares.upgrade().is_some_and(|shares| {
+            shares
+                .view
+                .image()
+                .partition(self.key.partition)
+                .is_none_or(|state| state.leader_epoch > self.leader_epoch)
+        });
+        if is_replaced {
+            self.end(ErrorCode::NotLeaderOrFollower);
+        }
+        is_replaced
     }
 
     fn claimed(&self, kept: &Kept) {
@@ -413,6 +430,9 @@ impl ShareCell {
     }
 
     fn write_letters(&self, letters: Vec<Bury>) {
+        if self.ends_if_replaced() {
+            return;
+        }
         let Some(shares) = self.shares.upgrade() else { return };
         let (me, asked) = (self.me.clone(), letters.clone());
         let counters = shares.counters.clone();
