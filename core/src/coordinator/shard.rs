@@ -156,7 +156,7 @@ pub enum Phase {
     Follower,
     /// Reading the log: `COORDINATOR_LOAD_IN_PROGRESS`.
     Loading,
-    /// The log could not be read; it is tried again.
+    /// The log could not be read, or takes no appends; it is tried again.
     Failed,
     /// Deciding.
     Active,
@@ -211,6 +211,8 @@ pub struct CoordinatorShard<C: Coordinator> {
     high_watermark: Offset,
     append_last: AppendId,
     load_last: LoadId,
+    /// The last append of this leadership has failed.
+    is_refused: bool,
     /// Markers of this leadership that are not replayed yet. They outlive a reload, which may not reach them.
     markers: VecDeque<(Offset, Marker, Producer)>,
     role: Role<C>,
@@ -225,6 +227,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             high_watermark: Offset::ZERO,
             append_last: AppendId(0),
             load_last: LoadId(0),
+            is_refused: false,
             markers: VecDeque::new(),
             role: Role::Follower,
         }
@@ -369,6 +372,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
         }
         self.drop_state(ErrorCode::NotCoordinator, ErrorCode::NotCoordinator, out);
         self.markers.clear();
+        self.is_refused = false;
         if let Some(epoch) = epoch {
             self.load(epoch, out);
         }
@@ -440,20 +444,27 @@ impl<C: Coordinator> CoordinatorShard<C> {
             return;
         }
         active.in_flight = None;
+        self.is_refused = false;
         active.transactional.remove(&id);
         active.appended.push_back((id, end));
         active.append_next(self.config.append_bytes_max, out);
         self.commit(out);
     }
 
-    fn append_failed(&mut self, id: AppendId, error: ErrorCode, out: &mut Outbox<Effect<C>>) {
+    fn append_failed(&mut self, now: Now, id: AppendId, error: ErrorCode, out: &mut Outbox<Effect<C>>) {
         let Role::Active(active) = &self.role else { return };
         if !guard!(CoordinatorAppendCurrent, active.in_flight == Some(id)) {
             return;
         }
         let epoch = active.epoch;
+        // Clients pause between their tries. What a coordinator does by itself would follow each load at once, and fail again.
+        let pauses = std::mem::replace(&mut self.is_refused, true) && active.held.is_empty();
         self.drop_state(append_error(error), ErrorCode::CoordinatorLoadInProgress, out);
-        self.load(epoch, out);
+        if pauses {
+            self.role = Role::Failed { epoch, retry_at: now.mono + self.config.load_retry };
+        } else {
+            self.load(epoch, out);
+        }
     }
 
     /// Answers what the high watermark has passed.
@@ -542,7 +553,7 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
             Input::LoadFinished { load, end } => self.load_finished(now, load, end, out),
             Input::LoadFailed { load } => self.load_failed(now, load),
             Input::Appended { id, end } => self.appended(id, end, out),
-            Input::AppendFailed { id, error } => self.append_failed(id, error, out),
+            Input::AppendFailed { id, error } => self.append_failed(now, id, error, out),
             Input::HighWatermark(offset) => {
                 self.high_watermark = offset;
                 self.commit(out);

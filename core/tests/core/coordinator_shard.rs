@@ -295,3 +295,16 @@ fn being_told_twice_of_one_leadership_changes_nothing() {
     assert_eq!(shard.ask(1, &[0]), ["1 <- 3"]);
     assert_eq!(shard.tell(Input::Leads(Some(LeaderEpoch(5)))), ["load 2"]);
 }
+
+#[test]
+fn a_second_refusal_that_no_client_waits_for_is_followed_by_a_pause() {
+    let refused = |id| Input::AppendFailed { id: AppendId(id), error: ErrorCode::NotEnoughReplicas };
+    let mut shard = Shard::loaded(1000, vec![]);
+    shard.ask(1, &[1]);
+    shard.tell(refused(2));
+    shard.tell(Input::LoadFinished { load: LoadId(2), end: Offset(0) });
+    shard.ask(2, &[1]);
+    assert_eq!(shard.wait_ms(60_000), ["2 <- COORDINATOR_NOT_AVAILABLE"]);
+    assert_eq!(shard.tell(refused(4)), NOTHING);
+    assert_eq!(shard.wait_ms(1000), ["load 3"]);
+}
