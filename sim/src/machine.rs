@@ -472,7 +472,9 @@ fn after_start(world: &World, node: &Node, left: &Left) {
             partition: highwater_core::ids::PartitionIndex(key.1),
         };
         let is_damaged = world.history().damaged.contains(&(node.id().0, *key));
-        if is_damaged || node.image().topic_by_id(id.topic_id).is_none() {
+        // It was added after the disk had frozen, so nobody outside has heard of it.
+        let is_unborn = node.image().partition(id).is_none() && !left.flushed.contains_key(key);
+        if is_damaged || is_unborn || node.image().topic_by_id(id.topic_id).is_none() {
             continue;
         }
         let Some(partition) = node.registry().get(id) else {
