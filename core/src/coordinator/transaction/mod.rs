@@ -134,7 +134,7 @@ impl Coordinator for TransactionCoordinator {
     fn start(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) -> TransactionVolatile {
         let mut volatile = TransactionVolatile::default();
         for (id, _) in durable.open() {
-            Turn::new(self, now, id, durable, &mut volatile, plan).resume();
+            Turn::new(self, now, id, durable, &mut volatile, plan).inherit();
         }
         plan.arm(TransactionTimer::Expiry, now.mono + self.config.expiration_check_interval);
         volatile

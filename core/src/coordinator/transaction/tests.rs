@@ -111,6 +111,17 @@ fn the_last_commit_of_a_producer_id_gives_the_next_id_through_a_fail_over() {
     assert_eq!(bench.ask(add(LAST)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
+/// The shard holds markers back until the records of their plan are committed, which a deposed coordinator cannot achieve.
+#[test]
+fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator() {
+    let mut bench = Bench::new();
+    bench.due(TransactionTimer::Of(ID.to_owned()));
+    bench.step(|me, plan| {
+        me.volatile = me.coordinator.start(me.now, &me.durable, plan);
+        assert_eq!((plan.records.len(), plan.decisions.len()), (1, 1));
+    });
+}
+
 /// kafka#18758
 #[test]
 fn a_successor_in_the_last_epoch_gets_the_next_id() {

@@ -289,8 +289,19 @@ impl<'a> Turn<'a> {
         Duration::from_millis(u64::try_from(left).unwrap_or(0))
     }
 
-    /// Takes up an open transaction from its record.
-    pub(super) fn resume(&mut self) {
+    /// Takes up an open transaction from the coordinator before.
+    ///
+    /// That one may have completed it with a record that this log lacks and a later leader's has. A marker from here would then
+    /// end the producer's next transaction. So the decision is stored again: markers wait until this epoch has committed a record.
+    pub(super) fn inherit(&mut self) {
+        if self.logged.is_some_and(|logged| matches!(logged.status, Status::Prepare(_))) {
+            self.plan.append(record(self.id, self.logged));
+        }
+        self.resume();
+    }
+
+    /// Starts the timer or the markers of an open transaction.
+    fn resume(&mut self) {
         let Some(current) = self.current() else { return };
         if current.status == Status::Ongoing {
             return self.arm(self.time_left(current));
