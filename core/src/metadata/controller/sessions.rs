@@ -63,6 +63,8 @@ pub struct Sessions {
     /// Whose connections were reset, and since when new ones are refused. Known to every node.
     refused: BTreeMap<BrokerId, Instant>,
     reset: BTreeMap<BrokerId, Instant>,
+    /// The registration of each broker to which these two refer.
+    epochs: BTreeMap<BrokerId, BrokerEpoch>,
 }
 
 impl Sessions {
@@ -80,6 +82,7 @@ impl Sessions {
     /// for those whose machines refuse connections already, and for the controller before, if it was its silence that
     /// made this one: it has no more time left than a dead process has. If it lives, it hears of its successor at once.
     pub fn begin(&mut self, now: Instant, image: &MetadataImage, silent: Option<BrokerId>) {
+        self.note_registrations(image);
         self.is_active = true;
         self.brokers.clear();
         for (id, registration) in image.brokers() {
@@ -151,6 +154,17 @@ impl Sessions {
                 .brokers()
                 .filter(|(other, registration)| *other != id && registration.is_active())
                 .all(|(other, _)| self.brokers.get(&other).is_some_and(|session| session.applied >= behind))
+    }
+
+    /// Forgets that a broker's process was gone if a later one has registered: that one may hold a lease of another controller,
+    /// although this node has never reached it. To be called before news of a link.
+    pub fn note_registrations(&mut self, image: &MetadataImage) {
+        for (id, registration) in image.brokers() {
+            if self.epochs.get(&id) < Some(&registration.epoch) {
+                self.epochs.insert(id, registration.epoch);
+                self.link_up(id);
+            }
+        }
     }
 
     /// A connection to a broker's peer address stands.
@@ -305,6 +319,19 @@ mod tests {
         sessions.begin(at(5500), &image, None);
         assert_eq!(expired(&mut sessions, 5650), [2]);
         assert_eq!(sessions.next_timeout(), Some(at(7300)));
+    }
+
+    #[test]
+    fn the_death_of_a_process_does_not_count_against_the_next_one() {
+        let (mut sessions, image) = active(&[2]);
+        let id = BrokerId(2);
+        sessions.end();
+        sessions.link_reset(at(5000), id);
+        sessions.link_refused(id);
+        let mut registration = BrokerRegistration::clone(image.broker(id).unwrap());
+        registration.epoch = BrokerEpoch(2);
+        sessions.begin(at(9000), &image.replayed(&[Record::RegisterBroker { id, registration }]), None);
+        assert_eq!(sessions.next_timeout(), Some(at(10_800)));
     }
 
     #[test]

@@ -262,8 +262,11 @@ impl FrameHandler for Desk {
 
 impl LinkWatcher for Desk {
     fn link(&self, peer: BrokerId, link: LinkEvent) {
-        let now = self.shell.clock.mono();
-        self.with_seat(|seat| seat.link(now, peer, link));
+        let (now, image) = (self.shell.clock.mono(), self.view.image());
+        self.with_seat(|seat| {
+            seat.sessions().note_registrations(&image);
+            seat.link(now, peer, link);
+        });
     }
 }
 

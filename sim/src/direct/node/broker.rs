@@ -141,7 +141,8 @@ impl Broker {
     }
 
     /// A connection to a node's process stands, or the process is gone.
-    pub(crate) fn link(&mut self, now: Now, peer: BrokerId, is_up: bool) {
+    pub(crate) fn link(&mut self, now: Now, meta: &Meta, peer: BrokerId, is_up: bool) {
+        self.seat.sessions().note_registrations(meta.image());
         let links = if is_up { &[LinkEvent::Up][..] } else { &[LinkEvent::Reset, LinkEvent::Refused] };
         links.iter().for_each(|link| self.seat.link(now.mono, peer, *link));
     }

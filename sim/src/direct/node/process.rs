@@ -107,7 +107,7 @@ impl Process {
             false => (quorum::Input::LinkDown(peer), FetcherInput::LinkReset),
         };
         self.meta.input(env, of_quorum);
-        self.broker.link(env.clock(), peer, is_up);
+        self.broker.link(env.clock(), &self.meta, peer, is_up);
         self.partitions.heard(env, peer, of_fetcher, &[]);
     }
 
