@@ -246,7 +246,15 @@ fn an_epoch_that_outlives_its_transaction_is_noticed() {
 #[test]
 fn a_marker_or_its_answer_that_counts_twice_is_noticed() {
     found_by("MarkerOnce", &transacting(Profile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
-    found_by("MarkedThisTransaction", &transacting(Profile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
+    // The late answer matters only if the marker of the next transaction is lost.
+    let network = NetworkFaults {
+        drop_permille: 50,
+        duplicate_permille: 500,
+        tail_permille: 20,
+        ..NetworkFaults::default()
+    };
+    let lossy = Scenario { network: Some(network), ..transacting(Profile::None) };
+    found_by("MarkedThisTransaction", &lossy, &["O26", "O27", "O28", "O31"], 1000);
 }
 
 /// TX-03 (KAFKA-9807).
