@@ -324,6 +324,22 @@ pub struct Produced {
     pub log_start: Offset,
     /// Whether the batch had been appended before (KIP-98).
     pub is_duplicate: bool,
+    /// Whether the batch belongs to a transaction.
+    pub is_transactional: bool,
+}
+
+impl Produced {
+    /// What the producer is to be told. A deposed leader may lack the marker of an abort. If the producer uses a sequence of that
+    /// transaction again, this leader takes a new record for a duplicate (ID-03).
+    pub fn told(self, holds_lease: impl FnOnce() -> bool) -> Result<Self, ProduceError> {
+        if self.is_duplicate && self.is_transactional && !guard!(SequenceLease, holds_lease()) {
+            return Err(ProduceError {
+                code: ErrorCode::NotLeaderOrFollower,
+                message: "the batch looks like a duplicate, but another broker may lead by now".to_owned(),
+            });
+        }
+        Ok(self)
+    }
 }
 
 /// Why a producer's batch was not appended, or not replicated.
@@ -381,6 +397,23 @@ impl From<SequenceError> for ProduceError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_duplicate_in_a_transaction_needs_a_lease() {
+        let is_told = |is_duplicate, is_transactional, holds_lease| {
+            let (base_offset, log_start) = (Offset::ZERO, Offset::ZERO);
+            let produced = Produced {
+                base_offset,
+                log_append_time: Timestamp::NONE,
+                log_start,
+                is_duplicate,
+                is_transactional,
+            };
+            produced.told(|| holds_lease).is_ok()
+        };
+        assert!(!is_told(true, true, false));
+        assert!(is_told(true, true, true) && is_told(true, false, false) && is_told(false, true, false));
+    }
     use crate::ids::{ProducerEpoch, Sequence};
 
     #[test]

@@ -359,12 +359,14 @@ impl Replica {
             }
             Content::Records | Content::OtherControl => self.producers.check(batch.header()),
         };
+        let is_transactional = batch.header().attributes.is_transactional();
         if let Verdict::Duplicate(first) = verdict? {
             let answer = Produced {
                 base_offset: first.base_offset,
                 log_append_time: first.timestamp,
                 log_start: self.log.start,
                 is_duplicate: true,
+                is_transactional,
             };
             return Ok(Admitted { end: first.last_offset.plus(1), answer, stamped: None });
         }
@@ -380,6 +382,7 @@ impl Replica {
             log_append_time: log_append_time.unwrap_or(Timestamp::NONE),
             log_start: self.log.start,
             is_duplicate: false,
+            is_transactional,
         };
         Ok(Admitted { end: self.log.next, answer, stamped: Some(stamped) })
     }

@@ -122,6 +122,7 @@ impl Host {
                         log_append_time: Timestamp::NONE,
                         log_start: Offset::ZERO,
                         is_duplicate: false,
+                        is_transactional: false,
                     };
                     self.coordinators.appended(NOW, append, Ok(produced));
                 }

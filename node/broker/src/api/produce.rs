@@ -214,7 +214,7 @@ impl Answers {
 
     fn complete(&mut self, broker: &Access, index: usize, result: Result<Produced, ProduceError>) {
         let answer = &mut self.partitions[index];
-        match result {
+        match result.and_then(|produced| produced.told(|| broker.holds_lease())) {
             Ok(produced) => {
                 answer.error_code = ErrorCode::None;
                 answer.base_offset = produced.base_offset.0;

@@ -329,7 +329,9 @@ impl Cell {
             let copies_min = self.replica().settings().min_isr;
             env.hooks.push(Hook::Acked { partition: self.id(), end, copies_min });
         }
-        let told = result.map_err(|error| error.told(|| env.here.holds_lease));
+        let told = result
+            .and_then(|produced| produced.told(|| env.here.holds_lease))
+            .map_err(|error| error.told(|| env.here.holds_lease));
         if told.as_ref().is_err_and(|error| error.code == ErrorCode::OutOfOrderSequenceNumber) {
             env.truth.judge("O3", check::may_judge_sequences(&env.truth.image, env.here.broker()));
         }
