@@ -371,7 +371,10 @@ impl Producers {
         for (id, producer) in &self.producers {
             assert!(producer.batches.len() <= RETAINED_BATCHES_MAX, "producer {id} remembers five batches");
             for (a, b) in producer.batches.iter().zip(producer.batches.iter().skip(1)) {
-                assert!(a.last_offset < b.base_offset, "producer {id}: batches rise in offset");
+                assert!(
+                    a.last_offset < b.base_offset,
+                    "producer {id}: batches rise in offset: {a:?}, then {b:?}"
+                );
             }
         }
     }

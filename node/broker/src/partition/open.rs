@@ -230,7 +230,7 @@ fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64),
     let (mut recovery, from) = begin(snapshot, log);
     let mut replayed_bytes = 0;
     if from < log.end() {
-        for batch in log.batches_from(from) {
+        for batch in log.placed_batches_from(from) {
             let mut header = batch?.header;
             header.producer_id =
                 planted!(ProducersRebuilt, highwater_core::ids::ProducerId::NONE, header.producer_id);
@@ -245,7 +245,7 @@ fn replay(snapshot: Option<&Snapshot>, log: &mut Log) -> Result<(Recovery, u64),
 pub(super) fn producers_of(log: &Log) -> Result<Producers, OpenError> {
     let mut recovery = Recovery::from_log_start(log.log_start());
     if log.log_start() < log.end() {
-        for batch in log.batches_from(log.log_start()) {
+        for batch in log.placed_batches_from(log.log_start()) {
             let header = batch?.header;
             recovery.observe(&header, log.content_of(&header)?).map_err(OpenError::Corrupt)?;
         }

@@ -180,6 +180,31 @@ impl Log {
         BatchesFrom { segments: self.segments[first..].iter(), from, headers: None }
     }
 
+    /// As [`Log::batches_from`], without the batches whose offsets the disk has damaged. Their first reader reports them.
+    ///
+    /// Only a batch that does not join its neighbours is read and checked: compaction leaves such gaps, too.
+    pub fn placed_batches_from(&self, from: Offset) -> impl Iterator<Item = Result<Located, LogError>> {
+        let mut batches = self.batches_from(from);
+        let with_segment =
+            move || Some((batches.next()?, batches.headers.as_ref().map(|(segment, _)| *segment)));
+        let (mut batches, mut expected) = (std::iter::from_fn(with_segment).peekable(), from);
+        std::iter::from_fn(move || {
+            loop {
+                let (batch, segment) = batches.next()?;
+                let (Ok(found), Some(segment)) = (&batch, segment) else { return Some(batch) };
+                let next = batches
+                    .peek()
+                    .and_then(|(next, _)| next.as_ref().ok())
+                    .map_or(self.end(), |next| next.header.base_offset);
+                let joins = found.header.base_offset == expected && found.header.next_offset() == next;
+                if joins || segment.file.check(&(found.position..found.end())).is_ok() {
+                    expected = found.header.next_offset();
+                    return Some(batch);
+                }
+            }
+        })
+    }
+
     /// What a batch of this log holds. Only a control batch is read for that.
     pub fn content_of(&self, header: &BatchHeader) -> Result<Content, LogError> {
         if !header.attributes.is_control() {
