@@ -13,6 +13,7 @@ mod broker;
 mod client_match;
 mod definition;
 mod layers;
+pub mod properties;
 mod schema;
 mod share;
 mod suggest;

@@ -1,9 +1,9 @@
 //! Collects settings from files, the environment and the command line. [`Loader::finish`] checks them.
 
 use super::environment::{self, Source};
-use super::{ConfigError, Origin, foreign, properties, toml_file};
+use super::{ConfigError, Origin, foreign, toml_file};
 use crate::config::text::{self, Legacy};
-use highwater_core::config::{BROKER, TOPIC, topic_synonyms};
+use highwater_core::config::{BROKER, TOPIC, properties, topic_synonyms};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -13,7 +13,6 @@ mod foreign;
 mod hidden;
 mod listeners;
 mod loader;
-mod properties;
 mod quorum;
 mod roles;
 pub mod text;

@@ -2,14 +2,15 @@
 
 /// A line that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SyntaxError {
+pub struct SyntaxError {
     /// From 1.
-    pub(super) line: usize,
-    pub(super) message: &'static str,
+    pub line: usize,
+    /// What is wrong with it.
+    pub message: &'static str,
 }
 
 /// Reads all entries in their order, with their line numbers; a later one of the same name is meant to win.
-pub(super) fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
+pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, SyntaxError> {
     let mut entries = Vec::new();
     // An entry as it was continued from line to line, and the line where it began.
     let (mut entry, mut began) = (String::new(), 0);
