@@ -212,6 +212,8 @@ guards! {
     StableBeforeOpen,
     /// A batch of a transaction that has ended is no duplicate of a new one (ID-03).
     DuplicateOfThisTransaction,
+    /// A connection forgets its decisions when the ACLs change.
+    DecisionOfPresentRules,
     /// A reader of stable offsets waits while a transaction holds newer ones (KIP-447).
     OffsetStable,
     /// Compaction keeps a marker while records of its transaction are in the log (ST-09).

@@ -47,6 +47,7 @@ pub mod random;
 pub mod registration;
 pub mod replica;
 pub mod retention;
+pub mod security;
 pub mod share;
 pub mod time;
 pub mod transport;

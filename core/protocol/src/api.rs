@@ -131,13 +131,13 @@ macro_rules! for_each_api {
                 DeleteAcls(DeleteAclsRequest -> DeleteAclsRequest, DeleteAclsResponse),
                 DescribeUserScramCredentials(DescribeUserScramCredentialsRequest -> DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse),
                 AlterUserScramCredentials(AlterUserScramCredentialsRequest -> AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse),
+                CreateDelegationToken(CreateDelegationTokenRequest -> CreateDelegationTokenRequest, CreateDelegationTokenResponse),
+                RenewDelegationToken(RenewDelegationTokenRequest -> RenewDelegationTokenRequest, RenewDelegationTokenResponse),
+                ExpireDelegationToken(ExpireDelegationTokenRequest -> ExpireDelegationTokenRequest, ExpireDelegationTokenResponse),
+                DescribeDelegationToken(DescribeDelegationTokenRequest -> DescribeDelegationTokenRequest, DescribeDelegationTokenResponse),
             }
             declared {
                 ConsumerGroupDescribe(ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse),
-                CreateDelegationToken(CreateDelegationTokenRequest, CreateDelegationTokenResponse),
-                RenewDelegationToken(RenewDelegationTokenRequest, RenewDelegationTokenResponse),
-                ExpireDelegationToken(ExpireDelegationTokenRequest, ExpireDelegationTokenResponse),
-                DescribeDelegationToken(DescribeDelegationTokenRequest, DescribeDelegationTokenResponse),
             }
         }
     };

@@ -115,7 +115,7 @@ impl<'a> Layers<'a> {
         own.into_iter().chain(self.all(broker.as_slice())).chain(alone).collect()
     }
 
-    fn sources(&self) -> [(&'a ConfigMap, ConfigSource); 3] {
+    pub(crate) fn sources(&self) -> [(&'a ConfigMap, ConfigSource); 3] {
         [
             (self.dynamic, ConfigSource::DynamicBroker),
             (self.dynamic_default, ConfigSource::DynamicDefaultBroker),

@@ -1,6 +1,8 @@
 //! The settings of one kind of resource, found by name.
 
 use super::{definition::Definition, suggest, tables};
+use crate::security::is_for_listeners;
+use crate::security::sasl::Mechanism;
 use std::fmt;
 
 /// The settings of topics.
@@ -58,7 +60,7 @@ impl Schema {
         self.tables
             .iter()
             .find_map(|table| table.binary_search_by(|d| d.name.cmp(name)).ok().map(|at| &table[at]))
-            .or_else(|| self.definition(listener_setting(name)?.1))
+            .or_else(|| self.definition(without_mechanism(listener_setting(name)?.1)))
     }
 
     /// The setting of this name, or an error with the name that was probably meant.
@@ -69,6 +71,14 @@ impl Schema {
             suggestion: suggest::nearest(name, self.definitions().map(|d| d.name)),
         })
     }
+}
+
+/// The setting in `MECHANISM.SETTING`, which may follow the name of a listener.
+fn without_mechanism(name: &str) -> &str {
+    let split = name
+        .split_once('.')
+        .filter(|(mechanism, setting)| Mechanism::of(mechanism).is_ok() && is_for_listeners(setting));
+    split.map_or(name, |(_, setting)| setting)
 }
 
 /// The listener and the setting in `listener.name.LISTENER.SETTING`.
@@ -97,7 +107,7 @@ mod tests {
         assert_eq!(TOPIC.definitions().count(), 33 + 1 + 1);
         assert_eq!(GROUP.definitions().count(), 17 + 2 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 360 + 2 + 4 + 9);
+        assert_eq!(BROKER.definitions().count(), 360 + 2 + 4 + 14);
     }
 
     #[test]

@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn a_refused_secret_is_not_repeated() {
         let key = BROKER.definition("delegation.token.secret.key").expect("a setting of the table");
-        let error = key.validate("hunter2").expect_err("delegation tokens are not supported").to_string();
+        let error = key.invalid("hunter2", "it is too short").to_string();
         assert!(error.starts_with("delegation.token.secret.key=[hidden] is not valid"), "{error}");
     }
 
@@ -287,9 +287,8 @@ mod tests {
     fn what_would_be_unsafe_to_ignore_is_refused() {
         assert!(refusal("remote.storage.enable", "true").is_some());
         assert_eq!(refusal("remote.storage.enable", "false"), None);
-        let authorizer = BROKER.definition("authorizer.class.name").expect("a setting of the table");
-        assert!(authorizer.validate("org.apache.kafka.metadata.authorizer.StandardAuthorizer").is_err());
-        assert!(authorizer.validate("").is_ok());
+        let policy = BROKER.definition("create.topic.policy.class.name").expect("a setting of the table");
+        assert!(policy.validate("com.example.OwnPolicy").is_err());
     }
 
     #[test]

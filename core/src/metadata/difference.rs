@@ -26,6 +26,7 @@ impl MetadataImage {
             records.push(Record::ProducerIds { next: self.next_producer_id() });
         }
         records.extend(self.failures.changes_since(&before.failures));
+        records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));
         records
     }
 

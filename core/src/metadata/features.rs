@@ -18,5 +18,8 @@ pub const FORMAT_REPLICA_HEALTH: i16 = 1;
 /// The level from which on there are settings of [clients' metrics](super::ConfigResource::ClientMetrics).
 pub const FORMAT_CLIENT_METRICS: i16 = 2;
 
+/// The level from which on there are [ACLs, SCRAM credentials and delegation tokens](crate::security::Security).
+pub const FORMAT_SECURITY: i16 = 3;
+
 /// The newest level that this release knows.
-pub const FORMAT_NEWEST: i16 = FORMAT_CLIENT_METRICS;
+pub const FORMAT_NEWEST: i16 = FORMAT_SECURITY;

@@ -9,6 +9,7 @@ use super::records::{
 use super::topic_name::collision_key;
 use crate::config::{BrokerConfig, ConfigMap, Layers, ShareGroupConfig, TopicConfig};
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
+use crate::security::Security;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -47,6 +48,7 @@ pub struct MetadataImage {
     features: CowMap<String, i16>,
     next_producer_id: ProducerId,
     pub(super) failures: Failures,
+    security: Security,
 }
 
 /// No settings.
@@ -146,6 +148,11 @@ impl MetadataImage {
         self.quotas.get(entity).map(|values| &**values)
     }
 
+    /// Rules, credentials and delegation tokens.
+    pub const fn security(&self) -> &Security {
+        &self.security
+    }
+
     /// The finalized features (KIP-584).
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
@@ -233,6 +240,7 @@ impl MetadataImage {
                     self.failures.broker_is(*id, None);
                 }
             }
+            Record::Security(record) => self.security.replay(record),
             Record::ProducerIds { next } => {
                 assert!(*next >= self.next_producer_id, "producer ids were given out twice");
                 self.next_producer_id = *next;
@@ -299,6 +307,7 @@ impl MetadataImage {
             records.push(Record::ProducerIds { next: self.next_producer_id });
         }
         records.extend(self.failures.snapshot());
+        records.extend(self.security.changes_since(&Security::default()).into_iter().map(Record::Security));
         records
     }
 

@@ -28,10 +28,13 @@ pub use answer::{
 };
 pub use controller::{
     AlteredPartitions, Committed, Controller, Expired, Imbalance, Plan, PlanContext, ProducerIdBlock,
-    Registration, SessionLimits, Sessions, answer_reassignments, leader_imbalance,
+    Registration, SessionLimits, Sessions, TokenChange, TokenContext, answer_reassignments, leader_imbalance,
+    resource_type,
 };
 pub use cow_map::CowMap;
-pub use features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH};
+pub use features::{
+    FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SECURITY,
+};
 pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
 pub use records::{

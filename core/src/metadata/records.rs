@@ -8,6 +8,7 @@
 use crate::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
+use crate::security::SecurityRecord;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -115,6 +116,8 @@ pub enum Record {
         /// How often that has changed under the registration: what was said before is void.
         change: u32,
     },
+    /// A rule, a credential or a token changed; from [`FORMAT_SECURITY`](super::FORMAT_SECURITY) on.
+    Security(SecurityRecord),
 }
 
 /// Who holds and leads a partition.

@@ -13,6 +13,7 @@ mod quorum;
 mod registration;
 mod replica;
 mod replication;
+mod security;
 mod share;
 mod share_member;
 mod share_state;

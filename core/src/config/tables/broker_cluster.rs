@@ -89,9 +89,9 @@ definitions! {
     "initial.broker.registration.timeout.ms", Int, Some("60000"), Valid::Any, Medium, ReadOnly, Accepted,
         "Milliseconds after which a Kafka broker gives up its start if no controller has registered \
          it.";
-    "inter.broker.listener.name", String, None, Valid::Any, Medium, ReadOnly, Accepted,
-        "Listener at which Kafka's brokers connect to each other. Here that is \
-         highwater.peer.listener.";
+    "inter.broker.listener.name", String, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "If this listener has TLS, nodes speak TLS among themselves, with its settings. They connect at \
+         highwater.peer.listener all the same.";
     "internal.metadata.delete.delay.millis", Long, Some("60000"), Valid::Any, Low, ReadOnly, Accepted,
         "Milliseconds for which old files of Kafka's metadata log stay on the disk. For Kafka's own \
          tests.";

@@ -1,38 +1,52 @@
-//! Broker settings of security (no TLS, SASL or ACLs yet). Those of Apache Kafka 4.3.
+//! Broker settings of security. Those of Apache Kafka 4.3.
 
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
-    /// Broker settings of security (no TLS, SASL or ACLs yet).
+    /// Broker settings of security.
     SECURITY:
 
-    "authorizer.class.name", String, Some(""), Valid::Any, Low, ReadOnly, Refused,
-        "Java class that decides who may do what (ACLs) in Kafka. This broker lets every client do \
-         everything, so it refuses a value.";
-    "connection.failed.authentication.delay.ms", Int, Some("100"), Valid::AtLeast(0), Low, ReadOnly, Accepted,
-        "Milliseconds for which Kafka keeps a connection open after a failed login, to slow down \
-         guessing.";
-    "connections.max.reauth.ms", Long, Some("0"), Valid::Any, Medium, ReadOnly, Refused,
-        "Milliseconds after which a client must log in again to Kafka; 0 is never.";
+    "allow.everyone.if.no.acl.found", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
+        "Whether everybody may use a resource that no ACL names.";
+    "authorizer.class.name", String, Some(""),
+        Valid::OneOf(&["", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "StandardAuthorizer"]), Low, ReadOnly, Implemented,
+        "StandardAuthorizer, with or without its Java package, turns ACLs on. Set it on every node, \
+         controllers included.";
+    "connection.failed.authentication.delay.ms", Int, Some("100"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Milliseconds after which a failed login is answered. They double while an address keeps failing \
+         as one user, up to 16 times as many.";
+    "connections.max.reauth.ms", Long, Some("0"), Valid::Any, Medium, ReadOnly, Implemented,
+        "Milliseconds after which a client must log in again; 0 is never. A removed user keeps its \
+         connections until then.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         Valid::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two checks for expired delegation tokens.";
-    "delegation.token.expiry.time.ms", Long, Some("86400000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "delegation.token.expiry.time.ms", Long, Some("86400000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds after which a delegation token expires if it is not renewed.";
     "delegation.token.max.lifetime.ms", Long, Some("604800000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds after which a delegation token expires even if it is renewed.";
-    "delegation.token.secret.key", Password, None, Valid::Any, Medium, ReadOnly, Refused,
-        "Secret with which Kafka signs delegation tokens; all brokers need the same.";
+    "delegation.token.secret.key", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "Secret that signs delegation tokens; all nodes need the same. Without one there are no tokens.";
+    "highwater.admin.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
+        "Whether the page, metrics and health are served by HTTPS. They use the ssl settings of a \
+         listener named admin.";
+    "highwater.peer.tls", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
+        "TLS between nodes. A running cluster goes from 'none' over 'accepted' and 'preferred' to \
+         'required'. If it is not set, Kafka's settings for controllers and between brokers decide.";
+    "highwater.sasl.jaas.file", String, None, Valid::Any, Low, ReadOnly, Implemented,
+        "JAAS file whose section KafkaServer has the users of PLAIN. -Djava.security.auth.login.config in \
+         KAFKA_OPTS sets it, too.";
     "principal.builder.class", Class, None, Valid::Any, Medium, PerBroker, Refused,
         "Java class that turns a login or certificate into the name of a user. This broker runs no \
          Java plug-ins.";
     "sasl.client.callback.handler.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
         "Java class that supplies credentials when a broker logs in to another by SASL.";
-    "sasl.enabled.mechanisms", List, Some("GSSAPI"), Valid::Any, Medium, PerBroker, Accepted,
-        "SASL mechanisms by which clients can log in to Kafka.";
-    "sasl.jaas.config", Password, None, Valid::Any, Medium, PerBroker, Accepted,
-        "Login module for SASL and its options, as one JAAS entry.";
+    "sasl.enabled.mechanisms", List, Some("GSSAPI"), Valid::Any, Medium, PerBroker, Implemented,
+        "Mechanisms by which clients log in: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A SASL \
+         listener needs this setting, because there is no GSSAPI here.";
+    "sasl.jaas.config", Password, None, Valid::Any, Medium, PerBroker, Implemented,
+        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN.";
     "sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), Valid::Any, Medium, PerBroker, Accepted,
         "Path of the kinit program for Kerberos.";
     "sasl.kerberos.min.time.before.relogin", Long, Some("60000"), Valid::Any, Medium, PerBroker, Accepted,
@@ -104,13 +118,13 @@ definitions! {
     "sasl.oauthbearer.client.credentials.client.secret", Password, None,
         Valid::Any, Medium, ReadOnly, Accepted,
         "Secret that belongs to sasl.oauthbearer.client.credentials.client.id.";
-    "sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), Valid::Any, Low, ReadOnly, Accepted,
-        "Seconds by which the clocks of Kafka and the OAuth provider may differ.";
-    "sasl.oauthbearer.expected.audience", List, Some(""), Valid::Any, High, ReadOnly, Accepted,
-        "Audiences of which a client's OAuth token must name one.";
-    "sasl.oauthbearer.expected.issuer", String, None, Valid::Any, High, ReadOnly, Accepted,
+    "sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), Valid::Any, Low, ReadOnly, Implemented,
+        "Seconds by which the clocks of the broker and the OAuth provider may differ.";
+    "sasl.oauthbearer.expected.audience", List, Some(""), Valid::Any, High, ReadOnly, Implemented,
+        "Audiences of which a client's OAuth token must name one. Without any, a token must name none.";
+    "sasl.oauthbearer.expected.issuer", String, None, Valid::Any, High, ReadOnly, Implemented,
         "Issuer that a client's OAuth token must name.";
-    "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), Valid::Any, Low, ReadOnly, Accepted,
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), Valid::Any, Low, ReadOnly, Implemented,
         "Milliseconds between two downloads of the keys that check OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"),
         Valid::Any, Low, ReadOnly, Accepted,
@@ -118,8 +132,8 @@ definitions! {
          grows.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Some("100"), Valid::Any, Low, ReadOnly, Accepted,
         "Milliseconds of the first pause after a failed download of the keys that check OAuth tokens.";
-    "sasl.oauthbearer.jwks.endpoint.url", String, None, Valid::Any, Medium, ReadOnly, Accepted,
-        "URL of the keys that check OAuth tokens.";
+    "sasl.oauthbearer.jwks.endpoint.url", String, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "URL of the keys that check OAuth tokens: https, http or file.";
     "sasl.oauthbearer.jwt.retriever.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
         "Java class that gets OAuth tokens from the provider.";
     "sasl.oauthbearer.jwt.validator.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
@@ -128,18 +142,17 @@ definitions! {
         "Scope that a broker asks for with an OAuth token.";
     "sasl.oauthbearer.scope.claim.name", String, Some("scope"), Valid::Any, Low, ReadOnly, Accepted,
         "Claim of an OAuth token that holds its scope.";
-    "sasl.oauthbearer.sub.claim.name", String, Some("sub"), Valid::Any, Low, ReadOnly, Accepted,
+    "sasl.oauthbearer.sub.claim.name", String, Some("sub"), Valid::Any, Low, ReadOnly, Implemented,
         "Claim of an OAuth token that holds the user's name.";
     "sasl.oauthbearer.token.endpoint.url", String, None, Valid::Any, Medium, ReadOnly, Accepted,
         "URL at which a broker gets its OAuth token.";
     "sasl.server.callback.handler.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
         "Java class that checks the credentials of SASL clients.";
-    "sasl.server.max.receive.size", Int, Some("524288"), Valid::Any, Medium, ReadOnly, Accepted,
+    "sasl.server.max.receive.size", Int, Some("524288"), Valid::Any, Medium, ReadOnly, Implemented,
         "Bytes that a client may send in one message before its SASL login is complete.";
     "security.inter.broker.protocol", String, Some("PLAINTEXT"),
-        Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Refused,
-        "Protocol between Kafka's brokers. Here nodes speak plain text to each other; see \
-         highwater.peer.listener.";
+        Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Implemented,
+        "With SSL or SASL_SSL, nodes speak TLS among themselves; see highwater.peer.tls.";
     "security.providers", String, None, Valid::Any, Low, ReadOnly, Refused,
         "Java classes that supply cryptography to Kafka. This broker runs no Java plug-ins.";
     "ssl.allow.dn.changes", Boolean, Some("false"), Valid::Any, Low, ReadOnly, Accepted,
@@ -147,32 +160,36 @@ definitions! {
     "ssl.allow.san.changes", Boolean, Some("false"), Valid::Any, Low, ReadOnly, Accepted,
         "Whether a running Kafka broker accepts a new certificate that lacks some of the old one's \
          host names.";
-    "ssl.cipher.suites", List, Some(""), Valid::Any, Medium, PerBroker, Accepted,
-        "Cipher suites that Kafka allows for TLS; empty allows those of its Java runtime.";
+    "ssl.cipher.suites", List, Some(""), Valid::Any, Medium, PerBroker, Implemented,
+        "Cipher suites for TLS, the preferred one first. Empty allows all that there are: AES-GCM and \
+         ChaCha20 with ECDHE.";
     "ssl.client.auth", String, Some("none"),
-        Valid::OneOf(&["required", "requested", "none"]), Medium, PerBroker, Refused,
-        "Whether clients must show a TLS certificate: 'required', 'requested' or 'none'.";
-    "ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Valid::Any, Medium, PerBroker, Accepted,
-        "TLS versions that Kafka accepts.";
-    "ssl.endpoint.identification.algorithm", String, Some("https"), Valid::Any, Low, PerBroker, Accepted,
+        Valid::OneOf(&["required", "requested", "none"]), Medium, PerBroker, Implemented,
+        "Whether clients must show a TLS certificate: 'required', 'requested' or 'none'. As in Kafka, a \
+         SASL_SSL listener takes it only with its own prefix.";
+    "ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Valid::Any, Medium, PerBroker, Implemented,
+        "TLS versions that are accepted. There are TLSv1.2 and TLSv1.3.";
+    "ssl.endpoint.identification.algorithm", String, Some("https"), Valid::Any, Low, PerBroker, Implemented,
         "How a broker checks the host name in another's certificate; empty turns the check off.";
     "ssl.engine.factory.class", Class, None, Valid::Any, Low, PerBroker, Refused,
         "Java class that sets up TLS connections in Kafka. This broker runs no Java plug-ins.";
-    "ssl.key.password", Password, None, Valid::Any, Medium, PerBroker, Accepted,
+    "ssl.key.password", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "Password of the private key for TLS.";
     "ssl.keymanager.algorithm", String, Some("SunX509"), Valid::Any, Medium, PerBroker, Accepted,
         "Java's name of the algorithm that picks the key for a TLS connection.";
-    "ssl.keystore.certificate.chain", Password, None, Valid::Any, Medium, PerBroker, Accepted,
+    "ssl.keystore.certificate.chain", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "Certificate chain for TLS, as PEM text instead of a file.";
-    "ssl.keystore.key", Password, None, Valid::Any, Medium, PerBroker, Accepted,
+    "ssl.keystore.key", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "Private key for TLS, as PEM text instead of a file.";
-    "ssl.keystore.location", String, None, Valid::Any, Medium, PerBroker, Accepted,
-        "File with the broker's private key and certificate for TLS.";
-    "ssl.keystore.password", Password, None, Valid::Any, Medium, PerBroker, Accepted,
+    "ssl.keystore.location", String, None, Valid::Any, Medium, PerBroker, Implemented,
+        "File with the node's private key and certificates for TLS. The node reads it again when it \
+         changes.";
+    "ssl.keystore.password", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.keystore.location.";
-    "ssl.keystore.type", String, Some("JKS"), Valid::Any, Medium, PerBroker, Accepted,
-        "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM.";
-    "ssl.principal.mapping.rules", String, Some("DEFAULT"), Valid::Any, Low, ReadOnly, Accepted,
+    "ssl.keystore.type", String, Some("JKS"), Valid::Any, Medium, PerBroker, Implemented,
+        "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM. The content of the file decides \
+         among these.";
+    "ssl.principal.mapping.rules", String, Some("DEFAULT"), Valid::Any, Low, ReadOnly, Implemented,
         "Rules that shorten the names in client certificates to user names; the first that fits wins.";
     "ssl.protocol", String, Some("TLSv1.3"), Valid::Any, Medium, PerBroker, Accepted,
         "TLS version with which Kafka sets up its connections.";
@@ -182,12 +199,15 @@ definitions! {
         "Java's source of random numbers for TLS.";
     "ssl.trustmanager.algorithm", String, Some("PKIX"), Valid::Any, Medium, PerBroker, Accepted,
         "Java's name of the algorithm that checks the certificates of others.";
-    "ssl.truststore.certificates", Password, None, Valid::Any, Medium, PerBroker, Accepted,
-        "Certificates that Kafka trusts, as PEM text instead of a file.";
-    "ssl.truststore.location", String, None, Valid::Any, Medium, PerBroker, Accepted,
-        "File with the certificates that Kafka trusts.";
-    "ssl.truststore.password", Password, None, Valid::Any, Medium, PerBroker, Accepted,
+    "ssl.truststore.certificates", Password, None, Valid::Any, Medium, PerBroker, Implemented,
+        "Certificates that the node trusts, as PEM text instead of a file.";
+    "ssl.truststore.location", String, None, Valid::Any, Medium, PerBroker, Implemented,
+        "File with the certificates that the node trusts. The node reads it again when it changes.";
+    "ssl.truststore.password", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.truststore.location.";
-    "ssl.truststore.type", String, Some("JKS"), Valid::Any, Medium, PerBroker, Accepted,
-        "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM.";
+    "ssl.truststore.type", String, Some("JKS"), Valid::Any, Medium, PerBroker, Implemented,
+        "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM. The content of the file \
+         decides among these.";
+    "super.users", String, Some(""), Valid::Any, Medium, ReadOnly, Implemented,
+        "Principals to whom no ACL applies, separated by semicolons: User:admin;User:CN=ops,O=Example.";
 }

@@ -49,8 +49,8 @@ definitions! {
         "HOST:PORT that other nodes are told to connect to. If it is not set, they are told the one in \
          highwater.peer.listener.";
     "highwater.peer.listener", String, Some("127.0.0.1:0"), Valid::Any, High, ReadOnly, Implemented,
-        "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Nothing \
-         protects it: only the nodes of the cluster should be able to reach it.";
+        "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Whoever reaches \
+         it can act as a node, unless highwater.peer.tls is required.";
     "kafka.metrics.polling.interval.secs", Int, Some("10"), Valid::AtLeast(1), Low, ReadOnly, Accepted,
         "Seconds between two readings of metrics by the plug-ins in kafka.metrics.reporters.";
     "kafka.metrics.reporters", List, Some(""), Valid::Any, Low, ReadOnly, Accepted,
@@ -58,8 +58,8 @@ definitions! {
          highwater.admin.listener.";
     "listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
         Valid::Any, Low, ReadOnly, Implemented,
-        "Protocol of each listener, as NAME:PROTOCOL. This broker serves clients over PLAINTEXT only \
-         and does not start with another protocol for them.";
+        "Protocol of each listener, as NAME:PROTOCOL. There are PLAINTEXT, SSL, SASL_PLAINTEXT and \
+         SASL_SSL.";
     "listeners", List, Some("PLAINTEXT://127.0.0.1:9092"), Valid::Any, High, ReadOnly, Implemented,
         "Addresses at which the broker listens, as NAME://HOST:PORT, separated by commas. Without a \
          host it listens at every address of the machine.";

@@ -157,7 +157,32 @@ impl Reply<'_> {
             };
             self.entry(definition, value, definition.update == Update::ReadOnly, synonyms)
         };
-        Ok(BROKER.definitions().filter(named).map(entry).collect())
+        let of_listeners = self.of_listeners(is_default).into_iter().filter(|entry| is_wanted(&entry.name));
+        Ok(BROKER.definitions().filter(named).map(entry).chain(of_listeners).collect())
+    }
+
+    /// What is set for single listeners. Kafka's tools delete only what they find here.
+    fn of_listeners(&self, is_default: bool) -> Vec<DescribeConfigsResourceResult> {
+        let mut found = std::collections::BTreeMap::new();
+        let sources = self.layers().sources().into_iter();
+        for (map, source) in
+            sources.filter(|(_, source)| !is_default || *source == ConfigSource::DynamicDefaultBroker)
+        {
+            for (name, text) in map {
+                let Some(definition) = BROKER.definition(name).filter(|definition| definition.name != name)
+                else {
+                    continue;
+                };
+                let entry = self.entry(
+                    definition,
+                    Value { text: Some(text.into()), source },
+                    definition.update == Update::ReadOnly,
+                    Vec::new,
+                );
+                found.entry(name).or_insert(DescribeConfigsResourceResult { name: name.clone(), ..entry });
+            }
+        }
+        found.into_values().collect()
     }
 
     /// The present value of the setting whose default follows the number of brokers, if it is this one.

@@ -9,6 +9,8 @@ use crate::config::{
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
+use crate::security::sasl::Mechanism;
+use crate::security::{is_for_listeners, jaas};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -24,12 +26,13 @@ const VALUE_BYTES_MAX: usize = 32767;
 const ELECTORAL: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// Kafka's numbers of the resource types.
-pub(in crate::metadata) mod resource_type {
-    pub(in crate::metadata) const TOPIC: i8 = 2;
-    pub(in crate::metadata) const BROKER: i8 = 4;
-    pub(in crate::metadata) const BROKER_LOGGER: i8 = 8;
-    pub(in crate::metadata) const CLIENT_METRICS: i8 = 16;
-    pub(in crate::metadata) const GROUP: i8 = 32;
+#[allow(missing_docs, reason = "each is the type of its name")]
+pub mod resource_type {
+    pub const TOPIC: i8 = 2;
+    pub const BROKER: i8 = 4;
+    pub const BROKER_LOGGER: i8 = 8;
+    pub const CLIENT_METRICS: i8 = 16;
+    pub const GROUP: i8 = 32;
 }
 
 impl Controller {
@@ -335,6 +338,8 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
             BROKER.lookup(name).map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
         if before.get(name) != Some(value) {
             changed.push((name.as_str(), definition));
+            check_security(name, definition, value)
+                .map_err(|why| Refusal::new(ErrorCode::InvalidRequest, format!("{name}: {why}")))?;
         }
         definition.validate(value).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.0))?;
     }
@@ -355,6 +360,18 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     Ok(())
+}
+
+/// Refuses what would lock every user out, or would not protect the listener that it names.
+fn check_security(name: &str, definition: &Definition, value: &str) -> Result<(), String> {
+    match definition.name {
+        setting if is_for_listeners(setting) && name.chars().any(char::is_uppercase) => {
+            Err("write the name in small letters".to_owned())
+        }
+        "sasl.jaas.config" => jaas::options(value).map(drop),
+        "sasl.enabled.mechanisms" => list(value).try_for_each(|name| Mechanism::of(name).map(drop)),
+        _ => Ok(()),
+    }
 }
 
 /// The records that make `after` of `before`.

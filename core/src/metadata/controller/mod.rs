@@ -5,6 +5,7 @@
 //! log reports them as committed, [`Controller::committed`] returns the new image, and the answer leaves. If this node
 //! stops being the active controller before that, [`Controller::abandon`] drops them.
 
+mod acls;
 mod brokers;
 mod changes;
 mod client_metrics;
@@ -20,7 +21,9 @@ mod partitions;
 mod quotas;
 mod reassignment;
 mod sessions;
+mod tokens;
 mod topics;
+mod users;
 
 use super::image::MetadataImage;
 use super::records::Record;
@@ -32,11 +35,12 @@ use std::sync::Arc;
 
 pub use brokers::{ProducerIdBlock, Registration};
 pub(super) use changes::drained;
-pub(super) use configs::resource_type;
+pub use configs::resource_type;
 pub use isr::AlteredPartitions;
 pub use leaders::{Imbalance, leader_imbalance};
 pub use reassignment::answer_reassignments;
 pub use sessions::{Expired, SessionLimits, Sessions};
+pub use tokens::{TokenChange, TokenContext};
 
 /// What a plan comes to: records for the log, and the answer for when they are committed. Without records (nothing
 /// to change, only refusals, or a request that only asks) the answer may leave at once.
@@ -46,6 +50,13 @@ pub struct Plan<R> {
     pub records: Vec<Record>,
     /// The answer.
     pub response: R,
+}
+
+impl<R> Plan<R> {
+    /// The same records with another answer.
+    pub fn map<T>(self, answer: impl FnOnce(R) -> T) -> Plan<T> {
+        Plan { records: self.records, response: answer(self.response) }
+    }
 }
 
 /// Whose settings are the defaults of a plan.

@@ -1,0 +1,87 @@
+//! CreateAcls and DeleteAcls.
+
+use super::{Controller, Plan, Refusal};
+use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SECURITY};
+use crate::metadata::records::Record;
+use crate::security::{Acl, AclFilter, SecurityRecord};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AclCreationResult, CreateAclsRequest, CreateAclsResponse, DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+    DeleteAclsRequest, DeleteAclsResponse,
+};
+use std::collections::BTreeSet;
+
+/// The most rules that the filters of one request may find.
+const DELETED_MAX: usize = 10_000;
+
+impl Controller {
+    /// Refuses rules, credentials and tokens while a node may not be able to read them.
+    pub(super) fn check_takes_security(&self) -> Result<(), Refusal> {
+        if self.latest.level(FORMAT_FEATURE) >= FORMAT_SECURITY {
+            return Ok(());
+        }
+        let message = format!(
+            "Users and ACLs need level {FORMAT_SECURITY} of {FORMAT_FEATURE}. Run `highwater cluster \
+             features upgrade` once all nodes have this release."
+        );
+        Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+    }
+
+    /// Plans new rules. One that is there already is no error.
+    pub fn plan_create_acls(&self, request: CreateAclsRequest) -> Plan<CreateAclsResponse> {
+        let mut created = BTreeSet::new();
+        let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
+            let acl = Acl::of(creation).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why));
+            match self.check_takes_security().and(acl).map(|acl| created.insert(acl)) {
+                Ok(_) => AclCreationResult::default(),
+                Err(refusal) => {
+                    AclCreationResult { error_code: refusal.code, error_message: Some(refusal.message) }
+                }
+            }
+        }));
+        created.retain(|acl| !self.latest.security().acls.contains(acl));
+        let records =
+            created.into_iter().map(|acl| Record::Security(SecurityRecord::Acl(acl, true))).collect();
+        Plan { records, response: CreateAclsResponse { results, ..Default::default() } }
+    }
+
+    /// Plans the removal of the rules that filters find.
+    pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
+        let (mut deleted, mut room) = (BTreeSet::new(), DELETED_MAX);
+        let mut delete = |filter| {
+            let filter = AclFilter::of_deletion(filter)?;
+            let found = Vec::from_iter(self.latest.security().acls.iter().filter(|acl| filter.matches(acl)));
+            room = room.checked_sub(found.len()).ok_or_else(|| {
+                format!("One request may delete at most {DELETED_MAX} rules. Use narrower filters.")
+            })?;
+            deleted.extend(found.iter().copied());
+            Ok(found.into_iter().map(matching).collect())
+        };
+        let filter_results = Vec::from_iter(request.filters.into_iter().map(|filter| match delete(filter) {
+            Ok(matching_acls) => DeleteAclsFilterResult { matching_acls, ..Default::default() },
+            Err(why) => DeleteAclsFilterResult {
+                error_code: ErrorCode::InvalidRequest,
+                error_message: Some(why),
+                ..Default::default()
+            },
+        }));
+        let records = deleted
+            .into_iter()
+            .map(|acl| Record::Security(SecurityRecord::Acl(acl.clone(), false)))
+            .collect();
+        Plan { records, response: DeleteAclsResponse { filter_results, ..Default::default() } }
+    }
+}
+
+fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        resource_type: acl.resource_type as i8,
+        resource_name: acl.name.clone(),
+        pattern_type: acl.pattern as i8,
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation as i8,
+        permission_type: acl.permission as i8,
+        ..Default::default()
+    }
+}

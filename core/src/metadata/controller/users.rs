@@ -1,0 +1,114 @@
+//! AlterUserScramCredentials (KIP-554).
+
+use super::{Controller, Plan, Refusal};
+use crate::metadata::records::Record;
+use crate::security::sasl::Mechanism;
+use crate::security::scram::{Credential, Hash, ITERATIONS};
+use crate::security::{Secret, SecurityRecord};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
+    ScramCredentialUpsertion,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+const NAME_BYTES_MAX: usize = 255;
+const SALT_BYTES_MAX: usize = 512;
+
+/// The code of a mechanism, and its new credential or none.
+type Change<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
+
+impl Controller {
+    /// Plans all changes of a user, or none. `random` becomes the cluster's key for decoys, if it has none.
+    pub fn plan_alter_scram_credentials(
+        &self,
+        request: &AlterUserScramCredentialsRequest,
+        random: Secret,
+    ) -> Plan<AlterUserScramCredentialsResponse> {
+        let mut users: BTreeMap<&str, Vec<Change<'_>>> = BTreeMap::new();
+        for deletion in &request.deletions {
+            users.entry(&deletion.name).or_default().push((deletion.mechanism, None));
+        }
+        for upsertion in &request.upsertions {
+            users.entry(&upsertion.name).or_default().push((upsertion.mechanism, Some(upsertion)));
+        }
+        let (mut records, mut results) = (Vec::new(), Vec::new());
+        for (user, changes) in users {
+            let mut result = AlterUserScramCredentialsResult { user: user.to_owned(), ..Default::default() };
+            match self.plan_user(user, changes) {
+                Ok(planned) => records.extend(planned),
+                Err(refusal) => {
+                    (result.error_code, result.error_message) = (refusal.code, Some(refusal.message));
+                }
+            }
+            results.push(result);
+        }
+        if !records.is_empty() && self.latest.security().decoy_key.is_none() {
+            records.push(Record::Security(SecurityRecord::DecoyKey(random)));
+        }
+        Plan { records, response: AlterUserScramCredentialsResponse { results, ..Default::default() } }
+    }
+
+    fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, Refusal> {
+        self.check_takes_security()?;
+        check_name(user)?;
+        let mut seen = BTreeSet::new();
+        let plan = |(code, upsertion): Change<'_>| {
+            let hash = Hash::of_code(code).ok_or_else(|| {
+                Refusal::new(
+                    ErrorCode::UnsupportedSaslMechanism,
+                    format!("There is no SCRAM mechanism {code}."),
+                )
+            })?;
+            let mechanism = Mechanism::Scram(hash).name();
+            if !seen.insert(hash) {
+                return Err(Refusal::new(
+                    ErrorCode::DuplicateResource,
+                    format!("The request changes the user's {mechanism} password twice."),
+                ));
+            }
+            if upsertion.is_none()
+                && !self.latest.security().credentials.contains_key(&(hash, user.to_owned()))
+            {
+                return Err(Refusal::new(
+                    ErrorCode::ResourceNotFound,
+                    format!("The user has no password for {mechanism}."),
+                ));
+            }
+            let credential = upsertion.map(|upsertion| credential(hash, upsertion)).transpose()?;
+            Ok(Record::Security(SecurityRecord::Credential(user.to_owned(), hash, credential)))
+        };
+        changes.into_iter().map(plan).collect()
+    }
+}
+
+fn check_name(user: &str) -> Result<(), Refusal> {
+    let why = if !(1..=NAME_BYTES_MAX).contains(&user.len()) {
+        format!("The name of a user has 1 to {NAME_BYTES_MAX} characters.")
+    } else if !user.chars().all(|c| c.is_ascii_graphic() || c == ' ') {
+        "The name of a SCRAM user can have only printable ASCII characters: clients do not agree on how to send others.".to_owned()
+    } else if matches!(user, "*" | "ANONYMOUS") {
+        format!("{user} has a meaning in ACLs, so no user can have this name.")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::new(ErrorCode::UnacceptableCredential, why))
+}
+
+fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
+    let ScramCredentialUpsertion { iterations, salt, salted_password, .. } = upsertion;
+    let why = if !ITERATIONS.contains(&iterations.cast_unsigned()) {
+        format!(
+            "A password needs {} to {} iterations, not {iterations}.",
+            ITERATIONS.start(),
+            ITERATIONS.end()
+        )
+    } else if !(1..=SALT_BYTES_MAX).contains(&salt.len()) {
+        format!("A salt has 1 to {SALT_BYTES_MAX} bytes.")
+    } else if salted_password.len() != hash.bytes() {
+        format!("A salted password of this mechanism has {} bytes.", hash.bytes())
+    } else {
+        return Ok(Credential::new(hash, salt.to_vec(), iterations.cast_unsigned(), salted_password));
+    };
+    Err(Refusal::new(ErrorCode::UnacceptableCredential, why))
+}

@@ -1,0 +1,171 @@
+//! Decides by the rules, as Kafka's StandardAuthorizer does (KIP-801).
+
+use super::{Acl, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
+use crate::config::{ConfigMap, parse_boolean};
+use crate::metadata::CowMap;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+type ByName = CowMap<String, CowMap<Acl, ()>>;
+
+/// All rules of a cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Acls(BTreeMap<(ResourceType, Pattern), ByName>);
+
+impl Acls {
+    /// Every rule, in the order of [`Acl`].
+    pub fn iter(&self) -> impl Iterator<Item = &Acl> {
+        self.0.values().flat_map(CowMap::values).flat_map(CowMap::iter).map(|(acl, ())| acl)
+    }
+
+    /// Whether this rule is among them.
+    pub fn contains(&self, acl: &Acl) -> bool {
+        self.named(acl.resource_type, acl.pattern, &acl.name).is_some_and(|rules| rules.contains_key(acl))
+    }
+
+    fn named(&self, kind: ResourceType, pattern: Pattern, name: &str) -> Option<&CowMap<Acl, ()>> {
+        self.0.get(&(kind, pattern))?.get(name)
+    }
+
+    /// Adds a rule, or removes it.
+    pub fn set(&mut self, acl: &Acl, is_present: bool) {
+        let by_name = self.0.entry((acl.resource_type, acl.pattern)).or_default();
+        let mut rules = by_name.remove(&acl.name).unwrap_or_default();
+        match is_present {
+            true => rules.insert(acl.clone(), ()),
+            false => rules.remove(acl),
+        };
+        if !rules.is_empty() {
+            by_name.insert(acl.name.clone(), rules);
+        }
+        self.0.retain(|_, by_name| !by_name.is_empty());
+    }
+
+    /// The rules about a resource, whomever they name.
+    pub fn of(&self, Resource(kind, name): Resource<'_>) -> impl Iterator<Item = &Acl> {
+        let literal =
+            [name, WILDCARD].into_iter().filter_map(move |name| self.named(kind, Pattern::Literal, name));
+        // The search ends with the first beginning of the name that no rule shares.
+        let beginnings = name.char_indices().map(|(at, last)| &name[..at + last.len_utf8()]);
+        let prefixed = beginnings.map_while(move |beginning| {
+            let (prefix, rules) = self.0.get(&(kind, Pattern::Prefixed))?.iter_from(beginning).next()?;
+            prefix.starts_with(beginning).then(|| (prefix == beginning).then_some(rules))
+        });
+        literal.chain(prefixed.flatten()).flat_map(CowMap::iter).map(|(acl, ())| acl)
+    }
+}
+
+/// Who asks.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// `User:NAME`
+    pub principal: &'a str,
+    /// From where.
+    pub host: IpAddr,
+}
+
+impl Subject<'_> {
+    fn meets(self, acl: &Acl, operation: Operation) -> bool {
+        (acl.principal == self.principal || acl.principal == "User:*")
+            && acl.covers_operation(operation)
+            && acl.covers_host(self.host)
+    }
+}
+
+/// Whether somebody may do something, and why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision<'a> {
+    /// Allowed by `super.users`.
+    SuperUser,
+    /// This rule decides.
+    Rule(&'a Acl),
+    /// Allowed by `allow.everyone.if.no.acl.found`.
+    Unprotected,
+    /// Denied for lack of a rule.
+    NotAllowed,
+}
+
+impl Decision<'_> {
+    /// Whether the answer is yes.
+    pub fn allows(self) -> bool {
+        match self {
+            Self::SuperUser | Self::Unprotected => true,
+            Self::Rule(acl) => acl.permission == Permission::Allow,
+            Self::NotAllowed => false,
+        }
+    }
+}
+
+impl fmt::Display for Decision<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SuperUser => f.write_str("the user is in super.users"),
+            Self::Rule(acl) => write!(f, "this rule decides: {acl}"),
+            Self::Unprotected => {
+                f.write_str("no rule names the resource, and allow.everyone.if.no.acl.found is true")
+            }
+            Self::NotAllowed => f.write_str("no rule allows it"),
+        }
+    }
+}
+
+/// The settings that decide beside the rules.
+#[derive(Clone, Debug, Default)]
+pub struct Authorizer {
+    super_users: Vec<String>,
+    allows_unprotected: bool,
+}
+
+impl Authorizer {
+    /// The authorizer of a node with these settings, if they ask for one.
+    pub fn of(settings: &ConfigMap) -> Option<Self> {
+        settings.get("authorizer.class.name").filter(|name| !name.trim().is_empty())?;
+        let allows_unprotected =
+            settings.get("allow.everyone.if.no.acl.found").and_then(|text| parse_boolean(text));
+        Some(Self {
+            super_users: Self::super_users(settings),
+            allows_unprotected: allows_unprotected == Some(true),
+        })
+    }
+
+    /// The principals in `super.users`. Semicolons separate them, because the names in certificates have commas.
+    pub fn super_users(settings: &ConfigMap) -> Vec<String> {
+        let names = settings.get("super.users").into_iter().flat_map(|text| text.split(';'));
+        names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Whether no rule applies to this principal.
+    pub fn is_super_user(&self, principal: &str) -> bool {
+        principal == NODE || self.super_users.iter().any(|user| user == principal)
+    }
+
+    /// Decides. A rule that denies wins over any that allows.
+    pub fn decide<'a>(
+        &self,
+        acls: &'a Acls,
+        who: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Decision<'a> {
+        if self.is_super_user(who.principal) {
+            return Decision::SuperUser;
+        }
+        match acls.of(resource).filter(|acl| who.meets(acl, operation)).min_by_key(|acl| acl.permission) {
+            Some(acl) => Decision::Rule(acl),
+            None if self.allows_unprotected && acls.of(resource).next().is_none() => Decision::Unprotected,
+            None => Decision::NotAllowed,
+        }
+    }
+
+    /// Whether there can be a topic to which somebody may write. Then an idempotent producer needs no other right (KIP-679).
+    pub fn allows_writing_somewhere(&self, acls: &Acls, who: Subject<'_>) -> bool {
+        // No topic has a blank in its name, so this stands for the names that no other rule knows.
+        const FRESH: &str = " ";
+        let allows = |name: &str| self.decide(acls, who, Operation::Write, Resource::topic(name)).allows();
+        let mut own = acls
+            .iter()
+            .filter(|acl| acl.resource_type == ResourceType::Topic && who.meets(acl, Operation::Write));
+        allows(FRESH) || own.any(|acl| allows(&acl.name) || allows(&format!("{}{FRESH}", acl.name)))
+    }
+}

@@ -1,0 +1,92 @@
+//! Java's JAAS syntax, in which Kafka's users write names and passwords. No error repeats a part of the text.
+
+use crate::config::ConfigMap;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Token {
+    Word(String),
+    Sign(char),
+}
+
+const SIGNS: [char; 4] = ['=', ';', '{', '}'];
+const FORM: &str = "the form is MODULE required NAME=\"VALUE\" ...;";
+
+/// The tokens of a text, each with the place behind it.
+fn tokens(text: &str) -> Result<Vec<(Token, usize)>, String> {
+    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    while let Some(first) = rest.chars().next() {
+        let (token, behind) = if rest.starts_with("//") {
+            (None, rest.split_once('\n').unwrap_or_default().1)
+        } else if rest.starts_with("/*") {
+            (None, rest.split_once("*/").ok_or("a comment does not end")?.1)
+        } else if SIGNS.contains(&first) {
+            (Some(Token::Sign(first)), &rest[1..])
+        } else if matches!(first, '"' | '\'') {
+            let (word, behind) = unquote(first, &rest[1..]).ok_or("a closing quote is missing")?;
+            (Some(Token::Word(word)), behind)
+        } else if matches!(first, '“' | '”' | '„' | '‘' | '’') {
+            return Err("it has curly quotes: use straight ones (\")".to_owned());
+        } else {
+            let (word, behind) = rest
+                .split_at(rest.find(|c: char| c.is_whitespace() || SIGNS.contains(&c)).unwrap_or(rest.len()));
+            (Some(Token::Word(word.to_owned())), behind)
+        };
+        tokens.extend(token.map(|token| (token, text.len() - behind.len())));
+        rest = behind.trim_start();
+    }
+    Ok(tokens)
+}
+
+fn unquote(quote: char, text: &str) -> Option<(String, &str)> {
+    let (mut word, mut chars) = (String::new(), text.chars());
+    loop {
+        word.push(match chars.next()? {
+            c if c == quote => return Some((word, chars.as_str())),
+            '\\' => match chars.next()? {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                c => c,
+            },
+            c => c,
+        });
+    }
+}
+
+/// A value as it is written in an entry.
+pub fn quote(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// The options of the entries in `sasl.jaas.config`. The last semicolon may be missing.
+pub fn options(text: &str) -> Result<ConfigMap, String> {
+    let tokens = Vec::from_iter(tokens(text)?.into_iter().map(|(token, _)| token));
+    let mut options = ConfigMap::new();
+    for entry in tokens.split(|token| *token == Token::Sign(';')).filter(|entry| !entry.is_empty()) {
+        let is_flag =
+            |word: &str| ["required", "requisite", "sufficient", "optional"].contains(&&*word.to_lowercase());
+        let pairs = match entry {
+            [Token::Word(_), Token::Word(flag), pairs @ ..] if is_flag(flag) => pairs,
+            _ => return Err(format!("the login module or the word 'required' is missing: {FORM}")),
+        };
+        for (number, pair) in (1..).zip(pairs.chunks(3)) {
+            let [Token::Word(name), Token::Sign('='), Token::Word(value)] = pair else {
+                return Err(format!("option {number} cannot be read: {FORM}"));
+            };
+            options.insert(name.clone(), value.clone());
+        }
+    }
+    Ok(options)
+}
+
+/// The entries of a section in a JAAS file: `NAME { ENTRIES };`.
+pub fn section<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, String> {
+    let tokens = tokens(text)?;
+    let begins = |pair: &[(Token, usize)]| matches!(pair, [(Token::Word(word), _), (Token::Sign('{'), _)] if word == name);
+    let Some(at) = tokens.windows(2).position(begins) else { return Ok(None) };
+    let (_, end) = tokens[at..]
+        .iter()
+        .find(|(token, _)| *token == Token::Sign('}'))
+        .ok_or("a closing brace is missing")?;
+    Ok(Some(&text[tokens[at + 1].1..end - 1]))
+}

@@ -1,0 +1,56 @@
+//! Who a client is (SASL), and what it may do (ACLs). Nonces and salts come from the caller.
+
+mod acl;
+mod authorizer;
+pub mod jaas;
+pub mod sasl;
+pub mod scram;
+mod settings;
+mod state;
+mod token;
+
+pub use acl::{
+    Acl, AclFilter, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
+};
+pub use authorizer::{Acls, Authorizer, Decision, Subject};
+pub use settings::{ListenerSettings, SecurityProtocol, is_for_listeners};
+pub use state::{Security, SecurityRecord};
+pub use token::{DelegationToken, TokenSettings};
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use subtle::ConstantTimeEq;
+
+/// The principal of a client that has not said who it is.
+pub const ANONYMOUS: &str = "User:ANONYMOUS";
+/// The principal of a node's own requests. No client can have it, because theirs begin with `User:`.
+pub const NODE: &str = "Node:highwater";
+
+/// Bytes that `Debug` does not show, and whose comparison does not tell where they differ.
+#[derive(Clone, Default, Eq, Serialize, Deserialize)]
+pub struct Secret(pub Vec<u8>);
+
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ct_eq(&other.0).into()
+    }
+}
+
+impl From<&str> for Secret {
+    fn from(text: &str) -> Self {
+        Self(text.into())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+/// A client's text for a message: in quotes, without control characters, and not too long.
+pub fn quoted(text: &str) -> String {
+    const BYTES_MAX: usize = 250;
+    let shown = &text[..text.floor_char_boundary(BYTES_MAX)];
+    format!("{shown:?}{}", if shown.len() < text.len() { "..." } else { "" })
+}

@@ -1,0 +1,211 @@
+//! Both sides of SCRAM (RFC 5802, KIP-84). As in Kafka, a password is its UTF-8 bytes without SASLprep, and there is no channel binding.
+
+use super::Secret;
+use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use ring::{digest, hmac, pbkdf2};
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+
+/// How often a password may be hashed.
+pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
+/// The length of the salts that Kafka's tools make.
+pub const SALT_BYTES: usize = 25;
+/// The extension with which the user name is the id of a delegation token.
+const TOKEN_EXTENSION: &str = "tokenauth=true";
+
+/// The hash function of a SCRAM mechanism, with its code in requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[repr(i8)]
+pub enum Hash {
+    /// SCRAM-SHA-256
+    Sha256 = 1,
+    /// SCRAM-SHA-512
+    Sha512 = 2,
+}
+
+impl Hash {
+    /// Both.
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+
+    /// The one with this code.
+    pub fn of_code(code: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|hash| *hash as i8 == code)
+    }
+
+    fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
+        match self {
+            Self::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+            Self::Sha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
+        }
+    }
+
+    /// The length of its output.
+    pub fn bytes(self) -> usize {
+        self.algorithms().0.digest_algorithm().output_len()
+    }
+
+    pub(super) fn hmac(self, key: &[u8], data: &[u8]) -> Vec<u8> {
+        hmac::sign(&hmac::Key::new(self.algorithms().0, key), data).as_ref().to_vec()
+    }
+
+    pub(super) fn digest(self, data: &[u8]) -> Secret {
+        Secret(digest::digest(self.algorithms().0.digest_algorithm(), data).as_ref().to_vec())
+    }
+
+    /// What a client sends to set a password.
+    pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut salted = vec![0; self.bytes()];
+        pbkdf2::derive(
+            self.algorithms().1,
+            NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN),
+            salt,
+            password,
+            &mut salted,
+        );
+        salted
+    }
+}
+
+/// What a broker keeps of a password.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential {
+    salt: Vec<u8>,
+    /// How often the password was hashed.
+    pub iterations: u32,
+    stored_key: Secret,
+    server_key: Secret,
+}
+
+impl Credential {
+    /// The credential of a [salted password](Hash::salted_password).
+    pub fn new(hash: Hash, salt: Vec<u8>, iterations: u32, salted: &[u8]) -> Self {
+        Self {
+            salt,
+            iterations,
+            stored_key: hash.digest(&hash.hmac(salted, b"Client Key")),
+            server_key: Secret(hash.hmac(salted, b"Server Key")),
+        }
+    }
+
+    /// One that no password fits, in the shape of `like`.
+    pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], like: Option<&Self>) -> Self {
+        let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);
+        salt.truncate(like.map_or(SALT_BYTES, |like| like.salt.len()));
+        if like.is_none_or(|like| like.salt.is_ascii()) {
+            salt = letters(&salt).into_bytes();
+        }
+        let (iterations, zeroes) =
+            (like.map_or(*ITERATIONS.start(), |like| like.iterations), Secret(vec![0; hash.bytes()]));
+        Self { salt, iterations, stored_key: zeroes.clone(), server_key: zeroes }
+    }
+
+    /// Makes the proof of a client's key, and the key of a proof.
+    fn masked(&self, hash: Hash, transcript: &str, key: &[u8]) -> Vec<u8> {
+        hash.hmac(&self.stored_key.0, transcript.as_bytes()).iter().zip(key).map(|(a, b)| a ^ b).collect()
+    }
+
+    fn server_final(&self, hash: Hash, transcript: &str) -> String {
+        format!("v={}", BASE64.encode(hash.hmac(&self.server_key.0, transcript.as_bytes())))
+    }
+}
+
+/// A digit or small letter for each random byte.
+pub fn letters(random: &[u8]) -> String {
+    random.iter().filter_map(|byte| char::from_digit(u32::from(byte % 36), 36)).collect()
+}
+
+/// Splits off the header that SCRAM and OAUTHBEARER begin with (RFC 5801). Returns whom the client wants to act as, and the rest.
+pub(super) fn split_header(message: &str) -> Option<(Option<String>, &str)> {
+    let (acts_as, rest) = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+    let acts_as = if acts_as.is_empty() { "" } else { acts_as.strip_prefix("a=")? };
+    Some((Some(unescaped(acts_as)?).filter(|name| !name.is_empty()), rest))
+}
+
+fn unescaped(name: &str) -> Option<String> {
+    let is_legal = name.split('=').skip(1).all(|rest| rest.starts_with("2C") || rest.starts_with("3D"));
+    is_legal.then(|| name.replace("=2C", ",").replace("=3D", "="))
+}
+
+/// The first message of a client.
+#[derive(Clone, Debug)]
+pub struct ClientFirst {
+    /// The name of a user, or the id of a token.
+    pub user: String,
+    /// Which of the two.
+    pub is_token: bool,
+    header: String,
+    bare: String,
+    nonce: String,
+}
+
+impl ClientFirst {
+    /// What a client begins with.
+    pub fn new(user: &str, is_token: bool, nonce: String) -> Self {
+        let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
+        let bare = format!("n={},r={nonce}{extension}", user.replace('=', "=3D").replace(',', "=2C"));
+        Self { user: user.to_owned(), is_token, header: "n,,".to_owned(), bare, nonce }
+    }
+
+    /// As it is sent.
+    pub fn message(&self) -> String {
+        format!("{}{}", self.header, self.bare)
+    }
+
+    /// Reads one. Unknown extensions are passed over.
+    pub fn parse(message: &str) -> Option<Self> {
+        let (acts_as, bare) = split_header(message)?;
+        let mut fields = bare.split(',');
+        let user = unescaped(fields.next()?.strip_prefix("n=")?)?;
+        let nonce = fields.next()?.strip_prefix("r=")?.to_owned();
+        let is_token = fields.any(|field| field.eq_ignore_ascii_case(TOKEN_EXTENSION));
+        let header = message[..message.len() - bare.len()].to_owned();
+        let is_legal = !user.is_empty() && !nonce.is_empty() && acts_as.is_none_or(|other| other == user);
+        is_legal.then(|| Self { user, is_token, header, bare: bare.to_owned(), nonce })
+    }
+
+    /// The broker's answer.
+    pub fn challenge(&self, credential: &Credential, server_nonce: &str) -> String {
+        format!(
+            "r={}{server_nonce},s={},i={}",
+            self.nonce,
+            BASE64.encode(&credential.salt),
+            credential.iterations
+        )
+    }
+
+    /// The client's last message, and the answer by which the broker proves itself. `None` for a challenge that is not legal.
+    pub fn prove(&self, hash: Hash, password: &Secret, challenge: &str) -> Option<(String, String)> {
+        // A broker must neither get a cheap hash of the password nor keep the client busy.
+        const ITERATIONS_TAKEN: RangeInclusive<u32> = *ITERATIONS.start()..=1 << 20;
+        let mut fields = challenge.split(',');
+        let nonce = fields.next()?.strip_prefix("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
+        let salt = BASE64.decode(fields.next()?.strip_prefix("s=")?).ok()?;
+        let iterations =
+            fields.next()?.strip_prefix("i=")?.parse().ok().filter(|n| ITERATIONS_TAKEN.contains(n))?;
+        let salted = hash.salted_password(&password.0, &salt, iterations);
+        let credential = Credential::new(hash, salt, iterations, &salted);
+        let unproven = format!("c={},r={nonce}", BASE64.encode(&self.header));
+        let transcript = format!("{},{challenge},{unproven}", self.bare);
+        let proof = credential.masked(hash, &transcript, &hash.hmac(&salted, b"Client Key"));
+        Some((format!("{unproven},p={}", BASE64.encode(proof)), credential.server_final(hash, &transcript)))
+    }
+
+    /// The broker's last message, if the client's proves the password.
+    pub fn verify(
+        &self,
+        hash: Hash,
+        credential: &Credential,
+        challenge: &str,
+        client_final: &str,
+    ) -> Option<String> {
+        let (unproven, proof) = client_final.rsplit_once(",p=")?;
+        let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == hash.bytes())?;
+        let nonce = challenge.split(',').next()?.strip_prefix("r=")?;
+        // librdkafka before 2.6.1 repeats its own nonce in front.
+        unproven.strip_prefix("c=")?.split(',').nth(1)?.strip_prefix("r=")?.strip_suffix(nonce)?;
+        let transcript = format!("{},{challenge},{unproven}", self.bare);
+        let key = credential.masked(hash, &transcript, &proof);
+        (hash.digest(&key) == credential.stored_key).then(|| credential.server_final(hash, &transcript))
+    }
+}

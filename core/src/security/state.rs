@@ -1,0 +1,86 @@
+//! The part of the metadata that holds rules, credentials and delegation tokens.
+
+use super::scram::{Credential, Hash};
+use super::{Acl, Acls, DelegationToken, Secret};
+use crate::metadata::CowMap;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// One change of [`Security`]. Variants are only added at the end.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum SecurityRecord {
+    /// A rule is there from now on, or not.
+    Acl(Acl, bool),
+    /// A user has this credential, or none.
+    Credential(String, Hash, Option<Credential>),
+    /// The token of this id, or none.
+    Token(String, Option<DelegationToken>),
+    /// The key from which all brokers make up the same salt for an unknown user.
+    DecoyKey(Secret),
+}
+
+/// See the [module](self). A clone costs a few reference counts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Security {
+    /// The rules. While somebody holds this `Arc`, a change makes a new one: caches compare addresses.
+    pub acls: Arc<Acls>,
+    /// SCRAM credentials by hash function and user.
+    pub credentials: CowMap<(Hash, String), Credential>,
+    /// Delegation tokens by id, some that have expired included.
+    pub tokens: CowMap<String, DelegationToken>,
+    pub(crate) decoy_key: Option<Arc<Secret>>,
+}
+
+impl Security {
+    /// The credential with which a login goes on, and whether it is a real one. An unknown user gets one that looks real.
+    pub fn credential(&self, hash: Hash, user: &str) -> (Credential, bool) {
+        let like = self.credentials.iter_from(&(hash, String::new())).next().map(|(_, like)| like);
+        let decoy = Credential::decoy(hash, user, self.decoy_key.as_ref().map_or(&[], |key| &key.0), like);
+        self.credentials.get(&(hash, user.to_owned())).map_or((decoy, false), |real| (real.clone(), true))
+    }
+
+    pub(crate) fn replay(&mut self, record: &SecurityRecord) {
+        match record.clone() {
+            SecurityRecord::Acl(acl, is_present) => Arc::make_mut(&mut self.acls).set(&acl, is_present),
+            SecurityRecord::Credential(user, hash, credential) => {
+                set(&mut self.credentials, (hash, user), credential);
+            }
+            SecurityRecord::Token(id, token) => set(&mut self.tokens, id, token),
+            SecurityRecord::DecoyKey(key) => self.decoy_key = Some(Arc::new(key)),
+        }
+    }
+
+    /// Records that lead from `before` to this state.
+    pub(crate) fn changes_since(&self, before: &Self) -> Vec<SecurityRecord> {
+        let key = self.decoy_key.as_deref().filter(|_| self.decoy_key != before.decoy_key);
+        let mut records = Vec::from_iter(key.cloned().map(SecurityRecord::DecoyKey));
+        for (with, without, is_present) in [(before, self, false), (self, before, true)] {
+            let changed = with.acls.iter().filter(|acl| !without.acls.contains(acl));
+            records.extend(changed.map(|acl| SecurityRecord::Acl(acl.clone(), is_present)));
+        }
+        let credentials = changes(&before.credentials, &self.credentials);
+        records.extend(
+            credentials.map(|((hash, user), credential)| SecurityRecord::Credential(user, hash, credential)),
+        );
+        records.extend(
+            changes(&before.tokens, &self.tokens).map(|(id, token)| SecurityRecord::Token(id, token)),
+        );
+        records
+    }
+}
+
+fn set<K: Ord + Clone, V: Clone>(map: &mut CowMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+fn changes<K: Ord + Clone, V: Clone + PartialEq>(
+    before: &CowMap<K, V>,
+    now: &CowMap<K, V>,
+) -> impl Iterator<Item = (K, Option<V>)> {
+    let gone = before.iter().filter(|(key, _)| !now.contains_key(*key)).map(|(key, _)| (key.clone(), None));
+    let changed = now.iter().filter(|(key, value)| before.get(*key) != Some(*value));
+    gone.chain(changed.map(|(key, value)| (key.clone(), Some(value.clone()))))
+}

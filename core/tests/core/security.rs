@@ -1,0 +1,263 @@
+//! Rules, logins and tokens, without a broker.
+
+use highwater_core::config::ConfigMap;
+use highwater_core::metadata::{
+    Controller, FORMAT_FEATURE, FORMAT_SECURITY, MetadataImage, Plan, Record, TokenChange, TokenContext,
+};
+use highwater_core::security::Operation::{All, Describe, Read, Write};
+use highwater_core::security::Pattern::{Literal, Prefixed};
+use highwater_core::security::Permission::{Allow, Deny};
+use highwater_core::security::sasl::{Exchange, Failure, Mechanism, Realm, Step};
+use highwater_core::security::scram::{ClientFirst, Hash};
+use highwater_core::security::*;
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::*;
+
+const ADA: Subject<'_> =
+    Subject { principal: "User:ada", host: std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 2, 3)) };
+
+fn rule(permission: Permission, operation: Operation, pattern: Pattern, name: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern,
+        name: name.to_owned(),
+        principal: ADA.principal.to_owned(),
+        host: WILDCARD.to_owned(),
+        operation,
+        permission,
+    }
+}
+
+fn all(rules: &[Acl]) -> Acls {
+    let mut acls = Acls::default();
+    rules.iter().for_each(|acl| acls.set(acl, true));
+    acls
+}
+
+fn allows(rules: &[Acl], operation: Operation) -> bool {
+    Authorizer::default().decide(&all(rules), ADA, operation, Resource::topic("orders")).allows()
+}
+
+fn controller(level: i16) -> Controller {
+    Controller::new(
+        MetadataImage::default().replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]),
+    )
+}
+
+/// Carries a plan out, and checks that its changes survive the log and a snapshot.
+fn apply<R>(controller: &mut Controller, plan: impl FnOnce(&Controller) -> Plan<R>) -> R {
+    let (before, Plan { records, response }) = (controller.latest().clone(), plan(controller));
+    controller.appended(records.iter().map(|record| Record::decode(&record.encode()).unwrap()).collect());
+    let now = controller.latest();
+    assert_eq!(MetadataImage::restore(&now.snapshot(), now.offset()), *now);
+    assert_eq!(before.replayed(&now.changes_since(&before)).security(), now.security());
+    response
+}
+
+fn add_user(controller: &mut Controller, name: &str, iterations: u32) -> ErrorCode {
+    let salted_password = Hash::Sha256.salted_password(b"pw", b"some salt", iterations).into();
+    let upsertions = vec![ScramCredentialUpsertion {
+        name: name.to_owned(),
+        mechanism: 1,
+        iterations: iterations as i32,
+        salt: "some salt".into(),
+        salted_password,
+    }];
+    let request = AlterUserScramCredentialsRequest { upsertions, ..Default::default() };
+    apply(controller, |controller| controller.plan_alter_scram_credentials(&request, "key".into())).results[0]
+        .error_code
+}
+
+fn realm(controller: &Controller) -> Realm<'_> {
+    Realm {
+        settings: ListenerSettings::fixed(const { &ConfigMap::new() }, ""),
+        security: controller.latest().security(),
+        bearers: None,
+        now: Timestamp(0),
+        nonce: "S",
+    }
+}
+
+fn scram(controller: &Controller, first: &str, password: &str) -> (String, Result<Step, Failure>) {
+    let mut exchange = Exchange::new(Mechanism::Scram(Hash::Sha256));
+    let Ok(Step::Challenge(challenge)) = exchange.step(realm(controller), first.as_bytes()) else {
+        panic!("{first} is refused")
+    };
+    let (last, _) =
+        ClientFirst::parse(first).unwrap().prove(Hash::Sha256, &password.into(), &challenge).unwrap();
+    (challenge, exchange.step(realm(controller), last.as_bytes()))
+}
+
+#[test]
+fn a_denial_wins_and_only_a_permission_implies_another() {
+    let rules = [
+        rule(Allow, All, Literal, "orders"),
+        rule(Deny, Read, Prefixed, "ord"),
+        rule(Deny, All, Prefixed, "orb"),
+    ];
+    assert_eq!([Read, Write, Describe].map(|operation| allows(&rules, operation)), [false, true, true]);
+    assert_eq!(
+        [Read, Write, Describe].map(|operation| allows(&[rule(Allow, Write, Literal, "*")], operation)),
+        [false, true, true]
+    );
+}
+
+/// confluentinc/kafka#1617
+#[test]
+fn a_prefixed_star_matches_nothing_and_is_doubted() {
+    let star = rule(Allow, All, Prefixed, "*");
+    assert!(star.doubt().is_some() && !allows(&[star], Read));
+}
+
+#[test]
+fn a_host_is_an_address_or_a_network() {
+    let from = |host: &str| allows(&[Acl { host: host.to_owned(), ..rule(Allow, Read, Literal, "*") }], Read);
+    assert_eq!(
+        ["10.1.2.3", "10.0.0.0/15", "10.0.0.0/16", "10.1.2.4", "10.1.2.3/33", "localhost"].map(from),
+        [true, true, false, false, false, false]
+    );
+}
+
+/// redpanda#2280
+#[test]
+fn an_idempotent_producer_needs_one_topic_that_no_denial_covers() {
+    let beside = |denial| {
+        Authorizer::default()
+            .allows_writing_somewhere(&all(&[rule(Allow, Write, Prefixed, "ord"), denial]), ADA)
+    };
+    assert!(
+        beside(rule(Deny, Write, Literal, "ord"))
+            && !beside(rule(Deny, All, Prefixed, "o"))
+            && !beside(rule(Deny, Write, Literal, "*"))
+    );
+}
+
+#[test]
+fn rules_wait_for_their_level_keep_their_bytes_and_go_by_filter() {
+    let rules = [rule(Allow, Read, Prefixed, "o"), rule(Deny, Write, Literal, "x")];
+    let create = |controller: &Controller| {
+        controller
+            .plan_create_acls(CreateAclsRequest { creations: rules.iter().map(Acl::creation).collect() })
+    };
+    assert_eq!(create(&controller(FORMAT_SECURITY - 1)).records, []);
+    let controller = &mut controller(FORMAT_SECURITY);
+    assert_eq!(create(controller).records[1].encode(), b"\x01\x0d\0\0\x01\x01o\x08User:ada\x01*\x01\x01\x01");
+    apply(controller, create);
+    let matching = DeleteAclsFilter {
+        pattern_type_filter: 2,
+        resource_name_filter: Some("orders".to_owned()),
+        ..AclFilter::only(&rules[0])
+    };
+    apply(controller, |controller| {
+        controller.plan_delete_acls(DeleteAclsRequest { filters: vec![matching] })
+    });
+    assert_eq!(*controller.latest().security().acls, all(&rules[1..]));
+}
+
+/// The example of RFC 7677.
+#[test]
+fn scram_computes_what_the_standard_does() {
+    let challenge = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
+    let (last, answer) = ClientFirst::new("user", false, "rOprNGfwEbeRWgbNEkqO".to_owned())
+        .prove(Hash::Sha256, &"pencil".into(), challenge)
+        .unwrap();
+    assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
+    assert_eq!(answer, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
+}
+
+/// With an extension (redpanda#28147).
+#[test]
+fn an_unknown_user_looks_like_a_wrong_password() {
+    let controller = &mut controller(FORMAT_SECURITY);
+    assert_eq!(add_user(controller, "a,d=a", 5000), ErrorCode::None);
+    let (known, unknown) = ("n,,n=a=2Cd=3Da,r=C,tenant=7", "n,,n=eve,r=C");
+    assert!(
+        matches!(scram(controller, known, "pw").1, Ok(Step::Proven(proven)) if proven.principal == "User:a,d=a")
+    );
+    let [(real, wrong), (decoy, nobody)] = [known, unknown].map(|first| scram(controller, first, "guess"));
+    assert_eq!((real.len(), wrong.unwrap_err().told), (decoy.len(), nobody.unwrap_err().told));
+    assert!(
+        decoy.ends_with("i=5000")
+            && decoy == scram(controller, unknown, "").0
+            && decoy != scram(controller, "n,,n=mal,r=C", "").0
+    );
+}
+
+/// redpanda#11349
+#[test]
+fn a_malformed_message_is_refused() {
+    let controller = &controller(FORMAT_SECURITY);
+    for mechanism in Mechanism::ALL {
+        for message in [
+            &b""[..],
+            b"\xff",
+            b"\0\0",
+            b"n,,",
+            b"n,,n=a=b,r=C",
+            b"n,a=b,n=a,r=C",
+            b"p=tls-unique,,n=a,r=C",
+            b"n,,m=x,n=a,r=C",
+        ] {
+            Exchange::new(mechanism).step(realm(controller), message).unwrap_err();
+        }
+    }
+}
+
+/// redpanda#9567
+#[test]
+fn a_user_that_could_not_log_in_safely_is_not_created() {
+    for (name, iterations) in
+        [("", 4096), ("zoë", 4096), ("a\0", 4096), ("ANONYMOUS", 4096), ("ada", 4095), ("ada", 16385)]
+    {
+        assert_eq!(
+            add_user(&mut controller(FORMAT_SECURITY), name, iterations),
+            ErrorCode::UnacceptableCredential
+        );
+    }
+    assert_eq!(add_user(&mut controller(FORMAT_SECURITY - 1), "ada", 4096), ErrorCode::UnsupportedVersion);
+}
+
+#[test]
+fn a_token_is_renewed_by_its_people_until_its_last_day() {
+    let fixed = ConfigMap::from([("delegation.token.secret.key".to_owned(), "key".to_owned())]);
+    let settings = &TokenSettings::of(ListenerSettings::fixed(&fixed, "")).unwrap();
+    let by = |requester, ms| TokenContext { settings, requester, now: Timestamp(ms) };
+    let controller = &mut controller(FORMAT_SECURITY);
+    apply(controller, |controller| {
+        controller.plan_create_token(by("User:a", 0), "id", "User:a".into(), vec!["User:b".into()], 1000)
+    })
+    .unwrap();
+    for (who, ms, change, expires) in [
+        ("User:c", 1, TokenChange::Expire(-1), Err(ErrorCode::DelegationTokenOwnerMismatch)),
+        ("User:b", 1, TokenChange::Expire(10), Ok(11)),
+        ("User:b", 5, TokenChange::Renew(i64::MAX), Ok(1000)),
+        ("User:a", 1000, TokenChange::Renew(1), Err(ErrorCode::DelegationTokenExpired)),
+        ("User:a", 1000, TokenChange::Expire(-1), Ok(1000)),
+        ("User:a", 1000, TokenChange::Expire(-1), Err(ErrorCode::DelegationTokenNotFound)),
+    ] {
+        assert_eq!(
+            apply(controller, |controller| controller.plan_change_token(
+                by(who, ms),
+                &settings.hmac("id"),
+                change
+            )),
+            expires.map(Timestamp)
+        );
+    }
+}
+
+#[test]
+fn jaas_is_read_as_java_reads_it_and_errors_keep_passwords() {
+    let file = "Client { a.B required x=1; };\n// the users\nKafkaServer {\r\n a.B REQUIRED /* two */ user_a = 'p;}' user_b=\"q\\\"//\";\n};";
+    let options = jaas::options(jaas::section(file, "KafkaServer").unwrap().unwrap()).unwrap();
+    assert_eq!(Vec::from_iter(options.values()), ["p;}", "q\"//"]);
+    for wrong in [
+        "user_a=\"hunter2\";",
+        "a.B required user_a=\"hunter2",
+        "a.B required user_a hunter2;",
+        "a.B required user_a=“hunter2”;",
+    ] {
+        assert!(!jaas::options(wrong).unwrap_err().contains("hunter2"));
+    }
+}
