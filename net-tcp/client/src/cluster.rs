@@ -162,6 +162,11 @@ impl<D: Dial> Cluster<D> {
         &self.inner.options
     }
 
+    /// How it connects to brokers, and logs in there.
+    pub fn dialer(&self) -> &D {
+        &self.inner.dial
+    }
+
     /// The cluster's id, once known.
     pub fn cluster_id(&self) -> Option<String> {
         self.view().cluster_id.clone()
@@ -322,6 +327,7 @@ impl<D: Dial> Cluster<D> {
                     self.view().waits.has(&Awaited::AnyBroker);
                     return Ok(connected);
                 }
+                Ok(Err(_)) if matches!(failed, ClientError::Security(_)) => {}
                 Ok(Err(error)) => failed = error,
                 // Next time the others come first.
                 Err(_) => self.view().doubted.extend(latest.take()),
@@ -536,7 +542,8 @@ impl<D: Dial> Cluster<D> {
     /// Makes [`ClientError::WrongAddress`] of a failure to connect, if that is what it shows: a broker answers at an address
     /// of the caller's, and none of those that it names itself can be reached. Waiting would not help.
     async fn blame(&self, told: &BrokerAddress, error: ClientError) -> ClientError {
-        let Some((by, others)) = self.view().in_doubt(told) else { return error };
+        let in_doubt = self.view().in_doubt(told).filter(|_| !matches!(error, ClientError::Security(_)));
+        let Some((by, others)) = in_doubt else { return error };
         for other in &others {
             if self.dial(other, self.inner.options.client.clone()).await.is_ok() {
                 return error;

@@ -4,7 +4,7 @@
 //! connection closes. A request that is not answered in time ends the connection, as in Kafka's own clients: all
 //! behind it on the same stream would be late, too.
 
-use super::{ClientError, Dial};
+use super::{ClientError, Dial, Login};
 use crate::frames::Frames;
 use crate::stream::Stream;
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use highwater_protocol::{ApiKey, ErrorCode, Message, Request, decode_response, r
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
@@ -61,6 +62,7 @@ struct Shared {
     room: Arc<Semaphore>,
     calls: Mutex<Calls>,
     overdue: Notify,
+    ended: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +71,8 @@ struct Calls {
     /// Who waits, in the order sent: answers come in that order (Kafka's protocol guide).
     waiting: VecDeque<Waiting>,
     ended: Option<ClientError>,
+    /// Requests that wait for the end of a new login, during which a broker takes no others.
+    held: Option<Vec<(Bytes, Option<Waiting>)>>,
 }
 
 #[derive(Debug)]
@@ -101,7 +105,13 @@ impl Connection {
         options: ClientOptions,
     ) -> Result<Self, ClientError> {
         let connect_max = options.connect_max;
-        let connected = async { Self::open(dial.dial(host, port).await?, options).await };
+        let connected = async {
+            let connection = Self::open(dial.dial(host, port).await?, options).await?;
+            if let Some(login) = dial.login() {
+                connection.log_in(login).await?;
+            }
+            Ok(connection)
+        };
         timeout(connect_max, connected).await.map_err(|_| ClientError::TimedOut)?
     }
 
@@ -112,6 +122,7 @@ impl Connection {
             options,
             calls: Mutex::default(),
             overdue: Notify::new(),
+            ended: Notify::new(),
         });
         let (frames, queue) = mpsc::unbounded_channel();
         tokio::spawn(drive(stream, queue, shared.clone()));
@@ -120,6 +131,50 @@ impl Connection {
         let mut connection = Self { shared, frames, versions: Arc::new(versions) };
         connection.versions = Arc::new(connection.negotiate().await?);
         Ok(connection)
+    }
+
+    /// Logs in, and again before each session ends (KIP-368).
+    pub fn log_in<'a>(
+        &'a self,
+        login: &'a Login,
+    ) -> Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send + 'a>> {
+        Box::pin(async move {
+            self.shared.calls().held = Some(Vec::new());
+            let lifetime = login.run(self).await.inspect_err(|error| self.shared.end(error.clone()))?;
+            let mut calls = self.shared.calls();
+            for (frame, waiting) in calls.held.take().into_iter().flatten() {
+                self.enqueue(&mut calls, frame, waiting)?;
+            }
+            if let Some(lifetime) = lifetime {
+                self.log_in_after(lifetime / 4 * 3, login.clone());
+            }
+            Ok(())
+        })
+    }
+
+    fn log_in_after(&self, time: Duration, login: Login) {
+        let (shared, frames, versions) =
+            (self.shared.clone(), self.frames.downgrade(), self.versions.clone());
+        tokio::spawn(async move {
+            if timeout(time, shared.ended.notified()).await.is_err()
+                && let Some(frames) = frames.upgrade()
+            {
+                // A failure ends the connection, and its callers hear why.
+                let _ = Self { shared, frames, versions }.log_in(&login).await;
+            }
+        });
+    }
+
+    /// Called under the lock, so that frames and those who wait are in one order.
+    fn enqueue(&self, calls: &mut Calls, frame: Bytes, waiting: Option<Waiting>) -> Result<(), ClientError> {
+        if let Some(held) = &mut calls.held
+            && !waiting.as_ref().is_some_and(|waiting| is_login(waiting.key))
+        {
+            held.push((frame, waiting));
+            return Ok(());
+        }
+        calls.waiting.extend(waiting);
+        self.frames.send(frame).map_err(|_| ClientError::Closed)
     }
 
     /// Asks in the newest version and, if the broker is older, in the newest of its own (KIP-511).
@@ -163,7 +218,9 @@ impl Connection {
     /// As [`Connection::begin`], in a version of the caller's choice.
     pub async fn begin_in<R: Request>(&self, request: &R, version: i16) -> Result<Pending<R>, ClientError> {
         let room = self.shared.room.clone();
-        let room = timeout(self.shared.options.request_max, room.acquire_owned()).await;
+        let room =
+            timeout(self.shared.options.request_max, room.acquire_many_owned(u32::from(!is_login(R::KEY))))
+                .await;
         let room = room.map_err(|_| ClientError::TimedOut)?.map_err(|_| ClientError::Closed)?;
         let (waiting, answer) = oneshot::channel();
         {
@@ -176,15 +233,8 @@ impl Connection {
             let frame = request_frame(request, version, correlation_id, client_id)?;
             calls.correlation_id_next = correlation_id.wrapping_add(1);
             let since = Instant::now();
-            calls.waiting.push_back(Waiting {
-                correlation_id,
-                key: R::KEY,
-                since,
-                answer: waiting,
-                _room: room,
-            });
-            // Under the lock, so that frames and those who wait are in one order.
-            self.frames.send(frame).map_err(|_| ClientError::Closed)?;
+            let waiting = Waiting { correlation_id, key: R::KEY, since, answer: waiting, _room: room };
+            self.enqueue(&mut calls, frame, Some(waiting))?;
         }
         let deadline = Instant::now() + self.shared.options.request_max;
         Ok(Pending { answer, deadline, version, shared: self.shared.clone(), request: PhantomData })
@@ -200,7 +250,7 @@ impl Connection {
         let correlation_id = calls.correlation_id_next;
         calls.correlation_id_next = correlation_id.wrapping_add(1);
         let frame = request_frame(request, version, correlation_id, Some(&self.shared.options.client_id))?;
-        self.frames.send(frame).map_err(|_| ClientError::Closed)
+        self.enqueue(&mut calls, frame, None)
     }
 
     /// Whether the connection ended.
@@ -212,6 +262,11 @@ impl Connection {
     pub(super) fn watch(&self) -> Watch {
         Watch(Arc::downgrade(&self.shared))
     }
+}
+
+/// The requests of a login pass those that are held, and need no room among them.
+const fn is_login(key: ApiKey) -> bool {
+    matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
 /// Sees what a connection waits for, and does not keep it.
@@ -261,9 +316,11 @@ impl Shared {
     fn end(&self, error: ClientError) {
         let waiting = {
             let mut calls = self.calls();
-            calls.ended = Some(error.clone());
-            std::mem::take(&mut calls.waiting)
+            calls.ended.get_or_insert_with(|| error.clone());
+            let held = calls.held.take().into_iter().flatten().filter_map(|(_, waiting)| waiting);
+            std::mem::take(&mut calls.waiting).into_iter().chain(held)
         };
+        self.ended.notify_one();
         self.room.close();
         for call in waiting {
             // Nobody may wait any more.

@@ -41,6 +41,8 @@ pub enum ClientError {
         /// What came of connecting to the first.
         why: Box<ClientError>,
     },
+    /// TLS or the login has failed, for this reason.
+    Security(String),
 }
 
 /// Offsets of a partition whose records cannot be read any more.
@@ -78,7 +80,7 @@ impl ClientError {
             Self::Kafka(code, _) => code.is_retriable(),
             Self::UnsupportedApi(_) | Self::Decode(_) | Self::Encode(_) | Self::Address(_) => false,
             // Somebody has to set it right first.
-            Self::Lost(_) | Self::WrongAddress { .. } => false,
+            Self::Lost(_) | Self::Security(_) | Self::WrongAddress { .. } => false,
         }
     }
 
@@ -101,6 +103,7 @@ impl fmt::Display for ClientError {
             Self::FrameLength(length) => write!(f, "an answer of {length} bytes"),
             Self::Kafka(code, Some(message)) => write!(f, "{code}: {message}"),
             Self::Kafka(code, None) => write!(f, "{code}"),
+            Self::Security(why) => f.write_str(why),
             Self::Lost(lost) => lost.fmt(f),
             Self::Address(address) => write!(f, "{address:?} is not host:port"),
             Self::WrongAddress { told, by, why } => {
@@ -114,7 +117,8 @@ impl std::error::Error for ClientError {}
 
 impl From<io::Error> for ClientError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error.kind())
+        // A stream with TLS says more than a kind.
+        error.downcast().unwrap_or_else(|error| Self::Io(error.kind()))
     }
 }
 

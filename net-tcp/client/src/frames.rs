@@ -5,6 +5,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 const PREFIX: usize = 4;
+/// The first byte of the record with which TLS ends a connection.
+const TLS_ALERT: u8 = 0x15;
 /// The least room for a read, so that short answers come several at a time.
 const READ_BYTES_MIN: usize = 4 << 10;
 /// A length is only a promise. Beyond this, the buffer grows with the bytes that have arrived.
@@ -24,6 +26,11 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     /// The next answer, without its length.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ClientError> {
         self.fill(PREFIX).await?;
+        if let [TLS_ALERT, 3, 0..=4, 0, ..] = self.buf[..] {
+            return Err(ClientError::Security(
+                "this listener speaks TLS: set security.protocol to SSL or SASL_SSL".to_owned(),
+            ));
+        }
         let length = self.buf.get_i32();
         let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= self.frame_bytes_max);
         let bytes = bytes.ok_or(ClientError::FrameLength(length))?;

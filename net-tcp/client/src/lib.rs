@@ -6,6 +6,8 @@
 //! - [`Connection`]: one broker, pipelined requests by type;
 //! - [`Cluster`]: bootstrap, metadata, connections by broker, retries;
 //! - [`Producer`], [`TransactionalProducer`], [`Consumer`] and [`ShareConsumer`] on top of it.
+//!
+//! The crate `highwater-security` has a [`Dial`] with TLS, made from Kafka's `client.properties`.
 
 #![forbid(unsafe_code)]
 
@@ -14,6 +16,7 @@ mod connection;
 mod consumer;
 mod error;
 mod frames;
+mod login;
 mod membership;
 pub mod offsets;
 mod producer;
@@ -26,6 +29,7 @@ pub use cluster::{BrokerAddress, Cluster, ClusterOptions, Partition, Topic};
 pub use connection::{ClientOptions, Connection, Pending};
 pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
 pub use error::{ClientError, LostRecords};
+pub use login::{Login, TokenSource, random_text};
 pub use membership::MembershipOptions;
 pub use producer::{Acks, InFlight, Producer, ProducerOptions, RecordMetadata, SendError};
 pub use share::{
@@ -46,6 +50,11 @@ pub trait Dial: Send + Sync + 'static {
 
     /// Connects to an address as a broker advertises it.
     fn dial(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// How each new connection logs in, if it does.
+    fn login(&self) -> Option<&Login> {
+        None
+    }
 }
 
 /// Connects by TCP.

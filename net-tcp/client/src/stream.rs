@@ -17,6 +17,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
         Ok(self)
     }
 
+    /// Completes the handshake of TLS, if there is one. Returns the user that the other side's certificate names.
+    fn poll_handshake(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<Option<String>>> {
+        Poll::Ready(Ok(None))
+    }
+
     /// Reads what is there now, asking the kernel and not what the runtime knows of it; `WouldBlock` if that is nothing,
     /// or if the stream cannot be asked so.
     fn read_now(&mut self, _buf: &mut [u8]) -> io::Result<usize> {

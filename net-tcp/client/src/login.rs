@@ -1,0 +1,113 @@
+//! The client's side of SASL.
+
+use crate::{ClientError, Connection};
+use highwater_core::security::Secret;
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::scram::{ClientFirst, Hash, SALT_BYTES, letters};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use ring::rand::SystemRandom;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Random digits and letters with more than 128 bits, for nonces, salts and passwords.
+pub fn random_text() -> String {
+    let random = ring::rand::generate::<[u8; SALT_BYTES]>(&SystemRandom::new());
+    letters(&random.expect("the operating system has random numbers").expose())
+}
+
+/// Where a client gets its tokens for OAUTHBEARER.
+pub trait TokenSource: std::fmt::Debug + Send + Sync {
+    /// A token that is valid now, or why there is none.
+    fn token(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+}
+
+/// How a client logs in.
+#[derive(Clone, Debug)]
+pub enum Login {
+    /// By PLAIN, with a user and a password.
+    Plain(String, Secret),
+    /// By SCRAM, with a user and a password.
+    Scram(Hash, String, Secret),
+    /// By SCRAM, with the id of a delegation token and its HMAC in base64.
+    DelegationToken(Hash, String, Secret),
+    /// By OAUTHBEARER.
+    Bearer(Arc<dyn TokenSource>),
+}
+
+impl Login {
+    const fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Plain(..) => Mechanism::Plain,
+            Self::Scram(hash, ..) | Self::DelegationToken(hash, ..) => Mechanism::Scram(*hash),
+            Self::Bearer(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Logs in. Returns how long the session lasts, if it ends (KIP-368).
+    pub(crate) async fn run(&self, connection: &Connection) -> Result<Option<Duration>, ClientError> {
+        self.shake_hands(connection).await?;
+        let last = match self {
+            Self::Plain(user, password) => {
+                say(connection, [b"\0", user.as_bytes(), b"\0", &password.0].concat()).await?
+            }
+            Self::Scram(hash, user, password) | Self::DelegationToken(hash, user, password) => {
+                let first = ClientFirst::new(user, matches!(self, Self::DelegationToken(..)), random_text());
+                scram(connection, *hash, &first, password).await?
+            }
+            Self::Bearer(source) => {
+                let token = source.clone().token().await.map_err(ClientError::Security)?;
+                let last = say(connection, format!("n,,\x01auth=Bearer {token}\x01\x01").into()).await?;
+                if !last.auth_bytes.is_empty() {
+                    return Err(ClientError::Security(format!(
+                        "the broker refuses the token: {}",
+                        String::from_utf8_lossy(&last.auth_bytes)
+                    )));
+                }
+                last
+            }
+        };
+        Ok((last.session_lifetime_ms > 0)
+            .then(|| Duration::from_millis(last.session_lifetime_ms.unsigned_abs())))
+    }
+
+    async fn shake_hands(&self, connection: &Connection) -> Result<(), ClientError> {
+        let mechanism = self.mechanism().name();
+        let answer = connection.send(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }).await?;
+        Err(ClientError::Security(match answer.error_code {
+            ErrorCode::None => return Ok(()),
+            ErrorCode::UnsupportedSaslMechanism => format!(
+                "sasl.mechanism is {mechanism}, and this listener has only {}",
+                answer.mechanisms.join(", ")
+            ),
+            ErrorCode::IllegalSaslState => {
+                "this listener has no SASL: set security.protocol to PLAINTEXT or SSL".to_owned()
+            }
+            code => return Err(ClientError::kafka(code)),
+        }))
+    }
+}
+
+async fn say(connection: &Connection, message: Vec<u8>) -> Result<SaslAuthenticateResponse, ClientError> {
+    let answer = connection.send(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+    match answer.error_code {
+        ErrorCode::None => Ok(answer),
+        code => Err(ClientError::Security(answer.error_message.unwrap_or_else(|| code.to_string()))),
+    }
+}
+
+async fn scram(
+    connection: &Connection,
+    hash: Hash,
+    first: &ClientFirst,
+    password: &Secret,
+) -> Result<SaslAuthenticateResponse, ClientError> {
+    let impostor =
+        || ClientError::Security("the broker has not proved that it knows the password".to_owned());
+    let challenge = say(connection, first.message().into()).await?.auth_bytes;
+    let (proof, expected) =
+        first.prove(hash, password, &String::from_utf8_lossy(&challenge)).ok_or_else(impostor)?;
+    let last = say(connection, proof.into()).await?;
+    if last.auth_bytes.starts_with(expected.as_bytes()) { Ok(last) } else { Err(impostor()) }
+}
