@@ -71,7 +71,7 @@ impl fmt::Display for OtherProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Tls => {
-                "the client speaks TLS, and this listener does not: set security.protocol=PLAINTEXT there"
+                "the client speaks TLS, and this listener does not: set security.protocol=PLAINTEXT or SASL_PLAINTEXT there"
             }
             Self::Http => "the client speaks HTTP, and this listener is for Kafka clients",
         })

@@ -20,7 +20,7 @@ use crate::memory::RequestMemory;
 use crate::order::Order;
 use crate::output::{BufferPool, Output};
 use crate::reply::{Reply, ReplyKind, ReplyQueue, Signal};
-use crate::service::{ConnCtx, Request, Requests, Service};
+use crate::service::{ConnCtx, LoginPhase, Request, Requests, Service};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::ErrorKind;
@@ -41,6 +41,12 @@ pub(crate) const TURN_BYTES_MAX: usize = 256 << 10;
 const AWAKE_READS_MAX: u32 = 16;
 /// A connection silent for this long gives its buffers back.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
+
+/// The time between a last answer and the close. kafka-python drops an answer that it reads together with the close.
+const LAST_ANSWER_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a client may take to log in.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// What every connection of a server shares.
 pub(crate) struct Shared<S> {
@@ -72,10 +78,13 @@ enum Alarm {
     LongFrame,
     Idle,
     Release,
+    Login,
 }
 
 /// A connection that takes no more requests.
 struct Closing {
+    /// Whether it stays until the deadline even if all is sent.
+    lingers: bool,
     reason: CloseReason,
     deadline: Instant,
     /// Whether requests that the service still has are waited for.
@@ -103,6 +112,7 @@ pub(crate) struct Connection<T, S: Service> {
     turn: Option<Turn>,
     closing: Option<Closing>,
     muted_until: Option<Instant>,
+    connected_at: Instant,
     read_at: Instant,
     wrote_at: Instant,
     timer: Timer,
@@ -135,6 +145,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
             finished: Vec::new(),
             closing: None,
             muted_until: None,
+            connected_at: now,
             read_at: now,
             wrote_at: now,
             timer: Timer::default(),
@@ -160,7 +171,9 @@ impl<T: Stream, S: Service> Connection<T, S> {
                 return Poll::Ready(reason);
             }
             if let Some(closing) = self.closing.take_if(|closing| {
-                self.output.is_empty() && !(closing.awaits_replies && self.queue.waiting() > 0)
+                !closing.lingers
+                    && self.output.is_empty()
+                    && !(closing.awaits_replies && self.queue.waiting() > 0)
             }) {
                 return Poll::Ready(closing.reason);
             }
@@ -276,6 +289,15 @@ impl<T: Stream, S: Service> Connection<T, S> {
             ReplyKind::None => {}
             ReplyKind::Close(reason) => self.refuse(reason, now, false),
         }
+        if let Some(reason) = reply.last {
+            self.pending.clear();
+            self.closing = Some(Closing {
+                reason: *reason,
+                deadline: now + LAST_ANSWER_PAUSE,
+                awaits_replies: false,
+                lingers: true,
+            });
+        }
         Ok(())
     }
 
@@ -301,7 +323,12 @@ impl<T: Stream, S: Service> Connection<T, S> {
             for request in self.pending.drain(..) {
                 self.queue.reply(request.slot, Reply::none());
             }
-            self.closing = Some(Closing { reason: CloseReason::Shutdown, deadline, awaits_replies: true });
+            self.closing = Some(Closing {
+                reason: CloseReason::Shutdown,
+                deadline,
+                awaits_replies: true,
+                lingers: false,
+            });
         }
     }
 
@@ -310,7 +337,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
         if !awaits_replies {
             self.pending.clear();
         }
-        self.closing = Some(Closing { reason, deadline: now + LINGER, awaits_replies });
+        self.closing = Some(Closing { reason, deadline: now + LINGER, awaits_replies, lingers: false });
     }
 
     /// Parses whole frames as far as the limits allow and calls the service; true if anything came of it.
@@ -345,9 +372,16 @@ impl<T: Stream, S: Service> Connection<T, S> {
             return;
         }
         let room = self.requests_in_flight_max().saturating_sub(self.queue.waiting());
+        let login = self.login_phase();
         for _ in 0..room {
-            let frame = match self.look_ahead().and_then(|()| self.frames.next_frame()) {
+            let looked = match login {
+                Some(login) => self.frames.check_login_length(login.frame_bytes_max),
+                None => Ok(()),
+            };
+            let frame = match looked.and_then(|()| self.look_ahead()).and_then(|()| self.frames.next_frame())
+            {
                 Ok(None) => return,
+                Ok(Some(bytes)) if login.is_some_and(|login| login.is_bare) => Ok(Frame::bare(bytes)),
                 Ok(Some(bytes)) => self.headers.parse(bytes),
                 Err(reason) => Err(reason),
             };
@@ -423,7 +457,11 @@ impl<T: Stream, S: Service> Connection<T, S> {
     }
 
     fn requests_in_flight_max(&self) -> usize {
-        self.limits.requests_in_flight_max.max(1)
+        if self.login_phase().is_some() { 1 } else { self.limits.requests_in_flight_max.max(1) }
+    }
+
+    fn login_phase(&self) -> Option<LoginPhase> {
+        self.shared.service.login_phase(&self.ctx.state)
     }
 
     /// Acts on a deadline that has passed, or waits for the next.
@@ -456,7 +494,8 @@ impl<T: Stream, S: Service> Connection<T, S> {
         let close = self.closing.as_ref().map(|closing| (closing.deadline, Alarm::Close));
         let unmute = self.muted_until.map(|until| (until, Alarm::Unmute));
         let long_frame = self.frames.look_at().filter(|_| self.may_read()).map(|at| (at, Alarm::LongFrame));
-        [waits_for_peer, release, close, unmute, long_frame]
+        let login = self.login_phase().and_then(|_| after(self.connected_at, LOGIN_TIME_MAX, Alarm::Login));
+        [waits_for_peer, release, close, unmute, long_frame, login]
             .into_iter()
             .flatten()
             .min_by_key(|(deadline, _)| *deadline)
@@ -472,6 +511,11 @@ impl<T: Stream, S: Service> Connection<T, S> {
             }
             Alarm::LongFrame => {}
             Alarm::Idle => return Err(CloseReason::Idle),
+            Alarm::Login => {
+                return Err(CloseReason::Service(
+                    format!("the client has not logged in within {LOGIN_TIME_MAX:?}").into(),
+                ));
+            }
             Alarm::Unmute => self.muted_until = None,
             Alarm::Release => {
                 self.frames.release();

@@ -10,6 +10,7 @@ pub struct Counters {
     pub(crate) connections_refused: AtomicU64,
     pub(crate) connections_throttled: AtomicU64,
     pub(crate) accept_errors: AtomicU64,
+    pub(crate) handshakes_failed: AtomicU64,
     pub(crate) bytes_in: AtomicU64,
     pub(crate) bytes_out: AtomicU64,
     pub(crate) requests: AtomicU64,
@@ -59,6 +60,11 @@ impl CountersSnapshot {
 }
 
 impl Counters {
+    /// Handshakes of TLS that have failed.
+    pub fn handshakes_failed(&self) -> u64 {
+        self.handshakes_failed.load(Relaxed)
+    }
+
     pub(crate) fn count_closed(&self, reason: &CloseReason) {
         self.closed[reason.kind()].fetch_add(1, Relaxed);
     }

@@ -252,6 +252,24 @@ impl FrameReader {
             .is_some_and(|n| n > self.frame_bytes_max)
     }
 
+    /// Refuses a frame that is too long for a client that has not logged in.
+    pub(crate) fn check_login_length(&self, bytes_max: usize) -> Result<(), CloseReason> {
+        let Some(length) = self.announced().filter(|length| length.unsigned_abs() as usize > bytes_max)
+        else {
+            return Ok(());
+        };
+        Err(match OtherProtocol::of(&self.buf) {
+            Some(protocol) => CloseReason::OtherProtocol(protocol),
+            None => CloseReason::Service(
+                format!(
+                    "a request of {length} bytes came before the login: more than \
+                     sasl.server.max.receive.size"
+                )
+                .into(),
+            ),
+        })
+    }
+
     /// Whether there is memory to release.
     pub(crate) fn is_spacious(&self) -> bool {
         !self.quiet

@@ -15,6 +15,14 @@ pub(crate) enum Frame {
     UnsupportedApiVersions { correlation_id: i32 },
 }
 
+impl Frame {
+    /// A message of SASL that came without a header.
+    pub(crate) fn bare(body: Bytes) -> Self {
+        let api_key = highwater_protocol::ApiKey::SaslAuthenticate.code();
+        Self::Request(RequestHeader { api_key, api_version: 0, correlation_id: 0, client_id: None }, body)
+    }
+}
+
 /// Parses headers and knows what is served.
 #[derive(Debug)]
 pub(crate) struct HeaderParser {

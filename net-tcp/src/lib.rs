@@ -49,4 +49,4 @@ pub use listener::{Listen, SocketOptions, Stream, TcpListen};
 pub use order::HoldsBack;
 pub use reply::{FilePart, Part, Reply, ReplyQueue, Slot};
 pub use server::Server;
-pub use service::{ConnCtx, ConnId, ConnInfo, Request, RequestHeader, Requests, Service, Sift};
+pub use service::{ConnCtx, ConnId, ConnInfo, LoginPhase, Request, RequestHeader, Requests, Service, Sift};

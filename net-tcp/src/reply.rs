@@ -49,6 +49,8 @@ impl fmt::Debug for Part {
 pub struct Reply {
     pub(crate) kind: ReplyKind,
     pub(crate) throttle: Option<Duration>,
+    /// Why the connection ends behind this answer.
+    pub(crate) last: Option<Box<CloseReason>>,
 }
 
 #[derive(Debug)]
@@ -68,7 +70,7 @@ impl Reply {
     pub fn with_parts(head: impl Into<Bytes>, parts: Vec<Part>) -> Self {
         let head = head.into();
         let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.len()));
-        Self { kind: ReplyKind::Send { head, parts, len }, throttle: None }
+        Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, last: None }
     }
 
     /// As [`Reply::with_parts`] for a frame as the protocol crate writes it, its 4-byte length first. The length is
@@ -80,7 +82,7 @@ impl Reply {
 
     /// No answer, as for a produce without acks. The slot is done nevertheless.
     pub fn none() -> Self {
-        Self { kind: ReplyKind::None, throttle: None }
+        Self { kind: ReplyKind::None, throttle: None, last: None }
     }
 
     /// Ends the connection when this request's turn comes, with the answers before it sent: what Kafka does
@@ -90,7 +92,7 @@ impl Reply {
     }
 
     pub(crate) fn close_for(reason: CloseReason) -> Self {
-        Self { kind: ReplyKind::Close(reason), throttle: None }
+        Self { kind: ReplyKind::Close(reason), throttle: None, last: None }
     }
 
     /// Sends the answer at once and reads nothing more from the connection for `time` (KIP-219). The answer
@@ -99,6 +101,12 @@ impl Reply {
     pub fn throttled(mut self, time: Duration) -> Self {
         self.throttle = (!time.is_zero()).then_some(time);
         self
+    }
+
+    /// Sends the answer, and then ends the connection.
+    #[must_use]
+    pub fn then_close(self, why: impl Into<Cow<'static, str>>) -> Self {
+        Self { last: Some(Box::new(CloseReason::Service(why.into()))), ..self }
     }
 
     /// The bytes of the answer without its length prefix.

@@ -206,15 +206,43 @@ impl<S: Service> Server<S> {
         tokio::spawn(contained("a client's connection", serving));
     }
 
-    async fn run<T: crate::Stream>(&self, stream: T, info: ConnInfo, permit: Permit, limits: Arc<Limits>) {
+    async fn run<T: crate::Stream>(
+        &self,
+        mut stream: T,
+        info: ConnInfo,
+        permit: Permit,
+        limits: Arc<Limits>,
+    ) {
         let queue = ReplyQueue::new(self.inner.shared.courtesy.clone());
         let presence = Presence::enter(self, info.id, queue.clone(), permit);
         tracing::debug!(conn = %info.id, peer = %info.peer, listener = %info.listener, "connected");
         let state = self.inner.shared.service.connected(&info, &queue);
-        let ctx = ConnCtx::new(info, state);
+        let mut ctx = ConnCtx::new(info, state);
+        match self.shake_hands(&mut stream).await {
+            Ok(Some(user)) => self.inner.shared.service.certified(&mut ctx, &user),
+            Ok(None) => {}
+            Err(reason) => return presence.leave(ctx, &reason),
+        }
         let connection = Connection::new(stream, self.inner.shared.clone(), limits, ctx, queue);
         let (ctx, reason) = connection.run().await;
         presence.leave(ctx, &reason);
+    }
+
+    /// Runs on the connection's own task, so that a slow client keeps nobody else waiting.
+    async fn shake_hands(&self, stream: &mut impl crate::Stream) -> Result<Option<String>, CloseReason> {
+        let mut stopping = self.inner.stopping.subscribe();
+        let shaken = tokio::select! {
+            biased;
+            shaken = std::future::poll_fn(|cx| stream.poll_handshake(cx)) => shaken,
+            _ = stopping.wait_for(|stopping| *stopping) => return Err(CloseReason::Shutdown),
+        };
+        shaken.map_err(|error| match error.kind() {
+            std::io::ErrorKind::InvalidData => {
+                self.counters().handshakes_failed.fetch_add(1, Relaxed);
+                CloseReason::Service(error.to_string().into())
+            }
+            kind => CloseReason::Io(kind),
+        })
     }
 
     fn log_close(&self, info: &ConnInfo, reason: &CloseReason) {

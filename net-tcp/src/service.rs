@@ -134,6 +134,16 @@ impl Iterator for Requests<'_> {
     }
 }
 
+/// How a connection is read until its client has logged in: one short frame at a time.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginPhase {
+    /// The longest frame (`sasl.server.max.receive.size`).
+    pub frame_bytes_max: usize,
+    /// Whether frames are messages of SASL without a header, as after version 0 of SaslHandshake. Each is handed over as the body of a
+    /// SaslAuthenticate.
+    pub is_bare: bool,
+}
+
 /// Serves the requests of all connections of a server.
 ///
 /// Every method is called on a connection's own task and must not block. For one connection the calls are
@@ -162,6 +172,14 @@ pub trait Service: Send + Sync + 'static {
 
     /// A connection is there. `replies` is its queue for its whole life.
     fn connected(&self, conn: &ConnInfo, replies: &ReplyQueue) -> Self::State;
+
+    /// The client has shown a certificate of this user. Called before any request.
+    fn certified(&self, _conn: &mut ConnCtx<Self::State>, _user: &str) {}
+
+    /// Whether the client has yet to log in.
+    fn login_phase(&self, _state: &Self::State) -> Option<LoginPhase> {
+        None
+    }
 
     /// Requests are there: all that are buffered, so that one lock or one append can serve many. Each gets
     /// exactly one [`crate::Reply`], during this call or at any time after it.

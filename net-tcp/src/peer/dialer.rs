@@ -59,6 +59,10 @@ impl DialError {
     fn is_lasting(&self) -> bool {
         match self {
             Self::Refused { refusal, .. } => !matches!(refusal, Refusal::Stopping | Refusal::Busy),
+            // A certificate is refused.
+            Self::Call(CallError::Connect(error) | CallError::Handshake(HandshakeError::Io(error))) => {
+                error.kind() == io::ErrorKind::InvalidData
+            }
             Self::Strange { .. } | Self::Call(CallError::Handshake(HandshakeError::Hello(_))) => true,
             _ => false,
         }
