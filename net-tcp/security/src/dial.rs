@@ -1,0 +1,116 @@
+//! From a client's settings to its connections. The names are those of Kafka's Java client, or librdkafka's.
+
+use crate::oauth::TokenEndpoint;
+use crate::{Role, Socket, Tls};
+use highwater_client::{Dial, Login, TcpDial};
+use highwater_core::config::{ConfigMap, properties};
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::{ListenerSettings, SecurityProtocol, jaas};
+use std::io;
+use std::sync::Arc;
+
+/// The settings that [`SecureDial`] reads.
+pub const CLIENT_SETTINGS: &[&str] = &[
+    "security.protocol",
+    "sasl.mechanism",
+    "sasl.mechanisms",
+    "sasl.jaas.config",
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "ssl.truststore.location",
+    "ssl.truststore.certificates",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.keystore.location",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.key.location",
+    "ssl.key.pem",
+    "ssl.key.password",
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+    "ssl.endpoint.identification.algorithm",
+];
+
+/// Connects as `security.protocol` says. The default is plain text.
+#[derive(Clone, Debug, Default)]
+pub struct SecureDial {
+    tls: Option<Arc<Tls>>,
+    login: Option<Login>,
+}
+
+impl SecureDial {
+    /// For the text of a `client.properties`.
+    pub fn of_properties(text: &str) -> Result<Self, String> {
+        let entries = properties::parse(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| format!("line {}: {}", error.line, error.message))?;
+        Self::of(&entries.into_iter().map(|(_, name, value)| (name, value)).collect())
+    }
+
+    /// For these settings. Reads the stores that they name.
+    pub fn of(settings: &ConfigMap) -> Result<Self, String> {
+        let settings = ListenerSettings::fixed(settings, "");
+        let protocol = SecurityProtocol::of(settings.text("security.protocol").unwrap_or("PLAINTEXT"));
+        let protocol = protocol.map_err(|why| format!("security.protocol: {why}"))?;
+        Ok(Self {
+            tls: protocol.has_tls.then(|| Tls::load(settings, Role::Client)).transpose()?,
+            login: protocol.has_sasl.then(|| login(settings)).transpose()?,
+        })
+    }
+
+    /// What its connections begin with.
+    pub const fn protocol(&self) -> SecurityProtocol {
+        SecurityProtocol { has_tls: self.tls.is_some(), has_sasl: self.login.is_some() }
+    }
+}
+
+fn login(settings: ListenerSettings<'_>) -> Result<Login, String> {
+    let mechanism = settings.text("sasl.mechanism").or_else(|| settings.text("sasl.mechanisms"));
+    let mechanism = Mechanism::of(mechanism.ok_or("SASL needs sasl.mechanism, such as SCRAM-SHA-512")?)?;
+    let options = jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())
+        .map_err(|why| format!("sasl.jaas.config: {why}"))?;
+    let given = |option: &str| {
+        let found =
+            settings.text(&format!("sasl.{option}")).or_else(|| options.get(option).map(String::as_str));
+        found.ok_or_else(|| {
+            format!("{} needs a {option}: in sasl.jaas.config, or as sasl.{option}", mechanism.name())
+        })
+    };
+    let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    Ok(match mechanism {
+        Mechanism::Plain => Login::Plain(given("username")?.into(), given("password")?.into()),
+        Mechanism::Scram(hash) if is_token => {
+            Login::DelegationToken(hash, given("username")?.into(), given("password")?.into())
+        }
+        Mechanism::Scram(hash) => Login::Scram(hash, given("username")?.into(), given("password")?.into()),
+        Mechanism::OAuthBearer => Login::Bearer(Arc::new(TokenEndpoint::of(settings, &options)?)),
+    })
+}
+
+impl Dial for SecureDial {
+    type Stream = Socket;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+        let stream = TcpDial::default().dial(host, port).await?;
+        match &self.tls {
+            Some(tls) => Socket::connect(tls, Some(host), stream).await,
+            None => Ok(Socket::plain(stream)),
+        }
+    }
+
+    fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+}

@@ -1,0 +1,271 @@
+//! OAUTHBEARER with an identity provider (KIP-768): brokers check tokens with its keys, and clients ask it for tokens.
+
+use crate::store::{Store, TRUSTED};
+use crate::{ascii, read_file};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_client::TokenSource;
+use highwater_core::config::{ConfigMap, list};
+use highwater_core::security::sasl::BearerValidator;
+use highwater_core::security::{ListenerSettings, Secret, jaas, quoted};
+use highwater_core::time::Timestamp;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
+use jsonwebtoken::{DecodingKey, Validation};
+use serde_json::Value;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
+/// The shortest time between two downloads, however many tokens name an unknown key.
+const DOWNLOAD_PAUSE: Duration = Duration::from_secs(10);
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+/// Where keys or tokens come from.
+#[derive(Debug)]
+enum Source {
+    File(String),
+    Http(ureq::Agent, String),
+}
+
+impl Source {
+    /// As in Kafka, a trust store for the provider is named among the options of `sasl.jaas.config`.
+    fn of(url: &str, options: &ConfigMap) -> Result<Self, String> {
+        if let Some(path) = url.strip_prefix("file:") {
+            return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
+        }
+        let store = Store::load(ListenerSettings::fixed(options, ""), &TRUSTED)?;
+        let trusted =
+            store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
+        let roots = RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned()));
+        let tls = TlsConfig::builder()
+            .root_certs(roots)
+            .unversioned_rustls_crypto_provider(Arc::new(crate::cryptography()));
+        let config = ureq::Agent::config_builder()
+            .tls_config(tls.build())
+            .https_only(!url.starts_with("http:"))
+            .timeout_global(Some(ANSWER_TIME_MAX));
+        Ok(Self::Http(config.build().into(), url.to_owned()))
+    }
+}
+
+fn json(bytes: &[u8]) -> Result<Value, String> {
+    serde_json::from_str(&ascii(bytes)).map_err(|error| format!("it is not JSON: {error}"))
+}
+
+fn json_answer(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value, String> {
+    json(&answer.and_then(|answer| answer.into_body().read_to_vec()).map_err(|error| error.to_string())?)
+}
+
+/// The keys of a provider, and what a listener expects of its tokens.
+#[derive(Debug)]
+pub struct Jwks {
+    origin: String,
+    source: Source,
+    keys: RwLock<Vec<Jwk>>,
+    interval: Duration,
+    asked_at: Mutex<Instant>,
+    /// A token has named an unknown key, or the last download has failed.
+    is_outdated: AtomicBool,
+    validation: Validation,
+    user_claim: String,
+    skew_ms: i64,
+}
+
+impl Jwks {
+    /// Reads the keys. Blocks.
+    pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
+        let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
+        let mut validation = Validation::default();
+        // Times are compared with the broker's clock.
+        validation.validate_exp = false;
+        validation.required_spec_claims.clear();
+        if let Some(audiences) = settings.text("sasl.oauthbearer.expected.audience") {
+            validation.set_audience(&Vec::from_iter(list(audiences)));
+            validation.required_spec_claims.insert("aud".to_owned());
+        }
+        if let Some(issuer) = settings.text("sasl.oauthbearer.expected.issuer") {
+            validation.set_issuer(&[issuer]);
+            validation.required_spec_claims.insert("iss".to_owned());
+        }
+        let jwks = Self {
+            origin: format!("{setting}={url}"),
+            source: Source::of(url, &jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?)?,
+            keys: RwLock::default(),
+            interval: Duration::from_millis(
+                settings.number("sasl.oauthbearer.jwks.endpoint.refresh.ms").unsigned_abs(),
+            ),
+            asked_at: Mutex::new(Instant::now()),
+            is_outdated: AtomicBool::new(false),
+            validation,
+            user_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
+            skew_ms: settings.number("sasl.oauthbearer.clock.skew.seconds") * 1000,
+        };
+        jwks.read().map(|()| jwks)
+    }
+
+    /// Reads the keys again: a file each time, an address when that is due. After an error the old keys stay. Blocks.
+    pub fn renew(&self) -> Result<(), String> {
+        let mut asked_at = self.asked_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let pause =
+            if self.is_outdated.load(Relaxed) { DOWNLOAD_PAUSE.min(self.interval) } else { self.interval };
+        if matches!(self.source, Source::Http(..)) && asked_at.elapsed() < pause {
+            return Ok(());
+        }
+        *asked_at = Instant::now();
+        let read = self.read();
+        self.is_outdated.store(read.is_err(), Relaxed);
+        read
+    }
+
+    fn read(&self) -> Result<(), String> {
+        let set = match &self.source {
+            Source::File(path) => read_file(path).and_then(|bytes| json(&bytes)),
+            Source::Http(agent, url) => json_answer(agent.get(url).call()),
+        };
+        let set = set.map_err(|why| format!("{}: {why}", self.origin))?;
+        let known = set["keys"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|key| serde_json::from_value::<Jwk>(key.clone()).ok());
+        // Whoever can read a symmetric key can sign with it.
+        let signs = |key: &Jwk| {
+            !matches!(key.algorithm, AlgorithmParameters::OctetKey(_))
+                && key.common.public_key_use != Some(PublicKeyUse::Encryption)
+        };
+        let keys = Vec::from_iter(known.filter(signs));
+        if keys.is_empty() {
+            return Err(format!("{}: it has no public key for signatures under \"keys\"", self.origin));
+        }
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        Ok(())
+    }
+
+    /// The claims of a token with the right signature, issuer and audience.
+    fn claims(&self, token: &str) -> Result<Value, String> {
+        let header =
+            (token.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(token).ok()).flatten();
+        let header = header.ok_or("the token is not a signed JWT of at most 64 KiB")?;
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(key) = keys
+            .iter()
+            .find(|key| key.common.key_id == header.kid || (header.kid.is_none() && keys.len() == 1))
+        else {
+            self.is_outdated.store(true, Relaxed);
+            return Err(format!(
+                "the token names the unknown key {}",
+                quoted(&header.kid.unwrap_or_default())
+            ));
+        };
+        let mut validation = self.validation.clone();
+        // The library refuses an algorithm that is not for this kind of key.
+        validation.algorithms = vec![header.alg];
+        let decoded =
+            DecodingKey::from_jwk(key).and_then(|key| jsonwebtoken::decode(token, &key, &validation));
+        decoded.map(|token| token.claims).map_err(|error| match error.kind() {
+            ErrorKind::InvalidAudience => {
+                "the token's audience is not in sasl.oauthbearer.expected.audience".to_owned()
+            }
+            ErrorKind::InvalidIssuer => {
+                "the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned()
+            }
+            ErrorKind::MissingRequiredClaim(claim) => format!("the token lacks the claim {claim}"),
+            _ => "the token's signature is wrong".to_owned(),
+        })
+    }
+}
+
+impl BearerValidator for Jwks {
+    fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
+        let claims = self.claims(token)?;
+        let ms = |claim: &str| {
+            claims[claim]
+                .as_f64()
+                .map(|seconds| (seconds * 1000.0) as i64)
+                .ok_or_else(|| format!("the token has no time in the claim {claim}"))
+        };
+        let expires = Timestamp(ms("exp")?.saturating_add(self.skew_ms));
+        if expires <= now {
+            return Err("the token has expired".to_owned());
+        }
+        if claims.get("nbf").is_some() && ms("nbf")? > now.0 + self.skew_ms {
+            return Err("the token is not valid yet".to_owned());
+        }
+        let user = claims[&self.user_claim].as_str().filter(|user| !user.trim().is_empty());
+        Ok((
+            user.ok_or_else(|| format!("the token lacks the claim {}", self.user_claim))?.to_owned(),
+            expires,
+        ))
+    }
+}
+
+/// Gives a client its tokens: from a file, or for its client credentials (RFC 6749).
+#[derive(Debug)]
+pub(crate) struct TokenEndpoint {
+    source: Source,
+    credentials: Secret,
+    scope: Option<String>,
+    /// The last token, and until when it is used.
+    kept: Mutex<Option<(Secret, Instant)>>,
+}
+
+impl TokenEndpoint {
+    const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+    pub(crate) fn of(settings: ListenerSettings<'_>, options: &ConfigMap) -> Result<Self, String> {
+        let given = |name: &str, option: &str| {
+            let names = ["client.credentials.", ""].map(|infix| format!("sasl.oauthbearer.{infix}{name}"));
+            names
+                .iter()
+                .find_map(|name| settings.text(name))
+                .or_else(|| options.get(option).map(String::as_str))
+        };
+        let credentials = [given("client.id", "clientId"), given("client.secret", "clientSecret")]
+            .map(Option::unwrap_or_default);
+        Ok(Self {
+            source: Source::of(
+                settings.text(Self::URL).ok_or_else(|| format!("OAUTHBEARER needs {}", Self::URL))?,
+                options,
+            )?,
+            credentials: Secret(credentials.join(":").into()),
+            scope: given("scope", "scope").map(str::to_owned),
+            kept: Mutex::default(),
+        })
+    }
+
+    fn get(&self) -> Result<String, String> {
+        let (agent, url) = match &self.source {
+            Source::File(path) => return Ok(ascii(&read_file(path)?).trim().to_owned()),
+            Source::Http(agent, url) => (agent, url),
+        };
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((token, _)) = kept.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(ascii(&token.0));
+        }
+        let form = [("grant_type", "client_credentials")]
+            .into_iter()
+            .chain(self.scope.as_deref().map(|scope| ("scope", scope)));
+        let request = agent
+            .post(url)
+            .header("Authorization", format!("Basic {}", BASE64_STANDARD.encode(&self.credentials.0)));
+        let answer = json_answer(request.send_form(form))?;
+        let token = answer["access_token"].as_str().ok_or("the answer has no access_token")?;
+        let half_life = Duration::from_secs(answer["expires_in"].as_u64().unwrap_or_default() / 2);
+        *kept = Instant::now().checked_add(half_life).map(|until| (token.into(), until));
+        Ok(token.to_owned())
+    }
+}
+
+impl TokenSource for TokenEndpoint {
+    #[expect(clippy::disallowed_methods, reason = "the simulator has no identity provider")]
+    fn token(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> {
+        Box::pin(async move {
+            let got =
+                tokio::task::spawn_blocking(move || self.get()).await.map_err(|error| error.to_string())?;
+            got.map_err(|why| format!("{} gives no token: {why}", Self::URL))
+        })
+    }
+}

@@ -1,0 +1,277 @@
+//! A TCP connection with or without TLS.
+
+use crate::check::Check;
+use crate::tls::Tls;
+use bytes::{Buf, BytesMut};
+use highwater_client::Stream;
+use rustls::pki_types::ServerName;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a refused client has to read why. Closing with unread bytes would reset the connection.
+const LINGER: Duration = Duration::from_millis(200);
+/// What one system call reads, and what is encrypted for one that writes.
+const READ_BYTES: usize = 120 << 10;
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The socket below TLS. rustls asks for 4 KiB at a time, so more is read ahead. A silent connection holds no buffer.
+struct Wire {
+    /// `None` only while it moves to another runtime.
+    stream: Option<TcpStream>,
+    ahead: BytesMut,
+}
+
+impl Wire {
+    fn new(stream: TcpStream) -> Self {
+        Self { stream: Some(stream), ahead: BytesMut::new() }
+    }
+
+    fn writer(&mut self, _cx: &Context<'_>) -> Poll<io::Result<&mut TcpStream>> {
+        Poll::Ready(self.stream.as_mut().ok_or_else(|| io::ErrorKind::NotConnected.into()))
+    }
+}
+
+impl AsyncRead for Wire {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, ahead } = self.get_mut();
+        if ahead.is_empty()
+            && let Some(stream) = stream
+        {
+            let mut room = std::mem::take(ahead);
+            ready!(stream.poll_read_ready(cx))?;
+            room.reserve(READ_BYTES);
+            ready!(pin!(stream.read_buf(&mut room)).poll(cx))?;
+            *ahead = room;
+        }
+        let bytes = ahead.len().min(buf.remaining());
+        buf.put_slice(&ahead[..bytes]);
+        ahead.advance(bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A connection whose handshake is complete.
+struct Secured {
+    stream: TlsStream<Wire>,
+    check: Arc<Check>,
+}
+
+impl Secured {
+    fn new(stream: impl Into<TlsStream<Wire>>, check: Arc<Check>) -> Box<Self> {
+        Box::new(Self { stream: stream.into(), check })
+    }
+
+    /// Reads as many records as there are.
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let at_first = buf.remaining();
+        loop {
+            let room = buf.remaining();
+            match Pin::new(&mut self.stream).poll_read(cx, buf) {
+                Poll::Ready(Ok(())) if (1..room).contains(&buf.remaining()) => {}
+                // Many clients close without saying so. Frames have lengths, so nothing is cut off unnoticed.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Poll::Ready(Ok(()));
+                }
+                Poll::Ready(Err(error)) if room == at_first => {
+                    return Poll::Ready(Err(self.check.explain(error)));
+                }
+                Poll::Pending if room == at_first => return Poll::Pending,
+                _ => return Poll::Ready(Ok(())),
+            }
+        }
+    }
+}
+
+impl Drop for Secured {
+    /// OpenSSL reports an error for an end that was not announced.
+    fn drop(&mut self) {
+        let _ = Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+enum State {
+    Plain(TcpStream),
+    Accepting(Pin<Box<dyn Future<Output = io::Result<Box<Secured>>> + Send>>),
+    Secured(Box<Secured>),
+    Failed,
+}
+
+/// See the [module](self).
+pub struct Socket(State);
+
+impl std::fmt::Debug for Socket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if matches!(self.0, State::Plain(_)) { "Socket(plain)" } else { "Socket(TLS)" })
+    }
+}
+
+impl Socket {
+    /// Without TLS.
+    pub const fn plain(stream: TcpStream) -> Self {
+        Self(State::Plain(stream))
+    }
+
+    /// The side that was connected to. The handshake runs when the socket is first used.
+    pub fn accept(tls: Arc<Tls>, stream: TcpStream) -> Self {
+        Self(State::Accepting(Box::pin(async move {
+            timeout(HANDSHAKE_TIME_MAX, accept(&tls, stream)).await.unwrap_or_else(|_| {
+                Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("the handshake of TLS was not complete after {HANDSHAKE_TIME_MAX:?}"),
+                ))
+            })
+        })))
+    }
+
+    /// The side that connects. The certificate has to be for `host`; without one, the name is not checked.
+    pub async fn connect(tls: &Arc<Tls>, host: Option<&str>, stream: TcpStream) -> io::Result<Self> {
+        let name = match host {
+            Some(host) => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
+            None => stream.peer_addr()?.ip().into(),
+        };
+        let check = Check::new(tls, tls.checks_host && host.is_some());
+        let connector = TlsConnector::from(tls.client_config(check.clone()));
+        let connected = connector
+            .connect_with(name, Wire::new(stream), |session| session.set_buffer_limit(Some(WRITE_BYTES)))
+            .await;
+        let stream = connected.map_err(|error| match error.kind() {
+            kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                io::Error::new(kind, "it closed the connection in the handshake, and may not speak TLS")
+            }
+            _ => check.explain(error),
+        })?;
+        Ok(Self(State::Secured(Secured::new(stream, check))))
+    }
+
+    /// Whether the first bytes that arrive begin so. They stay unread.
+    pub async fn begins_with<const N: usize>(&mut self, start: [u8; N]) -> io::Result<bool> {
+        std::future::poll_fn(|cx| self.poll_ready(cx)).await?;
+        let mut first = [0; N];
+        match &mut self.0 {
+            State::Plain(stream) => Ok(stream.peek(&mut first).await? == N && first == start),
+            State::Secured(secured) => Ok(secured.stream.fill_buf().await?.starts_with(&start)),
+            _ => Ok(false),
+        }
+    }
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let State::Accepting(handshake) = &mut self.0 {
+            let done = ready!(handshake.as_mut().poll(cx));
+            self.0 = State::Failed;
+            self.0 = State::Secured(done?);
+        }
+        Poll::Ready(if matches!(self.0, State::Failed) {
+            Err(io::ErrorKind::NotConnected.into())
+        } else {
+            Ok(())
+        })
+    }
+
+    fn writer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<&mut (dyn AsyncWrite + Unpin)>> {
+        ready!(self.poll_ready(cx))?;
+        Poll::Ready(Ok(match &mut self.0 {
+            State::Plain(stream) => stream,
+            State::Secured(secured) => &mut secured.stream,
+            _ => unreachable!("it is ready"),
+        }))
+    }
+}
+
+async fn accept(tls: &Arc<Tls>, stream: TcpStream) -> io::Result<Box<Secured>> {
+    let check = Check::new(tls, false);
+    let acceptor = TlsAcceptor::from(tls.server_config(check.clone()));
+    match acceptor
+        .accept_with(Wire::new(stream), |session| session.set_buffer_limit(Some(WRITE_BYTES)))
+        .into_fallible()
+        .await
+    {
+        Ok(stream) => Ok(Secured::new(stream, check)),
+        Err((error, mut wire)) => {
+            let _ = wire.shutdown().await;
+            let _ = timeout(LINGER, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;
+            Err(check.explain(error))
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.poll_ready(cx))?;
+        match &mut self.0 {
+            State::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
+            State::Secured(secured) => secured.poll_read(cx, buf),
+            _ => unreachable!("it is ready"),
+        }
+    }
+}
+
+/// Hands all writing on to a type's `writer`.
+macro_rules! writes {
+    ($type:ty) => {
+        impl AsyncWrite for $type {
+            fn poll_write(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                buf: &[u8],
+            ) -> Poll<io::Result<usize>> {
+                Pin::new(ready!(self.writer(cx))?).poll_write(cx, buf)
+            }
+
+            fn poll_write_vectored(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                bufs: &[IoSlice<'_>],
+            ) -> Poll<io::Result<usize>> {
+                Pin::new(ready!(self.writer(cx))?).poll_write_vectored(cx, bufs)
+            }
+
+            fn is_write_vectored(&self) -> bool {
+                true
+            }
+
+            fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Pin::new(ready!(self.writer(cx))?).poll_flush(cx)
+            }
+
+            fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Pin::new(ready!(self.writer(cx))?).poll_shutdown(cx)
+            }
+        }
+    };
+}
+
+writes!(Wire);
+writes!(Socket);
+
+impl Stream for Socket {
+    fn adopted(self) -> io::Result<Self> {
+        Ok(Self(match self.0 {
+            State::Plain(stream) => State::Plain(stream.adopted()?),
+            State::Secured(mut secured) => {
+                let wire = secured.stream.get_mut().0;
+                wire.stream = wire.stream.take().map(Stream::adopted).transpose()?;
+                State::Secured(secured)
+            }
+            other => other,
+        }))
+    }
+
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<String>>> {
+        self.poll_ready(cx).map_ok(|()| match &self.0 {
+            State::Secured(secured) => secured.check.user.get(),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,171 @@
+//! Key stores and trust stores. The content of a file decides how it is read, as Java does between JKS and PKCS12.
+
+mod jks;
+mod pem;
+
+use crate::certificate::parse;
+use crate::{ascii, read_file};
+use highwater_core::security::ListenerSettings;
+use p12_keystore::Pkcs12Archive;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+/// The settings of one kind of store. Beside Java's names stand librdkafka's, which clients may use.
+pub(crate) struct Names {
+    texts: &'static [&'static str],
+    files: &'static [&'static str],
+    password: &'static str,
+    format: &'static str,
+}
+
+pub(crate) const KEYS: Names = Names {
+    texts: &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.pem", "ssl.certificate.pem"],
+    files: &["ssl.keystore.location", "ssl.key.location", "ssl.certificate.location"],
+    password: "ssl.keystore.password",
+    format: "ssl.keystore.type",
+};
+
+pub(crate) const TRUSTED: Names = Names {
+    texts: &["ssl.truststore.certificates", "ssl.ca.pem"],
+    files: &["ssl.truststore.location", "ssl.ca.location"],
+    password: "ssl.truststore.password",
+    format: "ssl.truststore.type",
+};
+
+/// A password with the name of its setting.
+#[derive(Clone, Copy)]
+struct Password<'a> {
+    setting: &'a str,
+    text: &'a str,
+}
+
+impl<'a> Password<'a> {
+    fn of(settings: ListenerSettings<'a>, name: &'a str) -> Self {
+        let (setting, text) = settings.find(name).unwrap_or((name, ""));
+        Self { setting, text }
+    }
+
+    fn refusal(self, what: &str) -> String {
+        match self.text.is_empty() {
+            true => format!("{what} has a password, and {} is not set", self.setting),
+            false => format!("the password in {} does not open {what}", self.setting),
+        }
+    }
+}
+
+/// What the settings of a store hold together.
+#[derive(Default)]
+pub(crate) struct Store {
+    /// The settings and files, for messages.
+    pub(crate) origin: String,
+    keys: Vec<PrivateKeyDer<'static>>,
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
+}
+
+impl Store {
+    /// `None` if no setting names one.
+    pub(crate) fn load(settings: ListenerSettings<'_>, names: &Names) -> Result<Option<Self>, String> {
+        let is_known = |format: &str| ["JKS", "PKCS12", "PEM"].contains(&&*format.to_uppercase());
+        if let Some((setting, format)) = settings.find(names.format).filter(|(_, format)| !is_known(format)) {
+            return Err(format!("{setting}={format}: the formats are JKS, PKCS12 and PEM"));
+        }
+        let of_store = Password::of(settings, names.password);
+        let of_key = (names.password == KEYS.password).then(|| Password::of(settings, "ssl.key.password"));
+        let all = names.texts.iter().chain(names.files).filter_map(|name| settings.find(name));
+        let mut sources = Vec::from_iter(all.filter(|(_, value)| !value.is_empty()));
+        // A listener's own store replaces the common one, even if one is a file and the other a text.
+        if sources.iter().any(|(setting, _)| setting.starts_with("listener.")) {
+            sources.retain(|(setting, _)| setting.starts_with("listener."));
+        }
+        let (mut store, mut origins) = (Self::default(), Vec::new());
+        for (setting, value) in sources {
+            let (origin, bytes) = match setting.ends_with(".location") {
+                true if value.contains(pem::BEGIN) => {
+                    return Err(format!(
+                        "{setting} takes the name of a file; {} takes PEM text",
+                        names.texts[0]
+                    ));
+                }
+                true => (format!("{setting}={value}"), read_file(value)),
+                false => (setting.to_owned(), Ok(value.into())),
+            };
+            bytes
+                .and_then(|bytes| store.read(&bytes, of_store, of_key))
+                .map_err(|why| format!("{origin}: {why}"))?;
+            origins.push(origin);
+        }
+        store.origin = origins.join(", ");
+        if !origins.is_empty() && store.certificates.is_empty() {
+            return Err(format!("{}: there is no certificate in it", store.origin));
+        }
+        Ok(Some(store).filter(|_| !origins.is_empty()))
+    }
+
+    /// Without `of_key`, private keys are passed over.
+    fn read(
+        &mut self,
+        bytes: &[u8],
+        of_store: Password<'_>,
+        of_key: Option<Password<'_>>,
+    ) -> Result<(), String> {
+        const DER_SEQUENCE: u8 = 0x30;
+        let text = ascii(bytes);
+        if bytes.starts_with(&jks::MAGIC) {
+            jks::read(self, bytes, of_store, of_key)?;
+        } else if text.contains(pem::BEGIN) {
+            pem::read(self, &text, of_key)?;
+        } else if parse(bytes).is_ok() {
+            self.certificates.push(bytes.to_vec().into());
+        } else if bytes.starts_with(&[DER_SEQUENCE]) {
+            self.read_pkcs12(bytes, of_store.text).map_err(|error| match error {
+                p12_keystore::error::Error::MacError(_) => of_store.refusal("the store"),
+                error => format!("it cannot be read as PKCS12: {error}"),
+            })?;
+        } else {
+            return Err("it is neither PEM, PKCS12 nor JKS".to_owned());
+        }
+        self.certificates.iter().try_for_each(|certificate| parse(certificate).map(drop))
+    }
+
+    fn read_pkcs12(&mut self, bytes: &[u8], password: &str) -> p12_keystore::Result<()> {
+        let archive = Pkcs12Archive::from_pkcs12(bytes, password)?;
+        self.keys
+            .extend(archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())));
+        self.certificates.extend(archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()));
+        Ok(())
+    }
+
+    /// The private key with its certificate and that one's issuers, in whichever order the store has them.
+    pub(crate) fn identity(&self) -> Result<CertifiedKey, String> {
+        let key = match &self.keys[..] {
+            [key] => any_supported_type(key).map_err(
+                |_| "the private key is none of RSA (2048 to 4096 bits), ECDSA (P-256, P-384) and Ed25519",
+            )?,
+            [] => return Err("there is no private key in it".to_owned()),
+            keys => {
+                return Err(format!(
+                    "it has {} private keys: leave only the one for this listener or client",
+                    keys.len()
+                ));
+            }
+        };
+        let mut rest =
+            Vec::from_iter(self.certificates.iter().filter_map(|der| Some((der, parse(der).ok()?))));
+        // A renewed certificate may lie beside the old one.
+        rest.sort_by_key(|(_, parsed)| !parsed.validity().is_valid());
+        let mut next =
+            rest.iter().position(|(_, parsed)| key.public_key().as_deref() == Some(parsed.public_key().raw));
+        let mut chain = Vec::new();
+        while let Some((der, last)) = next.map(|at| rest.remove(at)) {
+            chain.push(der.clone());
+            next = rest
+                .iter()
+                .position(|(_, other)| other.subject() == last.issuer() && last.subject() != last.issuer());
+        }
+        if chain.is_empty() {
+            return Err("no certificate in it belongs to the private key".to_owned());
+        }
+        Ok(CertifiedKey::new(chain, key))
+    }
+}

@@ -1,0 +1,64 @@
+//! PEM text. In a `.properties` file it has lost its line ends, so strict readers do not take it.
+
+use super::{Password, Store};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustls::pki_types::PrivateKeyDer;
+use yasna::models::ObjectIdentifier;
+use yasna::{Tag, construct_der};
+
+pub(super) const BEGIN: &str = "-----BEGIN";
+
+pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) -> Result<(), String> {
+    for block in text.split(BEGIN).skip(1) {
+        let parts = block.split_once("-----END").and_then(|(block, _)| block.split_once("-----"));
+        let (label, body) = parts
+            .ok_or("a PEM block has no end; in a .properties file, each line but the last ends with \\")?;
+        let der = || {
+            let digits: String = body.replace("\\n", "").split_whitespace().collect();
+            BASE64_STANDARD.decode(digits).map_err(|_| "a PEM block is damaged: it is not base64")
+        };
+        match (String::from_iter(label.split_whitespace()).as_str(), of_key) {
+            ("CERTIFICATE" | "X509CERTIFICATE", _) => store.certificates.push(der()?.into()),
+            (_, Some(_)) if body.contains("DEK-Info") => {
+                return Err(
+                    "the private key has OpenSSL's old encryption: convert it with `openssl pkcs8 -topk8`"
+                        .to_owned(),
+                );
+            }
+            ("PRIVATEKEY" | "RSAPRIVATEKEY" | "ECPRIVATEKEY", Some(_)) => {
+                store.keys.push(PrivateKeyDer::try_from(der()?)?);
+            }
+            ("ENCRYPTEDPRIVATEKEY", Some(password)) => {
+                store.read_pkcs12(&archive_of(&der()?), password.text).map_err(|error| match error {
+                    p12_keystore::error::Error::UnsupportedEncryptionScheme => {
+                        "the private key has an unknown encryption: convert it with `openssl pkcs8 -topk8`"
+                            .to_owned()
+                    }
+                    _ => password.refusal("the private key"),
+                })?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A PKCS12 archive around an encrypted key (RFC 7292). Its reader has both the encryption of OpenSSL and the older one of Java.
+fn archive_of(key: &[u8]) -> Vec<u8> {
+    const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
+    const SHROUDED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];
+    const VERSION: u8 = 3;
+    let sequence = |items: &[Vec<u8>]| {
+        construct_der(|out| {
+            out.write_sequence(|out| items.iter().for_each(|item| out.next().write_der(item)));
+        })
+    };
+    let typed = |oid, content: &[u8]| {
+        sequence(&[
+            construct_der(|out| out.write_oid(&ObjectIdentifier::from_slice(oid))),
+            construct_der(|out| out.write_tagged(Tag::context(0), |out| out.write_der(content))),
+        ])
+    };
+    let data = |only| typed(DATA, &construct_der(|out| out.write_bytes(&sequence(&[only]))));
+    sequence(&[construct_der(|out| out.write_u8(VERSION)), data(data(typed(SHROUDED_KEY_BAG, key)))])
+}

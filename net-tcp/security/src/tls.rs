@@ -1,0 +1,289 @@
+//! From the settings `ssl.*` to what a handshake needs.
+
+use crate::certificate::{date, parse, title, untimely};
+use crate::check::{Check, check_host};
+use crate::mapping::MappingRules;
+use crate::store::{KEYS, Store, TRUSTED};
+use highwater_core::config::list;
+use highwater_core::security::{ListenerSettings, Secret};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+const CHECKED: &str = "loading has checked that a cipher fits a version";
+
+/// Whose certificates count as those of nodes, beside those with the node's own subject. Clients may have the same issuer.
+#[derive(Clone, Debug, Default)]
+pub struct Nodes {
+    /// `super.users`
+    pub principals: Vec<String>,
+    /// The hosts of the controllers.
+    pub hosts: Vec<String>,
+}
+
+/// Who speaks TLS.
+#[derive(Clone, Debug)]
+pub enum Role {
+    /// A client, with a certificate or without.
+    Client,
+    /// A listener for clients, or the admin port.
+    Listener,
+    /// A node towards other nodes, in both directions.
+    Node(Nodes),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientAuth {
+    None,
+    Requested,
+    Required,
+}
+
+impl ClientAuth {
+    fn of(settings: ListenerSettings<'_>, role: &Role) -> Self {
+        // The common setting is for SSL listeners alone (KIP-684).
+        let is_ssl = settings.protocol().has_tls && !settings.protocol().has_sasl;
+        match (
+            role,
+            settings.find("ssl.client.auth").filter(|(name, _)| is_ssl || name.starts_with("listener.")),
+        ) {
+            (Role::Node(_), _) | (Role::Listener, Some((_, "required"))) => Self::Required,
+            (Role::Listener, Some((_, "requested"))) => Self::Requested,
+            _ => Self::None,
+        }
+    }
+}
+
+/// Keys, trust and ciphers, as they were at one moment.
+#[derive(Clone, Debug)]
+pub struct Tls {
+    pub(crate) role: Role,
+    /// The key with its certificates, and where they came from.
+    identity: Option<(Arc<CertifiedKey>, String)>,
+    pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) trusted: Vec<CertificateDer<'static>>,
+    pub(crate) trust_origin: String,
+    pub(crate) provider: Arc<CryptoProvider>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    pub(crate) client_auth: ClientAuth,
+    pub(crate) checks_host: bool,
+    pub(crate) rules: MappingRules,
+}
+
+impl Tls {
+    /// Reads the stores. An error names the setting and the file.
+    pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Arc<Self>, String> {
+        let identity = Store::load(settings, &KEYS)?.map(identity).transpose()?;
+        if identity.is_none() && !matches!(role, Role::Client) {
+            return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
+        }
+        let client_auth = ClientAuth::of(settings, &role);
+        let (trusted, trust_origin) = match Store::load(settings, &TRUSTED)? {
+            Some(store) => (store.certificates, store.origin),
+            None if matches!(role, Role::Client) => (
+                rustls_native_certs::load_native_certs().certs,
+                "the system's trust store (ssl.truststore.location names another)".to_owned(),
+            ),
+            None if client_auth == ClientAuth::None => Default::default(),
+            None => {
+                return Err("set ssl.truststore.location: it says whose certificates are accepted".to_owned());
+            }
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        let versions = versions(settings)?;
+        let rules = MappingRules::parse(settings.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
+        let tls = Arc::new(Self {
+            role,
+            identity,
+            roots: Arc::new(roots),
+            trusted,
+            trust_origin,
+            provider: Arc::new(provider(settings, &versions)?),
+            versions,
+            client_auth,
+            checks_host: settings
+                .text("ssl.endpoint.identification.algorithm")
+                .is_some_and(|name| name != "none"),
+            rules: rules.map_err(|why| format!("ssl.principal.mapping.rules: {why}"))?,
+        });
+        if let Role::Node(_) = tls.role {
+            tls.check_own()?;
+        }
+        Ok(tls)
+    }
+
+    pub(crate) fn own(&self) -> Option<&CertificateDer<'static>> {
+        self.identity.as_ref()?.0.cert.first()
+    }
+
+    /// Judges the own certificate as somebody with the same trust store would.
+    fn check_own(self: &Arc<Self>) -> Result<(), String> {
+        let Some((key, origin)) = self.identity.as_ref().filter(|_| !self.trusted.is_empty()) else {
+            return Ok(());
+        };
+        let (check, now, own, issuers) =
+            (Check::new(self, false), UnixTime::now(), &key.cert[0], &key.cert[1..]);
+        let refused = |error| format!("{origin}: {}", check.words(&error));
+        check
+            .verify_server_cert(own, issuers, &ServerName::from(Ipv4Addr::LOCALHOST), &[], now)
+            .map_err(refused)?;
+        if let Role::Node(_) = self.role {
+            check.verify_client_cert(own, issuers, now).map_err(refused)?;
+        }
+        Ok(())
+    }
+
+    /// Why somebody who connects to this host may refuse the certificate. Their trust may differ from ours, so it is no error.
+    pub fn doubt(self: &Arc<Self>, host: &str) -> Option<String> {
+        let (own, (_, origin)) = self.own().zip(self.identity.as_ref())?;
+        let wrong_host = |error| {
+            format!("{origin}: the certificate {} does not fit: {}", title(own), self.reason(own, &error))
+        };
+        self.check_own().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
+    }
+
+    /// A client that trusts this certificate alone, and shows it, too: for a check of the node from its own machine.
+    pub fn mirror(&self) -> Arc<Self> {
+        let trusted = Vec::from_iter(self.own().cloned());
+        Arc::new(Self {
+            role: Role::Client,
+            roots: Arc::new(RootCertStore::empty()),
+            trusted,
+            trust_origin: "the node's key store".to_owned(),
+            ..self.clone()
+        })
+    }
+
+    /// The own certificate in words, and the second since 1970 at which it expires.
+    pub fn certificate(&self) -> Option<(String, i64)> {
+        let expires = parse(self.own()?).ok()?.validity().not_after;
+        Some((format!("{}, valid until {}", title(self.own()?), date(expires)), expires.timestamp()))
+    }
+
+    fn resolver(&self) -> Option<Arc<SingleCertAndKey>> {
+        self.identity.as_ref().map(|(key, _)| Arc::new(key.clone().into()))
+    }
+
+    /// No session is resumed, so each connection meets the present trust store.
+    pub(crate) fn server_config(&self, check: Arc<Check>) -> Arc<ServerConfig> {
+        let builder = ServerConfig::builder_with_provider(self.provider.clone())
+            .with_protocol_versions(&self.versions)
+            .expect(CHECKED);
+        let mut config = builder
+            .with_client_cert_verifier(check)
+            .with_cert_resolver(self.resolver().expect("only clients lack a key"));
+        config.ignore_client_order = true;
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        Arc::new(config)
+    }
+
+    pub(crate) fn client_config(&self, check: Arc<Check>) -> Arc<ClientConfig> {
+        let builder = ClientConfig::builder_with_provider(self.provider.clone())
+            .with_protocol_versions(&self.versions)
+            .expect(CHECKED);
+        let builder = builder.dangerous().with_custom_certificate_verifier(check);
+        Arc::new(match self.resolver() {
+            Some(resolver) => builder.with_client_cert_resolver(resolver),
+            None => builder.with_no_client_auth(),
+        })
+    }
+}
+
+fn identity(store: Store) -> Result<(Arc<CertifiedKey>, String), String> {
+    let key = store.identity().map_err(|why| format!("{}: {why}", store.origin))?;
+    match untimely(&parse(&key.cert[0])?) {
+        Some(why) => {
+            Err(format!("{}: the certificate {} cannot be used: {why}", store.origin, title(&key.cert[0])))
+        }
+        None => Ok((Arc::new(key), store.origin)),
+    }
+}
+
+fn versions(settings: ListenerSettings<'_>) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    let enabled = settings.text("ssl.enabled.protocols");
+    let is_enabled =
+        |name| enabled.is_none_or(|enabled| list(enabled).any(|word| word.eq_ignore_ascii_case(name)));
+    let versions = Vec::from_iter(
+        [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)]
+            .into_iter()
+            .filter_map(|(name, version)| is_enabled(name).then_some(version)),
+    );
+    if versions.is_empty() {
+        Err("ssl.enabled.protocols has neither TLSv1.2 nor TLSv1.3".to_owned())
+    } else {
+        Ok(versions)
+    }
+}
+
+fn provider(
+    settings: ListenerSettings<'_>,
+    versions: &[&SupportedProtocolVersion],
+) -> Result<CryptoProvider, String> {
+    let name =
+        |suite: &SupportedCipherSuite| suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
+    let mut provider = crate::cryptography();
+    let suites = &mut provider.cipher_suites;
+    suites.retain(|suite| versions.contains(&suite.version()));
+    // The cheapest where processors have AES.
+    suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
+    if let Some(wanted) = settings.text("ssl.cipher.suites") {
+        let known = std::mem::take(suites);
+        suites.extend(list(wanted).filter_map(|word| known.iter().find(|suite| name(suite) == word)));
+        if suites.is_empty() {
+            return Err(format!(
+                "ssl.cipher.suites has none of {}",
+                Vec::from_iter(known.iter().map(name)).join(", ")
+            ));
+        }
+    }
+    Ok(provider)
+}
+
+/// A [`Tls`] that follows its files and settings. Connections keep the one with which they began.
+#[derive(Debug)]
+pub struct Renewable(Mutex<(Arc<Tls>, Vec<Option<Secret>>)>);
+
+impl Renewable {
+    /// As [`Tls::load`].
+    pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Self, String> {
+        let sources = sources(settings);
+        Ok(Self(Mutex::new((Tls::load(settings, role)?, sources))))
+    }
+
+    /// What a new connection uses.
+    pub fn current(&self) -> Arc<Tls> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    /// Loads again if anything has changed, and says whether it has. After an error the old keys stay. Blocks.
+    pub fn renew(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
+        let sources = sources(settings);
+        if self.0.lock().unwrap_or_else(PoisonError::into_inner).1 == sources {
+            return Ok(false);
+        }
+        let renewed = Tls::load(settings, self.current().role.clone())?;
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (renewed, sources);
+        Ok(true)
+    }
+}
+
+/// All that a load depends on. Contents are compared, because copies and links may keep the time of a file.
+fn sources(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
+    let names = highwater_core::config::BROKER
+        .definitions()
+        .map(|definition| definition.name)
+        .filter(|name| name.starts_with("ssl."));
+    let source = |name: &str| match settings.text(name)? {
+        path if name.ends_with(".location") => Some(Secret(crate::read_file(path).unwrap_or_default())),
+        text => Some(text.into()),
+    };
+    names.map(source).collect()
+}

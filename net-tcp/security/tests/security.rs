@@ -1,0 +1,190 @@
+//! Stores that OpenSSL and keytool have made, handshakes that fail, and tokens.
+
+use highwater_client::Stream;
+use highwater_core::config::ConfigMap;
+use highwater_core::security::ListenerSettings;
+use highwater_core::security::sasl::BearerValidator;
+use highwater_core::time::Timestamp;
+use highwater_security::{Authority, Jwks, Nodes, Role, Socket, Tls};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const ADA: &str = r"1.2.840.113549.1.9.1=#16056140622e63,CN=ada,O=Riders\, Ltd,C=UK";
+
+fn settings(pairs: &[(&str, &str)]) -> ConfigMap {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn load(store: &str, role: Role, more: &[(&str, &str)]) -> Result<Arc<Tls>, String> {
+    let path = std::path::Path::new("tests/files").join(store).display().to_string();
+    let mut all = settings(&[
+        ("ssl.keystore.location", if store.is_empty() { "" } else { &path }),
+        ("ssl.keystore.password", "of-store"),
+        ("ssl.key.password", "of-key"),
+        ("ssl.truststore.location", "tests/files/trust.jks"),
+        ("ssl.client.auth", "required"),
+    ]);
+    all.extend(settings(more));
+    Tls::load(ListenerSettings::fixed(&all, "SSL"), role)
+}
+
+/// What the server says of the client, and what the client says.
+async fn meet(server: &Arc<Tls>, client: &Arc<Tls>, host: &str) -> (String, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let long = Vec::from_iter((0..1_000_000_u32).map(|n| (n % 251) as u8));
+    let serving = async {
+        let mut socket = Socket::accept(server.clone(), listener.accept().await?.0);
+        let user = std::future::poll_fn(|cx| socket.poll_handshake(cx)).await?;
+        socket.write_all(&long).await?;
+        socket.flush().await.map(|()| user.unwrap_or_default())
+    };
+    let calling = async {
+        let mut read = Vec::new();
+        Socket::connect(client, Some(host), stream).await?.read_to_end(&mut read).await?;
+        Ok(if read == long { "served" } else { "cut off" }.to_owned())
+    };
+    let words = |result: std::io::Result<String>| result.unwrap_or_else(|error| error.to_string());
+    let (served, called) = tokio::join!(serving, calling);
+    (words(served), words(called))
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
+}
+
+#[tokio::test]
+async fn every_kind_of_store_serves_on_both_sides() {
+    for (store, version) in [
+        ("keys.jks", "TLSv1.2"),
+        ("keys.p12", "TLSv1.3"),
+        ("legacy.p12", ""),
+        ("aes.pem", ""),
+        ("des.pem", ""),
+    ] {
+        let tls = load(store, Role::Listener, &[("ssl.enabled.protocols", version)]).unwrap();
+        assert_eq!(meet(&tls, &tls, "localhost").await, (ADA.to_owned(), "served".to_owned()), "{store}");
+    }
+}
+
+#[test]
+fn pem_is_read_without_line_ends_and_as_windows_saves_it() {
+    let text = include_str!("files/des.pem");
+    load("", Role::Listener, &[("ssl.keystore.key", &text.replace('\n', ""))]).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        Vec::from_iter(
+            format!("\u{feff}{text}").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes),
+        ),
+    )
+    .unwrap();
+    load(file.path().to_str().unwrap(), Role::Listener, &[]).unwrap();
+}
+
+#[test]
+fn a_store_that_cannot_be_used_is_named_with_its_setting() {
+    for (store, setting) in [
+        ("keys.jks", "ssl.keystore.password"),
+        ("keys.jks", "ssl.key.password"),
+        ("keys.p12", "ssl.keystore.password"),
+        ("aes.pem", "ssl.key.password"),
+    ] {
+        let why = load(store, Role::Listener, &[(setting, "hunter2")]).unwrap_err();
+        has(&why, &["ssl.keystore.location=", store, setting]);
+        assert!(!why.contains("hunter2"));
+    }
+    has(&load("trust.jks", Role::Listener, &[]).unwrap_err(), &["no private key"]);
+    has(&load("jwks.json", Role::Listener, &[]).unwrap_err(), &["neither PEM"]);
+    has(
+        &load("without-middle.pem", Role::Node(Nodes::default()), &[]).unwrap_err(),
+        &["without-middle.pem", "intermediate"],
+    );
+    let (file, whole) = (tempfile::NamedTempFile::new().unwrap(), include_bytes!("files/keys.jks"));
+    for length in (0..whole.len()).step_by(7) {
+        std::fs::write(&file, &whole[..length]).unwrap();
+        load(file.path().to_str().unwrap(), Role::Listener, &[]).unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn both_sides_name_a_refused_certificate_and_the_reason() {
+    let [good, short] =
+        ["keys.jks", "without-middle.pem"].map(|store| load(store, Role::Listener, &[]).unwrap());
+    for (server, client, host, why) in [
+        (&good, &short, "localhost", "intermediate"),
+        (&short, &good, "localhost", "intermediate"),
+        (&good, &good, "elsewhere", "host"),
+    ] {
+        let (served, called) = meet(server, client, host).await;
+        has(&served, &["CN=ada", "CN=middle", why]);
+        has(&called, &["CN=ada", "CN=middle", why]);
+    }
+    let (served, called) = meet(&good, &load("", Role::Client, &[]).unwrap(), "localhost").await;
+    has(&(served + &called), &["no certificate", "ssl.keystore.location"]);
+}
+
+#[tokio::test]
+async fn a_certificate_counts_only_in_its_time_and_a_client_is_no_node() {
+    let now = SystemTime::now();
+    let (root, key) = Authority::create(now - DAY..now + DAY).unwrap();
+    let issued = |name: &str, host: &str, valid, role| {
+        let pem = Authority::open(&root, &key).unwrap().issue(name, &[host.to_owned()], valid).unwrap();
+        load("", role, &[("ssl.keystore.key", &pem), ("ssl.truststore.certificates", &root)])
+    };
+    has(
+        &issued("a", "a", now - DAY * 2..now - DAY, Role::Listener).unwrap_err(),
+        &["ssl.keystore.key", "CN=a", "expired at"],
+    );
+    has(&issued("a", "a", now + DAY..now + DAY * 2, Role::Listener).unwrap_err(), &["not valid before"]);
+    let nodes = Nodes { principals: vec!["User:CN=listed".to_owned()], hosts: vec!["voter".to_owned()] };
+    let node = issued("node", "localhost", now - DAY..now + DAY, Role::Node(nodes)).unwrap();
+    for (name, host, said) in [
+        ("node", "a", "served"),
+        ("listed", "a", "served"),
+        ("b", "voter", "served"),
+        ("b", "a", "does not accept the name"),
+    ] {
+        has(
+            &meet(&node, &issued(name, host, now - DAY..now + DAY, Role::Client).unwrap(), "localhost")
+                .await
+                .1,
+            &[said],
+        );
+    }
+}
+
+#[test]
+fn a_token_needs_signature_issuer_audience_and_time() {
+    let judge = |token: &str, issuer, audience, seconds: i64| {
+        let all = settings(&[
+            ("sasl.oauthbearer.jwks.endpoint.url", "file:tests/files/jwks.json"),
+            ("sasl.oauthbearer.expected.issuer", issuer),
+            ("sasl.oauthbearer.expected.audience", audience),
+        ]);
+        Jwks::load(ListenerSettings::fixed(&all, "")).unwrap().validate(token, Timestamp(seconds * 1000))
+    };
+    let token = include_str!("files/token.jwt").trim();
+    assert_eq!(judge(token, "us", "other,kafka", 990), Ok(("ada".to_owned(), Timestamp(5_000_000_030_000))));
+    for (issuer, audience, seconds, why) in [
+        ("them", "kafka", 2000, "issuer"),
+        ("us", "other", 2000, "audience"),
+        ("", "", 2000, "audience"),
+        ("us", "kafka", 900, "not valid yet"),
+        ("us", "kafka", 5_000_000_030, "expired"),
+    ] {
+        has(&judge(token, issuer, audience, seconds).unwrap_err(), &[why]);
+    }
+    // Other headers, with the algorithms none, HS256 and RS256.
+    for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJIUzI1NiJ9", "eyJhbGciOiJSUzI1NiJ9"] {
+        has(
+            &judge(&format!("{header}.{}", token.split_once('.').unwrap().1), "us", "kafka", 2000)
+                .unwrap_err(),
+            &["sign"],
+        );
+    }
+}
