@@ -63,9 +63,9 @@ impl Broker {
     }
 
     /// Lets clients in on another listener.
-    pub fn also_serve<L: Listen>(&mut self, name: &'static str, listener: L) {
-        let server = self.server.clone();
-        self.accepting.push(tokio::spawn(async move { server.serve(name, listener).await }));
+    pub fn also_serve<L: Listen>(&mut self, name: &str, listener: L) {
+        let (server, name) = (self.server.clone(), name.to_owned());
+        self.accepting.push(tokio::spawn(async move { server.serve(&name, listener).await }));
     }
 
     /// The node.

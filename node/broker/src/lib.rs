@@ -14,6 +14,7 @@ pub mod replicas;
 pub mod replication;
 pub mod requests;
 pub mod runtime;
+pub mod security;
 pub mod share;
 pub mod start;
 pub mod storage;

@@ -23,6 +23,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
+use crate::security::Gate;
 use crate::share::Shares;
 use crate::start::founding::{Foundation, new_cluster_id};
 use crate::storage::disk::Disk;
@@ -66,6 +67,7 @@ pub struct Node {
     shares: Arc<Shares>,
     creations: Arc<Creations>,
     throttles: Arc<Throttles>,
+    gate: Arc<Gate>,
     counters: Arc<Counters>,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
@@ -172,6 +174,7 @@ impl Node {
                 ),
                 fetches: FetchHub::new(sessions, seed),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
+                gate: Gate::new(view.clone(), counters.clone()),
                 random: AtomicU64::new(seed),
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
@@ -334,7 +337,13 @@ impl Node {
 
     /// Whether every node of the cluster knows share groups.
     pub(crate) fn serves_share_groups(&self) -> bool {
-        self.image().level(crate::start::features::SHARE_VERSION) > 0
+        self.may_have(crate::start::features::SHARE_VERSION)
+    }
+
+    /// Whether a feature is on, or the metadata are too old to say that it is off. A refusal would end a client for good.
+    pub(crate) fn may_have(&self, feature: &str) -> bool {
+        let is_informed = self.gate.is_informed();
+        self.image().level(feature) > 0 || !(is_informed || self.controller.is_active())
     }
 
     /// Topics that are being created for whoever asked for them.
@@ -350,6 +359,11 @@ impl Node {
     /// The controller.
     pub const fn controller(&self) -> &Arc<ControllerCell> {
         &self.controller
+    }
+
+    /// Logins and ACLs.
+    pub const fn gate(&self) -> &Arc<Gate> {
+        &self.gate
     }
 
     /// Client quotas.

@@ -35,6 +35,11 @@ pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<Refusal> {
             (request.resources.len(), DESCRIBED_MAX, "ask for the settings of", "resources")
         }
         RequestBody::AlterClientQuotas(request) => (request.entries.len(), CHANGES_MAX, "change", "quotas"),
+        RequestBody::CreateAcls(request) => (request.creations.len(), CHANGES_MAX, "create", "rules"),
+        RequestBody::DeleteAcls(request) => (request.filters.len(), CHANGES_MAX, "have", "filters"),
+        RequestBody::AlterUserScramCredentials(request) => {
+            (request.deletions.len() + request.upsertions.len(), CHANGES_MAX, "change", "passwords")
+        }
         _ => return None,
     };
     (count > most).then(|| {

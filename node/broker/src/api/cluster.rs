@@ -2,9 +2,10 @@
 //! (57): what all of them can do.
 
 use super::Call;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::doors::Operation::Alter;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{Plan, answer_cluster};
+use highwater_core::security::Resource;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeClusterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
@@ -12,16 +13,18 @@ use highwater_protocol::messages::{
 
 /// Serves DescribeCluster.
 pub(super) fn describe(call: Call<'_>, request: &DescribeClusterRequest) {
-    let metadata = call.cluster(Describe).metadata();
+    let metadata = call.metadata();
     let image = metadata.image();
-    let response = answer_cluster(&image, metadata.asker(call.listener()), request);
+    let mut response = answer_cluster(&image, metadata.asker(call.listener()), request);
+    call.broker.narrow(&mut response.cluster_authorized_operations, Resource::CLUSTER);
     call.responder.send(&response);
 }
 
 /// Serves UnregisterBroker.
 pub(super) fn unregister_broker(call: Call<'_>, request: &UnregisterBrokerRequest) {
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
     let id = BrokerId(request.broker_id);
-    call.cluster(Alter).metadata().plan(call.responder, |controller, context| {
+    cluster.metadata().plan(call.responder, |controller, context| {
         let Plan { records, response } = controller.plan_unregister_broker(context, id);
         let unknown = |_| UnregisterBrokerResponse {
             error_code: ErrorCode::BrokerIdNotRegistered,
@@ -34,13 +37,12 @@ pub(super) fn unregister_broker(call: Call<'_>, request: &UnregisterBrokerReques
 
 /// Serves UpdateFeatures.
 pub(super) fn update_features(call: Call<'_>, mut request: UpdateFeaturesRequest) {
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
     if call.responder.version() == 0 {
         // Version 0 says it with a flag of its own; 1 is an upgrade, 3 an unsafe downgrade.
         for update in &mut request.feature_updates {
             update.upgrade_type = if update.allow_downgrade { 3 } else { 1 };
         }
     }
-    call.cluster(Alter)
-        .metadata()
-        .plan(call.responder, |controller, _| controller.plan_update_features(&request));
+    cluster.metadata().plan(call.responder, |controller, _| controller.plan_update_features(&request));
 }

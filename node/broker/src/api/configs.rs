@@ -1,38 +1,106 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44), ListConfigResources (74).
 
 use super::Call;
-use crate::api::doors::Operation::{AlterConfigs, DescribeConfigs};
+use crate::api::doors::Operation::{AlterConfigs, DescribeConfigs, Write};
+use crate::api::doors::{Access, lacks};
 use highwater_core::config::ConfigMap;
-use highwater_core::metadata::{answer_config_resources, answer_configs};
+use highwater_core::metadata::{answer_config_resources, answer_configs, resource_type};
+use highwater_core::security::Resource;
 use highwater_protocol::messages::{
-    AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    AlterConfigsRequest, AlterConfigsResourceResponse, DescribeConfigsRequest, DescribeConfigsResult,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
+
+/// What ACLs call the owner of settings.
+const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
+    match resource_type {
+        resource_type::TOPIC => Resource::topic(name),
+        resource_type::GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    }
+}
+
+/// Who names a topic for dead letters has the broker write there, and so needs the right to write there.
+fn check_change<'a>(
+    broker: &Access,
+    resource_type: i8,
+    name: &'a str,
+    settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<(), AlterConfigsResourceResponse> {
+    let targets = settings
+        .filter(|(setting, _)| *setting == "errors.deadletterqueue.topic.name")
+        .filter_map(|(_, topic)| topic);
+    let writes =
+        targets.map(str::trim).filter(|topic| !topic.is_empty()).map(|topic| (Write, Resource::topic(topic)));
+    [(AlterConfigs, protected(resource_type, name))].into_iter().chain(writes).try_for_each(
+        |(operation, resource)| {
+            broker.check(operation, resource).map_err(|error_code| AlterConfigsResourceResponse {
+                error_code,
+                error_message: Some(lacks(operation, &resource.to_string())),
+                resource_type,
+                resource_name: name.to_owned(),
+            })
+        },
+    )
+}
 
 /// Serves DescribeConfigs: every setting with its source, synonyms and documentation.
 pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
-    let metadata = call.topics(DescribeConfigs);
+    let metadata = call.metadata();
     let image = metadata.image();
     let asker = metadata.asker(call.listener());
-    let response = answer_configs(&image, asker, &ConfigMap::new(), &request);
+    let mut response = answer_configs(&image, asker, &ConfigMap::new(), &request);
+    for result in &mut response.results {
+        let resource = protected(result.resource_type, &result.resource_name);
+        if let Err(error_code) = call.broker.check(DescribeConfigs, resource) {
+            let error_message = Some(lacks(DescribeConfigs, &resource.to_string()));
+            *result = DescribeConfigsResult {
+                error_code,
+                error_message,
+                configs: Vec::new(),
+                ..std::mem::take(result)
+            };
+        }
+    }
     call.responder.send(&response);
 }
 
 /// Serves AlterConfigs: replaces all settings of a resource.
-pub(super) fn alter(call: Call<'_>, request: AlterConfigsRequest) {
-    call.topics(AlterConfigs)
-        .plan(call.responder, |controller, context| controller.plan_alter_configs(context, &request));
+pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
+    let mut denied = Vec::new();
+    request.resources.retain(|resource| {
+        let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
+        check_change(call.broker, resource.resource_type, &resource.resource_name, settings)
+            .map_err(|refusal| denied.push(refusal))
+            .is_ok()
+    });
+    call.metadata().plan(call.responder, |controller, context| {
+        let mut plan = controller.plan_alter_configs(context, &request);
+        plan.response.responses.extend(denied);
+        plan
+    });
 }
 
 /// Serves IncrementalAlterConfigs: changes single settings (KIP-339).
-pub(super) fn alter_incrementally(call: Call<'_>, request: IncrementalAlterConfigsRequest) {
-    call.topics(AlterConfigs).plan(call.responder, |controller, context| {
-        controller.plan_incremental_alter_configs(context, &request)
+pub(super) fn alter_incrementally(call: Call<'_>, mut request: IncrementalAlterConfigsRequest) {
+    let mut denied = Vec::new();
+    request.resources.retain(|resource| {
+        let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
+        check_change(call.broker, resource.resource_type, &resource.resource_name, settings)
+            .map_err(|refusal| denied.push(refusal))
+            .is_ok()
+    });
+    call.metadata().plan(call.responder, |controller, context| {
+        let mut plan = controller.plan_incremental_alter_configs(context, &request);
+        plan.response.responses.extend(denied);
+        plan
     });
 }
 
 /// Serves ListConfigResources (KIP-1142).
 pub(super) fn list_resources(call: Call<'_>, request: &ListConfigResourcesRequest) {
-    let image = call.cluster(DescribeConfigs).metadata().image();
+    let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
+    let image = cluster.metadata().image();
     let response = answer_config_resources(&image, request, call.responder.version());
     call.responder.send(&response);
 }

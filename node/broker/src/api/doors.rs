@@ -1,7 +1,8 @@
 //! The doors between a handler and the node. A handler names what it does to what, and gets that much.
 //!
-//! Every door lets everybody pass today. An authorizer belongs here: the node is private to this module, so no handler reaches a
-//! partition, the metadata or a group in another way. `HIGHWATER_LOG=highwater_broker::api::doors=trace` logs each passage.
+//! The ACLs are checked here. The node is private to this module, so no handler reaches a partition, a group or the cluster in
+//! another way. A handler that takes the metadata checks each topic that it names. `HIGHWATER_LOG=highwater_broker::api::doors=trace`
+//! logs each check.
 
 use super::log_dir;
 use super::{Call, Responder};
@@ -15,13 +16,15 @@ use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
+use crate::security::Rights;
 use crate::share::Shares;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
-use highwater_core::coordinator::registry::{CoordinatorTopic, TopicSettings};
+use highwater_core::coordinator::registry::{CoordinatorTopic, TopicSettings, key_type};
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
+use highwater_core::security::{Resource, ResourceType, TokenSettings};
 use highwater_core::share::{Left, Undone};
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use highwater_protocol::topics::TopicRef;
@@ -29,36 +32,83 @@ use highwater_protocol::{ApiKey, ErrorCode, Features, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a request does, by the names of Kafka's ACLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    ClusterAction,
-    DescribeConfigs,
-    AlterConfigs,
-    IdempotentWrite,
-}
+pub(crate) use highwater_core::security::Operation;
 
 /// One request's access to the broker. A request that waits keeps a clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     node: Arc<Node>,
     request: ApiKey,
+    rights: Option<Arc<Rights>>,
 }
 
 impl Access {
-    pub(super) const fn new(node: Arc<Node>, request: ApiKey) -> Self {
-        Self { node, request }
+    pub(super) const fn new(node: Arc<Node>, request: ApiKey, rights: Option<Arc<Rights>>) -> Self {
+        Self { node, request, rights }
     }
 
-    fn pass(&self, door: &str, operation: Operation) -> &Node {
-        tracing::trace!("{} passes {door}:{operation:?}", self.request.name());
-        &self.node
+    /// Whether any ACL applies to the client.
+    pub(super) const fn is_restricted(&self) -> bool {
+        self.rights.is_some()
+    }
+
+    /// Whether the client has a right. For what it has not asked for by name: a no is not reported.
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.rights.as_ref().is_none_or(|rights| {
+            tracing::trace!("{} needs {}:{}", self.request.name(), resource.0.word(), operation.word());
+            rights.allow(operation, resource)
+        })
+    }
+
+    /// The same for what it has asked for.
+    pub(super) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
+            return Ok(());
+        };
+        rights.report(self.request, operation, resource);
+        Err(resource.0.refusal())
+    }
+
+    /// As [`Access::check`]. An id that the metadata do not have yet is unknown, whatever comes a moment later.
+    pub(super) fn check_topic(&self, operation: Operation, topic: TopicRef<'_>) -> Result<(), ErrorCode> {
+        match topic {
+            _ if !self.is_restricted() => Ok(()),
+            TopicRef::Name(name) => self.check(operation, Resource::topic(name)),
+            TopicRef::Id(id) => {
+                let image = self.node.image();
+                self.check(
+                    operation,
+                    Resource::topic(&image.topic_by_id(TopicId(id.0)).ok_or(ErrorCode::UnknownTopicId)?.name),
+                )
+            }
+        }
+    }
+
+    /// Whether the client lacks a right on a topic that it has named.
+    pub(super) fn denies(&self, operation: Operation, topic: &str) -> bool {
+        self.check(operation, Resource::topic(topic)).is_err()
+    }
+
+    /// Whether a list may show a topic to the client.
+    pub(super) fn shows(&self, topic: &str) -> bool {
+        self.allows(Operation::Describe, Resource::topic(topic))
+    }
+
+    /// Takes from the bits of `authorizedOperations` what the client may not do (KIP-430).
+    pub(super) fn narrow(&self, operations: &mut i32, resource: Resource<'_>) {
+        let is_hidden = *operations > 0 && !self.allows(Operation::Describe, resource);
+        for operation in Operation::ALL {
+            let bit = 1 << *operation as i8;
+            if *operations & bit != 0 && (is_hidden || !self.allows(*operation, resource)) {
+                *operations &= !bit;
+            }
+        }
+    }
+
+    /// For requests in which a right on the cluster stands in for the rights on all that they name.
+    pub(super) fn widened(&self, operation: Operation) -> Self {
+        let rights = self.rights.clone().filter(|_| !self.allows(operation, Resource::CLUSTER));
+        Self::new(self.node.clone(), self.request, rights)
     }
 
     /// A partition of this broker, or the error that Kafka answers.
@@ -68,33 +118,62 @@ impl Access {
         topic: TopicRef<'_>,
         index: i32,
     ) -> Result<Arc<Partition>, ErrorCode> {
-        self.pass("partition", operation).registry().find(topic, index)
+        self.check_topic(operation, topic)?;
+        self.node.registry().find(topic, index)
     }
 
-    /// The metadata, for a request about topics.
-    pub(super) fn topics(&self, operation: Operation) -> Metadata<'_> {
-        Metadata(self.pass("topics", operation))
+    /// The metadata. The caller checks each topic that it shows or changes.
+    pub(super) fn metadata(&self) -> Metadata<'_> {
+        Metadata(&self.node)
     }
 
-    /// The coordinator of a key, wherever it is.
+    /// The coordinator of a group or a transactional id, wherever it is.
     pub(super) fn coordinator<'a>(
         &'a self,
         operation: Operation,
         kind: &'a CoordinatorTopic,
         key: &'a str,
-    ) -> Coordinator<'a> {
-        Coordinator { node: self.pass("coordinator", operation), kind, key }
+    ) -> Result<Coordinator<'a>, ErrorCode> {
+        let protected = if kind.key_type == key_type::TRANSACTION {
+            ResourceType::TransactionalId
+        } else {
+            ResourceType::Group
+        };
+        self.check(operation, Resource(protected, key)).map(|()| Coordinator { node: &self.node, kind, key })
     }
 
-    /// Brokers, voters, quotas and disks.
-    pub(super) fn cluster(&self, operation: Operation) -> Cluster<'_> {
-        Cluster(self.pass("cluster", operation))
+    /// The partitions of a topic of coordinators that this broker leads. The caller checks each key that it lists.
+    pub(super) fn coordinators(&self, kind: &CoordinatorTopic) -> Vec<Arc<Partition>> {
+        let image = self.node.image();
+        let Some(topic) = image.topic(kind.name) else { return Vec::new() };
+        let leader = |partition: &Partition| topic.partitions.get(&partition.id().partition)?.leader;
+        let mut partitions = self.node.registry().of_topic(topic.id);
+        partitions.retain(|partition| leader(partition) == Some(self.id()));
+        partitions
     }
 
-    /// The sessions, cells and stored states of share groups.
-    pub(super) fn shares(&self, operation: Operation) -> &Arc<Shares> {
-        self.pass("shares", operation).shares()
+    /// Brokers, voters, quotas, users and disks.
+    pub(super) fn cluster(&self, operation: Operation) -> Result<Cluster<'_>, ErrorCode> {
+        self.check(operation, Resource::CLUSTER).map(|()| Cluster(&self.node))
     }
+
+    /// An id for an idempotent producer. The right to write to some topic is enough.
+    pub(super) fn unused_producer_id(&self) -> Result<ProducerId, ErrorCode> {
+        if self.rights.as_ref().is_some_and(|rights| !rights.allow_writing_somewhere()) {
+            self.cluster(Operation::IdempotentWrite)?;
+        }
+        Cluster(&self.node).unused_producer_id().ok_or(ErrorCode::CoordinatorLoadInProgress)
+    }
+
+    /// The sessions, cells and stored states of share groups, for a request whose group and topics are checked.
+    pub(super) fn shares(&self) -> &Arc<Shares> {
+        self.node.shares()
+    }
+}
+
+/// Why something is refused, for an answer that has room for it.
+pub(super) fn lacks(operation: Operation, on: &str) -> String {
+    format!("The user lacks the right {} on {on}.", operation.word())
 }
 
 /// What every request may use.
@@ -140,7 +219,11 @@ impl Access {
     }
 
     pub(super) fn serves_transactions(&self) -> bool {
-        self.node.image().level(TRANSACTION_VERSION) > 0
+        self.node.may_have(TRANSACTION_VERSION)
+    }
+
+    pub(super) fn has_acls(&self) -> bool {
+        self.node.gate().has_acls()
     }
 
     pub(super) fn uuid(&self) -> [u8; 16] {
@@ -180,8 +263,8 @@ impl<'a> Call<'a> {
         self.broker.partition(operation, topic, index)
     }
 
-    pub(super) fn topics(&self, operation: Operation) -> Metadata<'a> {
-        self.broker.topics(operation)
+    pub(super) fn metadata(&self) -> Metadata<'a> {
+        self.broker.metadata()
     }
 
     pub(super) fn coordinator(
@@ -189,12 +272,29 @@ impl<'a> Call<'a> {
         operation: Operation,
         kind: &'a CoordinatorTopic,
         key: &'a str,
-    ) -> Coordinator<'a> {
+    ) -> Result<Coordinator<'a>, ErrorCode> {
         self.broker.coordinator(operation, kind, key)
     }
 
-    pub(super) fn cluster(&self, operation: Operation) -> Cluster<'a> {
-        self.broker.cluster(operation)
+    /// Refuses the whole request unless the client has this right on the cluster.
+    pub(super) fn cluster(self, operation: Operation) -> Option<(Self, Cluster<'a>)> {
+        match self.broker.cluster(operation) {
+            Ok(cluster) => return Some((self, cluster)),
+            Err(code) => self.refuse(code, lacks(operation, "the cluster")),
+        }
+        None
+    }
+
+    /// Refuses the whole request unless the node has delegation tokens.
+    pub(super) fn tokens(self) -> Option<(Self, Metadata<'a>, TokenSettings)> {
+        let (metadata, node) = (self.metadata(), &self.broker.node);
+        match TokenSettings::of(node.gate().settings(&node.image(), self.listener())) {
+            Some(settings) => return Some((self, metadata, settings)),
+            None => {
+                self.refuse(ErrorCode::DelegationTokenAuthDisabled, "delegation.token.secret.key is not set");
+            }
+        }
+        None
     }
 
     /// Lets the active controller answer, if this node is not it. Gives the call back if it is.
@@ -264,8 +364,7 @@ impl<'a> Metadata<'a> {
                 if due.is_some_and(|due| due <= node.clock().mono()) {
                     return Plan { records: Vec::new(), response: None };
                 }
-                let Plan { records, response } = plan(controller, node.plan_context());
-                Plan { records, response: Some(response) }
+                plan(controller, node.plan_context()).map(Some)
             },
             move |planned| match planned {
                 Ok(Some(response)) => responder.send(&response),
@@ -334,16 +433,6 @@ impl<'a> Cluster<'a> {
 
     pub(super) fn log_dir(self, request: DescribeLogDirsRequest) -> DescribeLogDirsResult {
         log_dir(self.0, request.topics, request.include_activity)
-    }
-
-    /// The partitions of a topic of coordinators that this broker leads.
-    pub(super) fn coordinators(self, kind: &CoordinatorTopic) -> Vec<Arc<Partition>> {
-        let image = self.0.image();
-        let Some(topic) = image.topic(kind.name) else { return Vec::new() };
-        let leader = |partition: &Partition| topic.partitions.get(&partition.id().partition)?.leader;
-        let mut partitions = self.0.registry().of_topic(topic.id);
-        partitions.retain(|partition| leader(partition) == Some(self.0.id()));
-        partitions
     }
 
     /// Creates a topic of coordinators: another node asks, or this one for its client, and this is the active controller.

@@ -10,24 +10,27 @@ use highwater_protocol::messages::{
 
 /// Serves ElectLeaders.
 pub(super) fn elect(call: Call<'_>, mut request: ElectLeadersRequest) {
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
     if call.responder.version() == 0 {
         // Version 0 knows preferred leaders only.
         request.election_type = 0;
     }
-    call.cluster(Alter)
+    cluster
         .metadata()
         .plan(call.responder, |controller, context| controller.plan_elect_leaders(context, &request));
 }
 
 /// Serves AlterPartitionReassignments.
 pub(super) fn reassign(call: Call<'_>, request: AlterPartitionReassignmentsRequest) {
-    call.cluster(Alter)
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
+    cluster
         .metadata()
         .plan(call.responder, |controller, context| controller.plan_alter_reassignments(context, &request));
 }
 
 /// Serves ListPartitionReassignments.
 pub(super) fn list_reassignments(call: Call<'_>, request: &ListPartitionReassignmentsRequest) {
-    let image = call.cluster(Describe).metadata().image();
+    let Some((call, cluster)) = call.cluster(Describe) else { return };
+    let image = cluster.metadata().image();
     call.responder.send(&answer_reassignments(&image, request));
 }

@@ -14,21 +14,26 @@ use std::collections::BTreeMap;
 
 /// Serves a request: the sizes of the partitions asked for, or of all.
 pub(super) fn describe(call: Call<'_>, request: DescribeLogDirsRequest) {
-    let result = call.cluster(Describe).log_dir(request);
+    let Some((call, cluster)) = call.cluster(Describe) else { return };
+    let result = cluster.log_dir(request);
     call.responder.send(&DescribeLogDirsResponse { results: vec![result], ..Default::default() });
 }
 
 /// Serves AlterReplicaLogDirs.
 pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
-    let image = call.cluster(Alter).metadata().image();
+    let (image, refusal, broker) =
+        (call.metadata().image(), call.broker.cluster(Alter).err(), call.broker.widened(Alter));
     let is_elsewhere = |topic: &str, index: i32| {
         image.topic(topic).is_some_and(|topic| topic.partitions.contains_key(&PartitionIndex(index)))
     };
     let verdict = |dir: &AlterReplicaLogDir, topic: &str, index: i32| {
+        if let Some(code) = refusal {
+            return code;
+        }
         if std::path::Path::new(&dir.path) != call.broker.data_dir().path() {
             return ErrorCode::LogDirNotFound;
         }
-        match call.partition(Describe, TopicRef::Name(topic), index) {
+        match broker.partition(Describe, TopicRef::Name(topic), index) {
             Ok(_) => ErrorCode::None,
             // Kafka keeps the old code for this request.
             Err(ErrorCode::UnknownTopicOrPartition) if is_elsewhere(topic, index) => {

@@ -2,46 +2,111 @@
 
 use super::Call;
 use crate::api::doors::Access;
-use crate::api::doors::Operation::Describe;
-use highwater_core::metadata::{answer_metadata, answer_topic_partitions};
-use highwater_protocol::messages::{DescribeTopicPartitionsRequest, MetadataRequest, MetadataResponse};
+use crate::api::doors::Operation::{Create, Describe};
+use highwater_core::metadata::{MetadataAnswer, answer_metadata, answer_topic_partitions, is_internal};
+use highwater_core::security::Resource;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest as TopicRequest,
+    DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponseTopic, MetadataRequest,
+    MetadataResponseTopic,
+};
+use std::collections::BTreeSet;
+
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// Serves Metadata. Topics that are created by being asked for are waited for, but not for long.
-pub(super) fn handle(call: Call<'_>, mut request: MetadataRequest) {
-    let metadata = call.topics(Describe);
-    let image = metadata.image();
+pub(super) fn handle(call: Call<'_>, request: MetadataRequest) {
     let version = call.responder.version();
-    let mut answer = answer_metadata(&image, metadata.asker(call.listener()), &request, version);
-    if answer.auto_create.is_empty() {
-        date(&mut answer.response, call.broker, &request);
-        return call.responder.send(&answer.response);
+    let MetadataAnswer { response, auto_create } = answer(call.broker, call.listener(), &request, version);
+    if auto_create.is_empty() {
+        return call.responder.send(&response);
     }
-    // What is not there by then is told as missing.
-    request.allow_auto_topic_creation = false;
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
-    call.create_then(answer.auto_create, move |responder| {
-        let mut answer = answer_metadata(
-            &broker.topics(Describe).image(),
-            broker.topics(Describe).asker(&listener),
-            &request,
-            version,
-        );
-        date(&mut answer.response, &broker, &request);
-        responder.send(&answer.response);
+    // What is not there by then is told as missing.
+    call.create_then(auto_create, move |responder| {
+        responder.send(&answer(&broker, &listener, &request, version).response);
     });
 }
 
-/// Tells whoever wants to know how old this may be.
-fn date(response: &mut MetadataResponse, broker: &Access, request: &MetadataRequest) {
+fn answer(broker: &Access, listener: &str, request: &MetadataRequest, version: i16) -> MetadataAnswer {
+    let metadata = broker.metadata();
+    let mut answer = answer_metadata(&metadata.image(), metadata.asker(listener), request, version);
     if request.include_age {
-        response.age_ms = i64::try_from(broker.topics(Describe).age().as_millis()).unwrap_or(i64::MAX);
+        answer.response.age_ms = i64::try_from(metadata.age().as_millis()).unwrap_or(i64::MAX);
     }
+    if broker.is_restricted() {
+        hide(broker, request, &mut answer);
+    }
+    answer
+}
+
+/// A topic that the client may not describe is left out of a list. If it was named, the answer is the same whether it exists or not.
+fn hide(
+    broker: &Access,
+    request: &MetadataRequest,
+    MetadataAnswer { response, auto_create }: &mut MetadataAnswer,
+) {
+    broker.narrow(&mut response.cluster_authorized_operations, Resource::CLUSTER);
+    // The answer has these in the same order.
+    let mut seen = BTreeSet::new();
+    let mut named =
+        request.topics.iter().flatten().filter(|wanted| seen.insert((&wanted.name, wanted.topic_id)));
+    response.topics.retain_mut(|topic| {
+        let (wanted, Some(name)) = (named.next(), topic.name.clone()) else { return true };
+        broker.narrow(&mut topic.topic_authorized_operations, Resource::topic(&name));
+        let Some(wanted) = wanted else { return broker.shows(&name) };
+        if broker.denies(Describe, &name)
+            || (auto_create.contains(&name) && broker.widened(Create).denies(Create, &name))
+        {
+            auto_create.retain(|other| *other != name);
+            let is_internal = wanted.name.as_deref().is_some_and(is_internal);
+            *topic = MetadataResponseTopic {
+                error_code: DENIED,
+                name: wanted.name.clone(),
+                topic_id: wanted.topic_id,
+                is_internal,
+                ..Default::default()
+            };
+        }
+        true
+    });
 }
 
 /// Serves DescribeTopicPartitions (KIP-966).
-pub(super) fn describe_topic_partitions(call: Call<'_>, request: &DescribeTopicPartitionsRequest) {
-    let metadata = call.topics(Describe);
-    let image = metadata.image();
-    let response = answer_topic_partitions(&image, metadata.asker(call.listener()), request);
+pub(super) fn describe_topic_partitions(call: Call<'_>, mut request: DescribeTopicPartitionsRequest) {
+    let (broker, metadata) = (call.broker, call.metadata());
+    let (image, mut denied) = (metadata.image(), Vec::new());
+    if broker.is_restricted() {
+        // Hidden topics go before the page is cut, so that no cursor names one.
+        if request.topics.is_empty() {
+            request.topics.extend(
+                image
+                    .topics()
+                    .filter(|topic| broker.shows(&topic.name))
+                    .map(|topic| TopicRequest { name: topic.name.to_string() }),
+            );
+        }
+        request
+            .topics
+            .retain(|topic| request.cursor.as_ref().is_none_or(|cursor| cursor.topic_name <= topic.name));
+        denied.extend(request.topics.extract_if(.., |topic| broker.denies(Describe, &topic.name)));
+        request.cursor.take_if(|cursor| request.topics.iter().all(|topic| topic.name != cursor.topic_name));
+    }
+    let mut response = match broker.is_restricted() && request.topics.is_empty() {
+        true => DescribeTopicPartitionsResponse::default(),
+        false => answer_topic_partitions(&image, metadata.asker(call.listener()), &request),
+    };
+    for topic in &mut response.topics {
+        broker.narrow(
+            &mut topic.topic_authorized_operations,
+            Resource::topic(topic.name.as_deref().unwrap_or_default()),
+        );
+    }
+    response.topics.extend(denied.into_iter().map(|topic| DescribeTopicPartitionsResponseTopic {
+        error_code: DENIED,
+        name: Some(topic.name),
+        ..Default::default()
+    }));
     call.responder.send(&response);
 }

@@ -36,12 +36,14 @@ use pace::Pace;
 use crate::forward::{self, Raw};
 use crate::node::Node;
 use crate::requests::caller::Caller;
-use crate::requests::creation::ANONYMOUS;
+use crate::security::{Rights, Session, UNINFORMED};
+use highwater_core::security::{ANONYMOUS, NODE};
 use highwater_core::share::ShareSessionKey;
 use highwater_core::time::Instant;
+use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::{
-    ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, ReplyQueue, Request, RequestHeader, Requests,
-    Service, Sift,
+    ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, LoginPhase, ReplyQueue, Request, RequestHeader,
+    Requests, Service, Sift,
 };
 use highwater_protocol::messages::ApiVersionsRequest;
 use highwater_protocol::{
@@ -57,6 +59,10 @@ use std::time::Duration;
 pub struct ConnState {
     /// Who the client is; of a forwarded request, who it is to the node that it is connected to.
     pub principal: Arc<str>,
+    /// What it may do; `None` if everything.
+    rights: Option<Arc<Rights>>,
+    /// Its logins, on a listener with SASL.
+    session: Option<Box<Session>>,
     /// The client's own name and version (KIP-511), if it told.
     pub software: Option<(String, String)>,
     /// What the client has produced while the device could not keep up.
@@ -73,6 +79,8 @@ impl Default for ConnState {
     fn default() -> Self {
         Self {
             principal: ANONYMOUS.into(),
+            rights: None,
+            session: None,
             software: None,
             pace: Pace::default(),
             fetches: Vec::new(),
@@ -83,9 +91,15 @@ impl Default for ConnState {
 }
 
 impl ConnState {
-    /// A client of another node, which vouches for it.
-    fn of(principal: &str) -> Self {
-        Self { principal: principal.into(), ..Self::default() }
+    fn of(node: &Node, conn: &ConnInfo, principal: &str) -> Self {
+        let mut state = Self::default();
+        state.identify(node, conn, principal.into());
+        state
+    }
+
+    fn identify(&mut self, node: &Node, conn: &ConnInfo, principal: Arc<str>) {
+        self.rights = node.gate().rights(&principal, conn.peer.ip());
+        self.principal = principal;
     }
 
     /// Keeps a waiting fetch alive until it is answered or the connection ends.
@@ -132,6 +146,11 @@ impl Call<'_> {
         self.received_at + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
     }
 
+    /// Refuses all that an administrative request names.
+    fn refuse(self, code: ErrorCode, why: impl Into<String>) {
+        self.responder.refuse_all(&self.raw.body, &forward::Refusal::new(code, why));
+    }
+
     /// The listener on which the request came: addresses in the answer are those of the same one.
     pub fn listener(&self) -> &str {
         &self.conn.info.listener
@@ -158,10 +177,32 @@ impl NodeService {
         let key = ApiKey::from_code(header.api_key).expect("the table offers declared keys only");
         let shape =
             ResponseHeader { key, version: header.api_version, correlation_id: header.correlation_id };
+        self.node.counters().count_request(key);
+        if let Some(session) = &mut conn.state.session
+            && let Some((reply, delay)) = session.intercept(shape, &body, received_at)
+        {
+            if let Some(principal) = session.proven().map(|proven| proven.principal.as_str().into()) {
+                conn.state.identify(&self.node, &conn.info, principal);
+            }
+            let (replies, clock) = (replies.clone(), self.node.clock().clone());
+            match delay.is_zero() {
+                true => replies.reply(slot, reply),
+                false => drop(tokio::spawn(async move {
+                    clock.sleep(delay).await;
+                    replies.reply(slot, reply);
+                })),
+            }
+            return;
+        }
         let caller = Caller::new(&conn.state.principal, header.client_id.clone(), self.node.throttles());
         let timed = caller.begin();
         let responder = Responder::new(replies, slot, shape).timed(timed.clone());
-        self.node.counters().count_request(key);
+        if conn.state.rights.is_some()
+            && !self.node.gate().is_informed()
+            && conn.state.session.as_ref().is_none_or(|session| session.proven().is_some())
+        {
+            return responder.refuse(UNINFORMED);
+        }
         serve(&self.node, conn, caller, &Raw { header, body }, received_at, responder);
         if let Some(timed) = timed {
             timed.end();
@@ -171,7 +212,9 @@ impl NodeService {
 
 impl forward::Serve for Node {
     fn serve(self: Arc<Self>, conn: ConnInfo, principal: &str, request: &Raw, responder: Responder) {
-        let mut conn = ConnCtx::new(conn, ConnState::of(principal));
+        // The other node vouches for its client.
+        let state = ConnState::of(&self, &conn, principal);
+        let mut conn = ConnCtx::new(conn, state);
         let now = self.clock().mono();
         let client_id = request.header.client_id.clone();
         let caller = Caller::new(&conn.state.principal, client_id, self.throttles());
@@ -189,8 +232,11 @@ fn serve(
     responder: Responder,
 ) {
     let ResponseHeader { key, version, .. } = responder.header();
-    let broker = &Access::new(node.clone(), key);
+    let broker = &Access::new(node.clone(), key, conn.state.rights.clone());
     let mut call = Call { broker, conn, caller, received_at, responder, raw };
+    if security::tokens::is_forbidden(&call) {
+        return call.refuse(ErrorCode::DelegationTokenRequestNotAllowed, "delegation tokens are for users");
+    }
     if forward::is_for_controller(key) {
         match call.unless_active() {
             Some(active) => call = active,
@@ -241,9 +287,26 @@ impl Service for NodeService {
         self.node.throttles().admit_connection(peer)
     }
 
-    fn connected(&self, _conn: &ConnInfo, _replies: &ReplyQueue) -> ConnState {
+    fn connected(&self, conn: &ConnInfo, _replies: &ReplyQueue) -> ConnState {
         self.node.counters().connections.fetch_add(1, Relaxed);
-        ConnState::default()
+        // Whoever has got past the listener for nodes can do everything anyway.
+        if &*conn.listener == PEER_LISTENER {
+            return ConnState::of(&self.node, conn, NODE);
+        }
+        ConnState {
+            session: Session::begin(self.node.gate(), conn),
+            ..ConnState::of(&self.node, conn, ANONYMOUS)
+        }
+    }
+
+    fn certified(&self, conn: &mut ConnCtx<ConnState>, user: &str) {
+        if &*conn.state.principal == ANONYMOUS {
+            conn.state.identify(&self.node, &conn.info, format!("User:{user}").into());
+        }
+    }
+
+    fn login_phase(&self, state: &ConnState) -> Option<LoginPhase> {
+        state.session.as_ref()?.phase()
     }
 
     fn handle(&self, conn: &mut ConnCtx<ConnState>, batch: &mut Requests<'_>, replies: &ReplyQueue) {
@@ -271,7 +334,7 @@ impl Service for NodeService {
 const fn holds_back(key: ApiKey) -> HoldsBack {
     match key {
         ApiKey::Produce => HoldsBack::OtherApis,
-        ApiKey::DeleteRecords => HoldsBack::Everybody,
+        ApiKey::DeleteRecords | ApiKey::SaslAuthenticate => HoldsBack::Everybody,
         _ if forward::is_for_controller(key) => HoldsBack::Everybody,
         _ => HoldsBack::Nobody,
     }
@@ -300,7 +363,7 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
         RequestBody::DescribeTransactions(request) => transactions::describe(call, request),
         RequestBody::ListTransactions(request) => transactions::list(call, &request),
         RequestBody::Metadata(request) => metadata::handle(call, request),
-        RequestBody::DescribeTopicPartitions(request) => metadata::describe_topic_partitions(call, &request),
+        RequestBody::DescribeTopicPartitions(request) => metadata::describe_topic_partitions(call, request),
         RequestBody::DescribeCluster(request) => cluster::describe(call, &request),
         RequestBody::FindCoordinator(request) => groups::find_coordinator(call, request),
         RequestBody::JoinGroup(request) => groups::join(call, request),
@@ -343,13 +406,15 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
         RequestBody::DeleteShareGroupOffsets(request) => groups::share_offsets_delete(call, request),
         RequestBody::SaslHandshake(request) => security::handshake(call, &request),
         RequestBody::SaslAuthenticate(_) => security::authenticate(call),
-        RequestBody::DescribeAcls(_) => security::describe_acls(call),
-        RequestBody::CreateAcls(request) => security::create_acls(call, &request),
-        RequestBody::DeleteAcls(request) => security::delete_acls(call, &request),
-        RequestBody::DescribeUserScramCredentials(request) => {
-            security::describe_scram_credentials(call, request);
-        }
-        RequestBody::AlterUserScramCredentials(request) => security::alter_scram_credentials(call, request),
+        RequestBody::DescribeAcls(request) => security::acls::describe(call, request),
+        RequestBody::CreateAcls(request) => security::acls::create(call, request),
+        RequestBody::DeleteAcls(request) => security::acls::delete(call, request),
+        RequestBody::DescribeUserScramCredentials(request) => security::users::describe(call, request),
+        RequestBody::AlterUserScramCredentials(request) => security::users::alter(call, &request),
+        RequestBody::CreateDelegationToken(request) => security::tokens::create(call, request),
+        RequestBody::RenewDelegationToken(request) => security::tokens::renew(call, &request),
+        RequestBody::ExpireDelegationToken(request) => security::tokens::expire(call, &request),
+        RequestBody::DescribeDelegationToken(request) => security::tokens::describe(call, request),
     }
 }
 

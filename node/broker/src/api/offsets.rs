@@ -2,11 +2,12 @@
 
 use super::Call;
 use crate::api::doors::Access;
-use crate::api::doors::Operation::Describe;
+use crate::api::doors::Operation::{ClusterAction, Describe};
 use crate::requests::left::{BATCHES_ASKED_MAX, left};
 use crate::share::told_figures;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
+use highwater_core::security::Resource;
 use highwater_core::share::Undone;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -80,7 +81,8 @@ fn list_one(
 
 /// What a share group does with a partition; `None` if nobody wants to know, or none of its members reads here.
 fn share_figures(broker: &Access, group: &str, partition: TopicPartition) -> Option<SharePartitionFigures> {
-    let cell = (!group.is_empty()).then(|| broker.shares(Describe).known_cell(group, partition))??;
+    let cell = (!group.is_empty() && broker.allows(Describe, Resource::group(group)))
+        .then(|| broker.shares().known_cell(group, partition))??;
     cell.figures().map(|figures| told_figures(&figures))
 }
 
@@ -98,13 +100,14 @@ const fn is_served(timestamp: i64, version: i16) -> bool {
 
 /// Answers OffsetForLeaderEpoch.
 pub(super) fn for_leader_epoch(call: Call<'_>, request: OffsetForLeaderEpochRequest) {
+    let broker = call.broker.widened(ClusterAction);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {
             let current =
                 (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-            let end = call
+            let end = broker
                 .partition(Describe, TopicRef::Name(&topic.topic), asked.partition)
                 .and_then(|partition| partition.epoch_end(LeaderEpoch(asked.leader_epoch), current));
             partitions.push(match end {

@@ -40,12 +40,15 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
     let acks = match request.acks {
         0 | 1 => Acks::Leader,
         -1 => Acks::All,
-        _ => return refuse_all(call, request, ErrorCode::InvalidRequiredAcks),
+        _ => return refuse_all(call, request, &Refusal::Code(ErrorCode::InvalidRequiredAcks)),
     };
-    let transaction =
-        request.transactional_id.as_deref().map(|id| transactions::named(&call, id, IMPLIED_SINCE));
+    let named = request.transactional_id.as_deref().map(|id| transactions::named(&call, id, IMPLIED_SINCE));
+    let transaction = match named.transpose() {
+        Ok(transaction) => transaction,
+        Err(code) => return refuse_all(call, request, &Refusal::Code(code)),
+    };
     if transaction.is_some() && !call.broker.has(&TRANSACTIONS) && !call.broker.serves_transactions() {
-        return refuse_all(call, request, ErrorCode::TransactionalIdAuthorizationFailed);
+        return refuse_all(call, request, &Refusal::NoTransactions);
     }
     let mut answers = Answers::begin(request, call.broker.id());
     let mut scratch = Scratch::new();
@@ -105,6 +108,8 @@ enum Refusal {
     Code(ErrorCode),
     /// There is no room for more records.
     DiskFull,
+    /// The cluster has not turned transactions on.
+    NoTransactions,
     Batch(BatchError),
 }
 
@@ -131,11 +136,11 @@ fn prepare(
 }
 
 /// Answers every partition with one error; without acks the connection ends instead, as Kafka's does.
-fn refuse_all(call: Call<'_>, request: &ProduceView, code: ErrorCode) {
+fn refuse_all(call: Call<'_>, request: &ProduceView, refusal: &Refusal) {
     let mut answers = Answers::begin(request, call.broker.id());
     for asked in request.partitions() {
         let index = answers.add(&asked);
-        answers.refuse(index, &Refusal::Code(code));
+        answers.refuse(index, refusal);
     }
     let throttle = Duration::ZERO;
     Finish { responder: call.responder, is_silent: request.acks == 0, throttle }.send(answers);
@@ -198,6 +203,10 @@ impl Answers {
                 answer.error_message =
                     Some(format!("{DISK_IS_FULL}: broker {broker} takes no records until there is room"));
             }
+            Refusal::NoTransactions => {
+                answer.error_code = ErrorCode::TransactionalIdAuthorizationFailed;
+                answer.error_message = Some(transactions::NOT_SERVED.to_owned());
+            }
             Refusal::Batch(error) => {
                 answer.error_code = error.code();
                 answer.error_message = Some(error.to_string());
@@ -247,7 +256,10 @@ fn explanation(code: ErrorCode, broker: BrokerId) -> Option<String> {
         }
         ErrorCode::InvalidTopicException => "only brokers write to internal topics",
         ErrorCode::InvalidRequiredAcks => "acks is 0, 1 or -1 (all)",
-        ErrorCode::TransactionalIdAuthorizationFailed => transactions::NOT_SERVED,
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            "the user lacks the right write on this transactional id"
+        }
+        ErrorCode::TopicAuthorizationFailed => "the user lacks the right write on this topic",
         _ => return None,
     };
     Some(text.to_owned())

@@ -1,7 +1,7 @@
 //! InitProducerId (22) and DescribeProducers (61): who produces idempotently.
 
 use super::{Call, transactions};
-use crate::api::doors::Operation::{IdempotentWrite, Read};
+use crate::api::doors::Operation::Read;
 use highwater_core::metadata::validate_topic_name;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -25,10 +25,10 @@ pub(super) fn init_producer_id(call: Call<'_>, request: &InitProducerIdRequest) 
     if let Some(id) = &request.transactional_id {
         return transactions::init(call, id, request);
     }
-    let response = match call.cluster(IdempotentWrite).unused_producer_id() {
-        Some(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
+    let response = match call.broker.unused_producer_id() {
+        Ok(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
 
-        None => refused(ErrorCode::CoordinatorLoadInProgress),
+        Err(code) => refused(code),
     };
 
     call.responder.send(&response);

@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// Serves DescribeQuorum. There is one topic to ask for, and it has one partition.
 pub(super) fn describe(call: Call<'_>, request: &DescribeQuorumRequest) {
-    let controller = call.cluster(Describe).controller();
+    let Some((call, cluster)) = call.cluster(Describe) else { return };
+    let controller = cluster.controller();
     let Some(status) = controller.status() else {
         return call.responder.refuse("the metadata log has failed");
     };
@@ -119,9 +120,7 @@ fn refusal(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
 
 /// The other cluster that a request is meant for, if it is.
 fn is_foreign(broker: &Access, cluster_id: Option<&String>) -> bool {
-    cluster_id.is_some_and(|asked| {
-        broker.cluster(Alter).metadata().image().cluster_id().is_some_and(|own| own != asked)
-    })
+    cluster_id.is_some_and(|asked| broker.metadata().image().cluster_id().is_some_and(|own| own != asked))
 }
 
 /// Whether id and directory can be those of a voter.
@@ -138,6 +137,7 @@ fn wait_max(broker: &Access, timeout_ms: i32) -> Duration {
 /// Serves AddRaftVoter. Listeners that are not given are those with which the node has registered. The new voter is
 /// waited for until it has caught up, or the request's time is over.
 pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
     let responder = call.responder;
     let refuse = |error_code, message: Option<String>| AddRaftVoterResponse {
         error_code,
@@ -157,7 +157,7 @@ pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
         host: listener.host,
         port: listener.port,
     });
-    let image = call.broker.cluster(Alter).metadata().image();
+    let image = cluster.metadata().image();
     let observes_only = image.broker(BrokerId(id)).is_some_and(|registration| {
         registration.features.iter().any(|feature| feature.name == crate::start::features::OBSERVES_ONLY)
     });
@@ -173,12 +173,12 @@ pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
         let message = format!("node {id} is not registered, so the request must say where it is reached");
         return responder.send(&refuse(ErrorCode::InvalidRequest, Some(message)));
     }
-    if let Some(fault) = call.broker.cluster(Alter).controller().voter_fault(BrokerId(id), &endpoints) {
+    if let Some(fault) = cluster.controller().voter_fault(BrokerId(id), &endpoints) {
         return responder.send(&refuse(ErrorCode::InvalidRequest, Some(fault)));
     }
     let wait = wait_max(call.broker, request.timeout_ms);
     let voter = Voter { directory_id: DirectoryId(request.voter_directory_id.0), endpoints };
-    call.broker.cluster(Alter).controller().add_voter(BrokerId(id), voter, wait, move |result| {
+    cluster.controller().add_voter(BrokerId(id), voter, wait, move |result| {
         let response = match result {
             Ok(()) => AddRaftVoterResponse::default(),
             Err(error) => {
@@ -192,6 +192,7 @@ pub(super) fn add_voter(call: Call<'_>, request: AddRaftVoterRequest) {
 
 /// Serves RemoveRaftVoter.
 pub(super) fn remove_voter(call: Call<'_>, request: &RemoveRaftVoterRequest) {
+    let Some((call, cluster)) = call.cluster(Alter) else { return };
     let responder = call.responder;
     if is_foreign(call.broker, request.cluster_id.as_ref()) {
         let error_code = ErrorCode::InconsistentClusterId;
@@ -204,7 +205,7 @@ pub(super) fn remove_voter(call: Call<'_>, request: &RemoveRaftVoterRequest) {
         return responder.send(&RemoveRaftVoterResponse { error_code, error_message, ..Default::default() });
     }
     let directory_id = DirectoryId(request.voter_directory_id.0);
-    call.broker.cluster(Alter).controller().remove_voter(BrokerId(id), directory_id, move |result| {
+    cluster.controller().remove_voter(BrokerId(id), directory_id, move |result| {
         let response = match result {
             Ok(()) => RemoveRaftVoterResponse::default(),
             Err(error) => {

@@ -7,13 +7,13 @@ use highwater_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuota
 
 /// Serves DescribeClientQuotas.
 pub(super) fn describe(call: Call<'_>, request: &DescribeClientQuotasRequest) {
-    let image = call.cluster(DescribeConfigs).metadata().image();
+    let Some((call, cluster)) = call.cluster(DescribeConfigs) else { return };
+    let image = cluster.metadata().image();
     call.responder.send(&answer_client_quotas(&image, request));
 }
 
 /// Serves AlterClientQuotas.
 pub(super) fn alter(call: Call<'_>, request: AlterClientQuotasRequest) {
-    call.cluster(AlterConfigs)
-        .metadata()
-        .plan(call.responder, |controller, _| controller.plan_alter_client_quotas(&request));
+    let Some((call, cluster)) = call.cluster(AlterConfigs) else { return };
+    cluster.metadata().plan(call.responder, |controller, _| controller.plan_alter_client_quotas(&request));
 }

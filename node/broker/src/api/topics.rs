@@ -2,18 +2,33 @@
 //! committed and their partitions serve.
 
 use super::Call;
-use crate::api::doors::Operation::{Alter, Create, Delete};
+use crate::api::doors::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use crate::api::doors::{Access, lacks};
 use highwater_core::ids::TopicId;
-use highwater_protocol::ErrorCode;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
     CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult, DeleteTopicsRequest,
     DeleteTopicsResponse,
 };
+use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
 
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
 /// Serves CreateTopics.
-pub(super) fn create(call: Call<'_>, request: CreateTopicsRequest) {
+pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
+    let creator = call.broker.widened(Create);
+    let denied =
+        Vec::from_iter(request.topics.extract_if(.., |topic| creator.denies(Create, &topic.name)).map(
+            |topic| CreatableTopicResult {
+                name: topic.name,
+                error_code: DENIED,
+                error_message: Some(lacks(Create, "this topic")),
+                ..Default::default()
+            },
+        ));
     let partitions: i32 = request
         .topics
         .iter()
@@ -30,17 +45,31 @@ pub(super) fn create(call: Call<'_>, request: CreateTopicsRequest) {
             ..Default::default()
         });
         let throttle_time_ms = millis(wait);
-        let response = CreateTopicsResponse { throttle_time_ms, topics: topics.collect() };
+        let response = CreateTopicsResponse { throttle_time_ms, topics: topics.chain(denied).collect() };
         return call.responder.send_throttled(&response, wait);
     }
     let ids: Vec<TopicId> = request.topics.iter().map(|_| TopicId(call.broker.uuid())).collect();
-    call.topics(Create)
-        .plan(call.responder, |controller, context| controller.plan_create_topics(context, &request, &ids));
+    call.metadata().plan(call.responder, |controller, context| {
+        let mut plan = controller.plan_create_topics(context, &request, &ids);
+        for topic in plan.response.topics.iter_mut().filter(|topic| {
+            !topic.error_code.is_error() && !call.broker.allows(DescribeConfigs, Resource::topic(&topic.name))
+        }) {
+            *topic = CreatableTopicResult {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                topic_config_error_code: DENIED,
+                ..Default::default()
+            };
+        }
+        plan.response.topics.extend(denied);
+        plan
+    });
 }
 
 /// Serves DeleteTopics.
-pub(super) fn delete(call: Call<'_>, request: DeleteTopicsRequest) {
-    let image = call.topics(Delete).image();
+pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
+    let image = call.metadata().image();
+    let denied = undeletable(&call.broker.widened(Delete), &image, &mut request);
     let named = request.topics.iter().filter_map(|topic| match &topic.name {
         Some(name) => image.topic(name),
         None => image.topic_by_id(TopicId(topic.topic_id.0)),
@@ -56,17 +85,62 @@ pub(super) fn delete(call: Call<'_>, request: DeleteTopicsRequest) {
             error_code: ErrorCode::ThrottlingQuotaExceeded,
             error_message: Some(quota_message()),
         });
-        let response =
-            DeleteTopicsResponse { throttle_time_ms: millis(wait), responses: responses.collect() };
+        let response = DeleteTopicsResponse {
+            throttle_time_ms: millis(wait),
+            responses: responses.chain(denied).collect(),
+        };
         return call.responder.send_throttled(&response, wait);
     }
-    call.topics(Delete)
-        .plan(call.responder, |controller, context| controller.plan_delete_topics(context, &request));
+    call.metadata().plan(call.responder, |controller, context| {
+        let mut plan = controller.plan_delete_topics(context, &request);
+        plan.response.responses.extend(denied);
+        plan
+    });
+}
+
+/// Takes out what the client may not delete. It learns the name of an id, or that a topic is missing, only if it may describe it.
+fn undeletable(
+    broker: &Access,
+    image: &MetadataImage,
+    request: &mut DeleteTopicsRequest,
+) -> Vec<DeletableTopicResult> {
+    let mut denied = Vec::new();
+    let mut may_delete = |given: Option<&str>, topic_id: Uuid| {
+        let name = given.or_else(|| image.topic_by_id(TopicId(topic_id.0)).map(|topic| &*topic.name));
+        let (error_code, shown) = match name {
+            _ if !broker.is_restricted() => return true,
+            None => (ErrorCode::UnknownTopicId, None),
+            Some(_) if given.is_some() && !topic_id.is_zero() => (ErrorCode::InvalidRequest, given),
+            Some(name) if broker.denies(Describe, name) => (DENIED, given),
+            Some(name) if image.topic(name).is_none() => (ErrorCode::UnknownTopicOrPartition, given),
+            Some(name) if broker.denies(Delete, name) => (DENIED, Some(name)),
+            Some(_) => return true,
+        };
+        let error_message = (error_code == DENIED).then(|| lacks(Delete, "this topic"));
+        denied.push(DeletableTopicResult {
+            name: shown.map(str::to_owned),
+            topic_id,
+            error_code,
+            error_message,
+        });
+        false
+    };
+    request.topic_names.retain(|name| may_delete(Some(name), Uuid::ZERO));
+    request.topics.retain(|topic| may_delete(topic.name.as_deref(), topic.topic_id));
+    denied
 }
 
 /// Serves CreatePartitions.
-pub(super) fn create_partitions(call: Call<'_>, request: CreatePartitionsRequest) {
-    let image = call.topics(Alter).image();
+pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsRequest) {
+    let image = call.metadata().image();
+    let denied =
+        Vec::from_iter(request.topics.extract_if(.., |topic| call.broker.denies(Alter, &topic.name)).map(
+            |topic| CreatePartitionsTopicResult {
+                name: topic.name,
+                error_code: DENIED,
+                error_message: Some(lacks(Alter, "this topic")),
+            },
+        ));
     let added = request.topics.iter().map(|topic| {
         let present = image.topic(&topic.name).map_or(0, |known| known.partition_count());
         topic.count.saturating_sub(present).max(0)
@@ -78,11 +152,17 @@ pub(super) fn create_partitions(call: Call<'_>, request: CreatePartitionsRequest
             error_code: ErrorCode::ThrottlingQuotaExceeded,
             error_message: Some(quota_message()),
         });
-        let response =
-            CreatePartitionsResponse { throttle_time_ms: millis(wait), results: results.collect() };
+        let response = CreatePartitionsResponse {
+            throttle_time_ms: millis(wait),
+            results: results.chain(denied).collect(),
+        };
         return call.responder.send_throttled(&response, wait);
     }
-    call.topics(Alter).plan(call.responder, |controller, _| controller.plan_create_partitions(&request));
+    call.metadata().plan(call.responder, |controller, _| {
+        let mut plan = controller.plan_create_partitions(&request);
+        plan.response.results.extend(denied);
+        plan
+    });
 }
 
 /// Whether the client may make so many partitions come and go now (KIP-599).

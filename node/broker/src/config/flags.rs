@@ -12,6 +12,7 @@
 use super::address::{CLIENT_PORT, HostPort};
 use super::{Loader, effective_text};
 use highwater_core::config::list;
+use highwater_core::security::SecurityProtocol;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -121,7 +122,7 @@ impl Loader {
         list(text(setting)).map(Endpoint::new).partition(is_client)
     }
 
-    /// The listener that an address without a name is for: one that is written down, if it is served in plain text.
+    /// The listener that an address without a name is for: one that is written down, and a plain one if there is any.
     fn name_of(&self, address: &str, listeners: &[Endpoint], advertised: &[Endpoint]) -> String {
         let written = if listeners.is_empty() { advertised } else { listeners };
         let protocols = effective_text(&self.settings, "listener.security.protocol.map");
@@ -135,7 +136,15 @@ impl Loader {
         let plain: Vec<&Endpoint> = written.iter().filter(is_plain).collect();
         let same_port = listeners.iter().filter(is_plain).find(has_port);
         let usual = || plain.iter().copied().find(|endpoint| endpoint.name == USUAL);
-        let meant = same_port.or_else(usual).or_else(|| plain.first().copied());
+        // Where all listeners are protected, the flag must not open one that is not.
+        let protected = || {
+            written.iter().filter(|endpoint| SecurityProtocol::of_listener(protocols, &endpoint.name).is_ok())
+        };
+        let meant = same_port
+            .or_else(usual)
+            .or_else(|| plain.first().copied())
+            .or_else(|| protected().find(has_port))
+            .or_else(|| protected().next());
         meant.map_or_else(|| USUAL.to_owned(), |endpoint| endpoint.name.clone())
     }
 

@@ -2,6 +2,7 @@
 
 use super::address::{CLIENT_PORT, HostPort};
 use highwater_core::config::list;
+use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
 
 /// A place where clients connect.
@@ -52,7 +53,7 @@ pub(super) fn parse(settings: Settings<'_>) -> Result<Vec<Listener>, Wrong> {
                 format!("the name {PEER_LISTENER} is for other nodes, which highwater.peer.listener serves");
             return Err((LISTENERS, why));
         }
-        check_protocol(&name, settings.protocols)?;
+        SecurityProtocol::of_listener(settings.protocols, &name).map_err(|why| (PROTOCOLS, why))?;
         let advertised = advertised.iter().find(|(other, _)| *other == name).map(|(_, at)| at.clone());
         clients.push(Listener { name, bind, advertised });
     }
@@ -85,21 +86,6 @@ pub(super) fn endpoints(
         endpoints.push((name, at));
     }
     Ok(endpoints)
-}
-
-/// Only PLAINTEXT is served; going on in plain text where TLS or SASL was asked for would be a hole.
-fn check_protocol(listener: &str, protocols: &str) -> Result<(), Wrong> {
-    let mapped = list(protocols)
-        .filter_map(|pair| pair.split_once(':'))
-        .find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
-    let why = match mapped.map(|(_, protocol)| protocol.trim()) {
-        Some(protocol) if protocol.eq_ignore_ascii_case("PLAINTEXT") => return Ok(()),
-        Some(protocol) => {
-            format!("listener {listener} asks for {protocol}, but only PLAINTEXT is served yet")
-        }
-        None => format!("{PROTOCOLS} has no protocol for listener {listener}; {listener}:PLAINTEXT is one"),
-    };
-    Err((PROTOCOLS, why))
 }
 
 #[cfg(test)]
@@ -159,7 +145,6 @@ mod tests {
             ("PLAINTEXT://:1,SSL://:1", "", "the same address :1"),
             ("PLAINTEXT://:1", "OTHER://h:1", "no listener OTHER to advertise; listeners has PLAINTEXT"),
             ("EXTERNAL://:1", "", "no protocol for listener EXTERNAL"),
-            ("SSL://:1", "", "only PLAINTEXT is served"),
             ("PLAINTEXT://:1,peer://:2", "", "the name PEER is for other nodes"),
         ];
         for (listeners, advertised, why) in cases {

@@ -1,15 +1,21 @@
 //! Collects settings from files, the environment and the command line. [`Loader::finish`] checks them.
 
 use super::environment::{self, Source};
+use super::security::JAAS_FILE;
 use super::{ConfigError, Origin, foreign, toml_file};
 use crate::config::text::{self, Legacy};
 use highwater_core::config::{BROKER, TOPIC, properties, topic_synonyms};
+use highwater_core::security::is_for_listeners;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// Where Kafka's scripts and images take the name of the JAAS file from.
+const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 /// Larger files are somebody's mistake.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
+/// Shorter than a line of PEM, and longer than any word in the name of a setting.
+const PEM_LINE_BYTES: usize = 32;
 /// So many unknown names show what a file is.
 const UNKNOWN_TOLD_MAX: usize = 5;
 
@@ -100,6 +106,13 @@ impl Loader {
         ignored: &[&str],
     ) -> Self {
         let read = |(variable, value): (String, String)| {
+            if variable == JAVA_OPTIONS
+                && let Some(path) = value
+                    .split_whitespace()
+                    .find_map(|option| option.strip_prefix("-Djava.security.auth.login.config="))
+            {
+                self.set(JAAS_FILE.to_owned(), path.to_owned(), Origin::Environment(variable.clone()));
+            }
             let source = environment::source(&variable, &value)?;
             (!ignored.contains(&variable.as_str())).then_some((source, variable, value))
         };
@@ -139,11 +152,21 @@ impl Loader {
     fn set_if_known(&mut self, name: String, value: String, origin: Origin) {
         match known(&name) {
             Ok(()) => self.set(name, value, origin),
+            // What has slipped out of a private key must not reach the log.
+            Err(_) if name.len() >= PEM_LINE_BYTES && !name.contains('.') => self.warnings.push(format!(
+                "{origin}: this line is no setting; does the one before lack a \\ at its end?"
+            )),
             Err(why) => self.warnings.push(format!("{origin}: {why}; it has no effect")),
         }
     }
 
     fn set(&mut self, name: String, value: String, origin: Origin) {
+        // A listener in capitals must not leave its setting without effect.
+        let name = if BROKER.definition(&name).is_some_and(|definition| is_for_listeners(definition.name)) {
+            name.to_ascii_lowercase()
+        } else {
+            name
+        };
         if let Some((before, lost)) = self.settings.get(&name)
             && lost.is_beside(&origin)
             && *before != value

@@ -15,6 +15,7 @@ mod listeners;
 mod loader;
 mod quorum;
 mod roles;
+mod security;
 pub mod text;
 mod toml_file;
 
@@ -24,12 +25,14 @@ pub use listeners::Listener;
 pub use loader::Loader;
 use loader::is_known;
 pub use roles::Roles;
+pub use security::{PeerTls, is_closed};
 
 use crate::controller::InitialController;
 use highwater_core::config::{
     BROKER, BrokerConfig, Class, ConfigMap, LISTENER_LIMITS, Layers, Value, list, parse_long,
 };
 use highwater_core::ids::BrokerId;
+use highwater_core::security::is_for_listeners;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -137,6 +140,10 @@ impl Loader {
             // Clients have nothing to ask of a controller: brokers carry their requests to it.
             false => Some(Vec::new()),
         };
+        if let Some(listeners) = &listeners {
+            self.checked(security::prepare_sasl(&mut fixed, listeners));
+            self.warnings.extend(security::warnings(&fixed, listeners));
+        }
         let data_dir = self.checked(data_dir(&fixed));
         let admin = self.checked(admin_listener(&fixed));
         let voters = self.checked(quorum::voters(&fixed));
@@ -210,7 +217,10 @@ impl Loader {
             }
             if definition.class == Class::Accepted {
                 idle.push((name.clone(), origin.clone()));
-            } else if name != definition.name && !LISTENER_LIMITS.contains(&definition.name) {
+            } else if name != definition.name
+                && !LISTENER_LIMITS.contains(&definition.name)
+                && !is_for_listeners(definition.name)
+            {
                 // What holds for a listener is found under the setting's own name.
                 self.warnings.push(format!(
                     "{origin}: {} has no effect for a single listener, so {name} has none",

@@ -135,13 +135,13 @@ fn unknown_names_are_warnings_in_properties_and_errors_elsewhere() {
 #[test]
 fn all_problems_are_told_at_once() {
     let loader =
-        properties("num.partitions=0\nlog.retention.ms=0\nbroker.id=5\nnode.id=6\nlisteners=SSL://:1");
+        properties("num.partitions=0\nlog.retention.ms=0\nbroker.id=5\nnode.id=6\nlisteners=OTHER://:1");
     assert_eq!(
         error(loader),
         format!(
             "{FILE}:1: num.partitions=0 is not valid: the minimum is 1\n\
              node.id is 6, but broker.id is 5: both are the id of this node\n\
-             listener SSL asks for SSL, but only PLAINTEXT is served yet\n\
+             listener.security.protocol.map has no protocol for listener OTHER; OTHER:PLAINTEXT is one\n\
              log.retention.ms takes 1 and more, or -1 to keep records for ever"
         )
     );
@@ -163,8 +163,7 @@ fn where_other_nodes_connect() {
 
 #[test]
 fn what_would_be_unsafe_without_effect_is_an_error() {
-    let refused =
-        error(properties("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"));
+    let refused = error(properties("authorizer.class.name=com.example.OwnAuthorizer"));
     assert!(refused.contains("authorizer.class.name"), "{refused}");
 }
 
@@ -342,10 +341,10 @@ fn bootstrap_servers_are_the_others() {
     }
 }
 
-/// What nodes say to each other is not protected: where a controller listener is to be, it is not taken.
 #[test]
 fn a_protected_controller_listener_is_not_opened_in_plain_text() {
     let config =
         quorum("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n").expect("it is valid");
-    assert_eq!(config.peer.to_string(), "127.0.0.1:0");
+    assert_eq!(config.peer.to_string(), ":9093");
+    assert_eq!(super::PeerTls::of(&config.fixed), (super::PeerTls::Required, "CONTROLLER"));
 }

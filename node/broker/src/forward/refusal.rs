@@ -4,6 +4,7 @@
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, RequestBody, ResponseBody};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 /// What is said, and of everything.
 #[derive(Debug)]
@@ -37,8 +38,16 @@ impl Refusal {
         (said < SAID_MAX).then(|| self.why.clone())
     }
 
-    /// The answer to a request for the controller; `None` for others.
+    /// The answer to an administrative request; `None` for others.
     pub(crate) fn answer(&self, request: RequestBody) -> Option<ResponseBody> {
+        macro_rules! refused {
+            ($type:ident $(, $message:ident)?) => {{
+                #[allow(clippy::needless_update, reason = "most have more fields")]
+                let refused = $type { error_code: self.code, $($message: self.why(),)? ..Default::default() };
+                refused
+            }};
+        }
+
         Some(match request {
             RequestBody::CreateTopics(request) => self.create_topics(request).into(),
             RequestBody::DeleteTopics(request) => self.delete_topics(request).into(),
@@ -55,44 +64,52 @@ impl Refusal {
             RequestBody::DescribeConfigs(request) => self.describe_configs(request).into(),
             RequestBody::AlterClientQuotas(request) => self.client_quotas(request).into(),
             RequestBody::ElectLeaders(request) => self.elect_leaders(request).into(),
-            RequestBody::AlterPartitionReassignments(_) => AlterPartitionReassignmentsResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::AlterPartitionReassignments(_) => {
+                refused!(AlterPartitionReassignmentsResponse, error_message).into()
             }
-            .into(),
-            RequestBody::UpdateFeatures(_) => UpdateFeaturesResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::ListPartitionReassignments(_) => {
+                refused!(ListPartitionReassignmentsResponse, error_message).into()
             }
-            .into(),
-            RequestBody::UnregisterBroker(_) => UnregisterBrokerResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::UpdateFeatures(_) => refused!(UpdateFeaturesResponse, error_message).into(),
+            RequestBody::UnregisterBroker(_) => refused!(UnregisterBrokerResponse, error_message).into(),
+            RequestBody::DescribeQuorum(_) => refused!(DescribeQuorumResponse, error_message).into(),
+            RequestBody::AddRaftVoter(_) => refused!(AddRaftVoterResponse, error_message).into(),
+            RequestBody::RemoveRaftVoter(_) => refused!(RemoveRaftVoterResponse, error_message).into(),
+            RequestBody::DescribeAcls(_) => refused!(DescribeAclsResponse, error_message).into(),
+            RequestBody::DescribeClientQuotas(_) => {
+                refused!(DescribeClientQuotasResponse, error_message).into()
             }
-            .into(),
-            RequestBody::DescribeQuorum(_) => DescribeQuorumResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::DescribeUserScramCredentials(_) => {
+                refused!(DescribeUserScramCredentialsResponse, error_message).into()
             }
-            .into(),
-            RequestBody::AddRaftVoter(_) => AddRaftVoterResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::DescribeLogDirs(_) => refused!(DescribeLogDirsResponse).into(),
+            RequestBody::ListConfigResources(_) => refused!(ListConfigResourcesResponse).into(),
+            RequestBody::CreateDelegationToken(_) => refused!(CreateDelegationTokenResponse).into(),
+            RequestBody::RenewDelegationToken(_) => refused!(RenewDelegationTokenResponse).into(),
+            RequestBody::ExpireDelegationToken(_) => refused!(ExpireDelegationTokenResponse).into(),
+            RequestBody::DescribeDelegationToken(_) => refused!(DescribeDelegationTokenResponse).into(),
+            RequestBody::CreateAcls(request) => {
+                let results = request.creations.iter().map(|_| refused!(AclCreationResult, error_message));
+                CreateAclsResponse { results: results.collect(), ..Default::default() }.into()
             }
-            .into(),
-            RequestBody::RemoveRaftVoter(_) => RemoveRaftVoterResponse {
-                error_code: self.code,
-                error_message: self.why(),
-                ..Default::default()
+            RequestBody::DeleteAcls(request) => {
+                let results = request.filters.iter().map(|_| refused!(DeleteAclsFilterResult, error_message));
+                DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }.into()
             }
-            .into(),
+            RequestBody::AlterUserScramCredentials(request) => self.users(request).into(),
             _ => return None,
         })
+    }
+
+    fn users(&self, request: AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsResponse {
+        let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
+        let users = BTreeSet::from_iter(deleted.chain(request.upsertions.into_iter().map(|set| set.name)));
+        let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
+            user,
+            error_code: self.code,
+            error_message: self.why(),
+        });
+        AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
     }
 
     fn create_topics(&self, request: CreateTopicsRequest) -> CreateTopicsResponse {

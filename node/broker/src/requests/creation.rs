@@ -14,6 +14,7 @@ use crate::forward::{Forwarder, Heard, Raw, Responder, Unheard};
 use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
 use highwater_core::coordinator::registry::CoordinatorTopic;
+use highwater_core::security::NODE;
 use highwater_core::time::Instant;
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{
@@ -25,9 +26,6 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-/// The principal of every client without authentication, as Kafka calls it.
-pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// How long clients wait for topics that the controller creates: as long as they pause before they ask again.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -122,7 +120,7 @@ impl Creations {
         for topic in CoordinatorTopic::all() {
             if let Some(at) = new.iter().position(|name| name == topic.name) {
                 new.swap_remove(at);
-                self.ask_for_internal_topic(client, topic);
+                self.ask_for_internal_topic(&(client.0, NODE, client.2.clone()), topic);
             }
         }
         if !new.is_empty() {
@@ -170,7 +168,7 @@ impl Creations {
         let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let here = ConnInfo { id: ConnId(0), peer: here, listener: Arc::from("") };
         let (me, names) = (self.clone(), [name.to_owned()]);
-        self.ask(&(&here, ANONYMOUS, None), &request, move |response| me.tell_outcome(&names, response));
+        self.ask(&(&here, NODE, None), &request, move |response| me.tell_outcome(&names, response));
     }
 
     /// Asks for a topic of coordinators: whoever is the controller creates it when it is asked for one of them.

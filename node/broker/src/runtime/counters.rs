@@ -22,6 +22,10 @@ pub struct Counters {
     pub produce_pauses: AtomicU64,
     /// Records that share groups gave up, with their dead letters stored.
     pub dead_letters: AtomicU64,
+    /// Logins that have failed.
+    pub logins_failed: AtomicU64,
+    /// Operations that ACLs have refused.
+    pub access_denials: AtomicU64,
     /// Leaders elected who may have lacked acknowledged records, as this node decided while it was the controller.
     pub unclean_elections: AtomicU64,
 }
@@ -36,6 +40,8 @@ impl Default for Counters {
             produce_errors: AtomicU64::new(0),
             produce_pauses: AtomicU64::new(0),
             dead_letters: AtomicU64::new(0),
+            logins_failed: AtomicU64::new(0),
+            access_denials: AtomicU64::new(0),
             unclean_elections: AtomicU64::new(0),
         }
     }

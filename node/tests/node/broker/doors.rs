@@ -1,10 +1,11 @@
-//! Every request that is served, with the doors that it passes. `doors.txt` is the list; a broker's log is the witness.
+//! Every request that is served, with the rights that it checks and with the errors for a client that has none. `doors.txt` is the list.
 
 use super::client::Client;
 use super::harness::{PATIENCE, Serve};
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
+use highwater_protocol::messages::MetadataRequest;
 use highwater_protocol::schema::{FieldSchema, Type};
-use highwater_protocol::{API_TABLE, Api, ApiKey};
+use highwater_protocol::{API_TABLE, Api, ApiKey, ErrorCode, Uuid};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,13 +14,14 @@ use std::net::{SocketAddr, TcpStream};
 struct Plain {
     version: i16,
     is_flexible: bool,
+    topic_id: Uuid,
     out: Vec<u8>,
 }
 
 impl Plain {
-    fn request(api: &Api) -> Vec<u8> {
-        let version = api.versions.min;
-        let mut plain = Self { version, is_flexible: api.flexible.contains(version), out: Vec::new() };
+    fn request(api: &Api, version: i16, topic_id: Uuid) -> Vec<u8> {
+        let mut plain =
+            Self { version, is_flexible: api.flexible.contains(version), topic_id, out: Vec::new() };
         plain.out.put_i16(api.key.code());
         plain.out.put_i16(version);
         // The correlation id, and an empty client id.
@@ -40,6 +42,9 @@ impl Plain {
             "transactional_id" | "cluster_id" if field.nullable.contains(self.version) => self.length(-1, 2),
             "acknowledgement_batches" => self.length(0, 4),
             "cursor" => self.out.put_i8(-1),
+            "resource_type" => self.out.put_i8(2),
+            "endpoint_type" => self.out.put_i8(1),
+            "timeout_ms" => self.out.put_i32(30_000),
             "acks" => self.out.put_i16(1),
             "replica_id" => self.out.put_i32(-1),
             "session_timeout_ms" => self.out.put_i32(45_000),
@@ -53,7 +58,7 @@ impl Plain {
             Type::Int16 | Type::Uint16 | Type::ErrorCode => self.out.put_u16(0),
             Type::Int32 | Type::Uint32 => self.out.put_u32(0),
             Type::Int64 | Type::Float64 => self.out.put_u64(0),
-            Type::Uuid => self.out.put_u128(7),
+            Type::Uuid => self.out.put_slice(&self.topic_id.0),
             Type::Bytes => self.length(0, 4),
             Type::String => {
                 self.length(1, 2);
@@ -75,23 +80,109 @@ impl Plain {
     }
 }
 
-fn ask(address: SocketAddr, api: &Api) {
-    let mut stream = TcpStream::connect(address).expect("the broker takes connections");
-    stream.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
-    stream.write_all(&Plain::request(api)).expect("the broker reads");
-    stream.read_exact(&mut [0; 4]).unwrap_or_else(|error| panic!("{} is not answered: {error}", api.key));
+/// Finds the error codes in an answer.
+struct Errors<'a> {
+    version: i16,
+    is_flexible: bool,
+    rest: &'a [u8],
+    found: BTreeSet<&'static str>,
+}
+
+impl Errors<'_> {
+    fn varint(&mut self) -> usize {
+        match usize::from(self.rest.get_u8()) {
+            last @ ..0x80 => last,
+            low => low - 0x80 + (self.varint() << 7),
+        }
+    }
+
+    fn length(&mut self, bytes: usize) -> usize {
+        if self.is_flexible {
+            self.varint().saturating_sub(1)
+        } else {
+            self.rest.get_int(bytes).max(0) as usize
+        }
+    }
+
+    fn value(&mut self, ty: &Type) {
+        let bytes = match ty {
+            Type::Bool | Type::Int8 => 1,
+            Type::Int16 | Type::Uint16 => 2,
+            Type::Int32 | Type::Uint32 => 4,
+            Type::Int64 | Type::Float64 => 8,
+            Type::Uuid => 16,
+            Type::Bytes => self.length(4),
+            Type::String => self.length(2),
+            Type::ErrorCode => {
+                return self.found.extend(
+                    ErrorCode::from_code(self.rest.get_i16())
+                        .filter(|code| code.is_error())
+                        .map(ErrorCode::name),
+                );
+            }
+            Type::Array(element) => return (0..self.length(4)).for_each(|_| self.value(element)),
+            Type::Struct(schema) => return self.fields(schema.fields),
+        };
+        self.rest.advance(bytes);
+    }
+
+    fn fields(&mut self, fields: &[FieldSchema]) {
+        let version = self.version;
+        for field in fields.iter().filter(|field| field.versions.contains(version) && field.tag.is_none()) {
+            let is_null = matches!(field.ty, Type::Struct(_))
+                && field.nullable.contains(version)
+                && self.rest.get_i8() < 0;
+            if !is_null {
+                self.value(&field.ty);
+            }
+        }
+        for _ in 0..if self.is_flexible { self.varint() } else { 0 } {
+            let (_tag, bytes) = (self.varint(), self.varint());
+            self.rest.advance(bytes);
+        }
+    }
+}
+
+/// The errors in the answer to a request.
+fn ask(
+    address: SocketAddr,
+    api: &Api,
+    version: i16,
+    topic_id: Uuid,
+) -> std::io::Result<BTreeSet<&'static str>> {
+    let (mut stream, mut length) = (TcpStream::connect(address)?, [0; 4]);
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.write_all(&Plain::request(api, version, topic_id))?;
+    stream.read_exact(&mut length)?;
+    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut answer)?;
+    let is_flexible = api.flexible.contains(version);
+    let rest = &answer[4 + usize::from(is_flexible && api.key != ApiKey::ApiVersions)..];
+    let mut errors = Errors { version, is_flexible, rest, found: BTreeSet::new() };
+    errors.value(&api.response);
+    Ok(errors.found)
+}
+
+async fn create_topic(client: &Client) -> Uuid {
+    client.create_topic("t", 1, &[]).await;
+    let all = client.connection.send(&MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
+    all.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap().topic_id
 }
 
 #[tokio::test]
 async fn every_request_passes_the_doors_of_its_line() {
     let traced = ["env", "HIGHWATER_LOG=info,highwater_broker::api::doors=trace"];
-    let broker = Serve::ephemeral()
+    let dir = tempfile::tempdir().unwrap();
+    let serve = Serve::at(dir.path()).set("authorizer.class.name=StandardAuthorizer");
+    let broker = serve
+        .clone()
+        .set("allow.everyone.if.no.acl.found=true")
         .under(&traced)
         .set("group.initial.rebalance.delay.ms=0")
         .set("offsets.topic.num.partitions=1")
         .start();
     let client = Client::connect(broker.address()).await;
-    client.create_topic("t", 1, &[]).await;
+    let topic_id = create_topic(&client).await;
     // The coordinator is loaded after this, so each run takes the same ways.
     client.join("another").await;
     let mut served: Vec<&Api> = API_TABLE.iter().filter(|api| api.advertised.is_some()).collect();
@@ -104,16 +195,24 @@ async fn every_request_passes_the_doors_of_its_line() {
             api.key == ApiKey::ShareGroupHeartbeat,
         )
     });
-    served.iter().for_each(|api| ask(broker.address(), api));
+    for api in &served {
+        ask(broker.address(), api, api.versions.min, topic_id).expect(api.key.name());
+    }
+    let topic_id = create_topic(&client).await;
     let log = broker.stop_cleanly();
+    let closed = serve.start();
 
     served.sort_by_key(|api| api.key.code());
     let line = |api: &&Api| {
-        let passes = format!(" {} passes ", api.key.name());
+        let passes = format!(" {} needs ", api.key.name());
         let doors: BTreeSet<&str> =
             log.lines().filter_map(|line| Some(line.split_once(&passes)?.1)).collect();
-        let doors = if doors.is_empty() { "none".to_owned() } else { Vec::from_iter(doors).join(" ") };
-        format!("{:<30}{doors}\n", api.key.name())
+        let errors = (api.versions.min..=api.versions.max)
+            .flat_map(|version| ask(closed.address(), api, version, topic_id).expect(api.key.name()));
+        let words = |words: BTreeSet<&str>| {
+            if words.is_empty() { "-".to_owned() } else { Vec::from_iter(words).join(" ") }
+        };
+        format!("{:<30}{:<50} {}\n", api.key.name(), words(doors), words(errors.collect()))
     };
     let found: String = served.iter().map(line).collect();
     assert!(found == include_str!("doors.txt"), "doors.txt differs from what requests pass:\n{found}");

@@ -114,3 +114,26 @@ async fn a_transactional_producer_learns_that_transactions_are_not_turned_on() {
     let log = broker.stop_cleanly();
     assert_eq!(log.matches("a transactional producer is refused").count(), 1, "{log}");
 }
+
+#[tokio::test]
+async fn a_broker_that_waits_for_its_metadata_refuses_no_feature_for_good() {
+    let [clients, own, other] = crate::ports::lasting_addresses();
+    let controllers = format!("1@{own},2@{other}");
+    let broker = Serve::ephemeral()
+        .listen(&clients)
+        .args(["--peer-listen", &own, "--initial-controllers", &controllers])
+        .spawn();
+    broker.says("cannot be reached");
+    let connection = Client::connect(clients.parse().unwrap()).await.connection;
+    let request = FindCoordinatorRequest {
+        coordinator_keys: vec!["payments".to_owned()],
+        key_type: 1,
+        ..Default::default()
+    };
+    assert_eq!(
+        connection.send(&request).await.unwrap().coordinators[0].error_code,
+        ErrorCode::CoordinatorNotAvailable
+    );
+    let request = ShareGroupHeartbeatRequest { group_id: "workers".to_owned(), ..Default::default() };
+    assert_eq!(connection.send(&request).await.unwrap().error_code, ErrorCode::CoordinatorNotAvailable);
+}

@@ -152,7 +152,7 @@ impl Readable for &Pending {
         if !self.broker.broker_config().is_selector_rack_aware {
             return None;
         }
-        let image = self.broker.topics(Read).image();
+        let image = self.broker.metadata().image();
         let is_near = |broker: BrokerId| {
             image.broker(broker).is_some_and(|registration| registration.rack.as_deref() == Some(rack))
         };

@@ -27,6 +27,7 @@ use highwater_core::coordinator::group::questions::{
 use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
 use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
 use highwater_core::ids::TopicPartition;
+use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     ConsumerGroupHeartbeatResponse, Coordinator, DeletableGroupResult, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
@@ -53,17 +54,25 @@ pub(super) fn find_coordinator(call: Call<'_>, request: FindCoordinatorRequest) 
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
 
     let topic = CoordinatorTopic::of_key_type(request.key_type).filter(|_| is_served);
+    let keys = if call.responder.version() >= 4 {
+        &request.coordinator_keys[..]
+    } else {
+        std::slice::from_ref(&request.key)
+    };
+    let missing = topic.filter(|topic| {
+        !broker.has(topic) && keys.iter().any(|key| broker.coordinator(Describe, topic, key).is_ok())
+    });
     let is_old = call.conn.state.software.is_none();
     let answer = move |responder: Responder| {
         let response = coordinators(&broker, &listener, request, responder.version(), is_old);
         responder.send(&response);
     };
-    match topic.filter(|topic| !call.broker.has(topic)) {
+    match missing {
         None => answer(call.responder),
         Some(topic) if call.responder.is_client() => call.create_then(vec![topic.name.to_owned()], answer),
         Some(topic) => {
-            if let Some(call) = call.unless_active() {
-                call.cluster(ClusterAction).create_internal_topic(call.responder, topic, answer);
+            if let Some((call, cluster)) = call.unless_active().and_then(|call| call.cluster(ClusterAction)) {
+                cluster.create_internal_topic(call.responder, topic, answer);
             }
         }
     }
@@ -113,10 +122,12 @@ fn coordinator(
     };
     let is_unserved = kind == key_type::TRANSACTION && !broker.serves_transactions();
     let id = match kind {
-        key_type::GROUP => broker.coordinator(Describe, &OFFSETS, &key).broker(),
-        key_type::TRANSACTION if !is_unserved => broker.coordinator(Describe, &TRANSACTIONS, &key).broker(),
+        key_type::GROUP => broker.coordinator(Describe, &OFFSETS, &key).map(doors::Coordinator::broker),
+        key_type::TRANSACTION if !is_unserved => {
+            broker.coordinator(Describe, &TRANSACTIONS, &key).map(doors::Coordinator::broker)
+        }
         // Old clients are led here, and hear of it when they ask for a producer id.
-        key_type::TRANSACTION if is_old && version <= 2 => Some(broker.id()),
+        key_type::TRANSACTION if is_old && version <= 2 => Ok(Some(broker.id())),
         // The first question of every transactional producer, and the last whose answer has room for a reason.
         key_type::TRANSACTION => {
             return refused(key, transactions::coordinator_refusal(version), transactions::NOT_SERVED);
@@ -126,6 +137,19 @@ fn coordinator(
                 key,
                 ErrorCode::InvalidRequest,
                 "only groups and transactions have a coordinator here",
+            );
+        }
+    };
+    let id = match id {
+        Ok(id) => id,
+        Err(code) => {
+            return refused(
+                key,
+                code,
+                &doors::lacks(
+                    Describe,
+                    if kind == key_type::GROUP { "this group" } else { "this transactional id" },
+                ),
             );
         }
     };
@@ -148,14 +172,14 @@ fn coordinator(
 
 /// Asks the coordinator for what only a group with a name has. One without is no coordinator's: every broker says so.
 fn ask_named<Q>(
-    coordinator: doors::Coordinator<'_>,
+    coordinator: Result<doors::Coordinator<'_>, ErrorCode>,
     question: Q,
     responder: Responder,
     finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
 ) where
     Q: Question<Coordinator = GroupCoordinator, Answer: Message + Clone>,
 {
-    match coordinator.key.is_empty() {
+    match coordinator.is_ok_and(|coordinator| coordinator.key.is_empty()) {
         true => responder.send(&question.refused(ErrorCode::InvalidGroupId)),
         false => ask(coordinator, question, responder, finish),
     }
@@ -163,14 +187,14 @@ fn ask_named<Q>(
 
 /// Asks the coordinator of one group, and sends what `finish` makes of its answer.
 fn ask<Q>(
-    coordinator: doors::Coordinator<'_>,
+    coordinator: Result<doors::Coordinator<'_>, ErrorCode>,
     question: Q,
     responder: Responder,
     finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
 ) where
     Q: Question<Coordinator = GroupCoordinator, Answer: Message + Clone>,
 {
-    match coordinator.here() {
+    match coordinator.and_then(doors::Coordinator::here) {
         Err(code) => responder.send(&question.refused(code)),
         Ok(partition) => partition.ask(question, move |answer| responder.send(&finish(answer))),
     }
@@ -236,7 +260,7 @@ fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> B
     let mut found: BTreeMap<TopicPartition, (Arc<Partition>, Vec<String>)> = BTreeMap::new();
     let mut refused = Vec::new();
     for group in groups {
-        match broker.coordinator(operation, &OFFSETS, &group).here() {
+        match broker.coordinator(operation, &OFFSETS, &group).and_then(doors::Coordinator::here) {
             Ok(partition) => {
                 found.entry(partition.id()).or_insert_with(|| (partition, Vec::new())).1.push(group);
             }
@@ -263,9 +287,12 @@ pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
         .into_iter()
         .map(|(group_id, error_code)| DescribedGroup { group_id, error_code, ..Default::default() })
         .collect();
-    let (version, responder) = (call.responder.version(), call.responder);
+    let (version, broker, responder) = (call.responder.version(), call.broker.clone(), call.responder);
     let gathering = collect(asked.len(), refused, move |mut groups: Vec<DescribedGroup>| {
         sort_as_asked(&mut groups, &order, |group| &group.group_id);
+        for group in &mut groups {
+            broker.narrow(&mut group.authorized_operations, Resource::group(&group.group_id));
+        }
         responder.send(&DescribeGroupsResponse { groups, ..Default::default() });
     });
     for (partition, groups) in asked {
@@ -308,7 +335,7 @@ fn delete_groups(
 
 /// Serves ListGroups: the groups of all partitions that this broker leads. One that loads makes the whole answer retriable, as in Kafka.
 pub(super) fn list(call: Call<'_>, request: ListGroupsRequest) {
-    let partitions = call.cluster(Describe).coordinators(&OFFSETS);
+    let (partitions, broker) = (call.broker.coordinators(&OFFSETS), call.broker.widened(Describe));
     let responder = call.responder;
     let gathering = collect(partitions.len(), Vec::new(), move |parts: Vec<ListGroupsResponse>| {
         let mut response = ListGroupsResponse::default();
@@ -316,7 +343,11 @@ pub(super) fn list(call: Call<'_>, request: ListGroupsRequest) {
             if part.error_code != ErrorCode::None {
                 response.error_code = part.error_code;
             }
-            response.groups.extend(part.groups);
+            response.groups.extend(
+                part.groups
+                    .into_iter()
+                    .filter(|group| broker.allows(Describe, Resource::group(&group.group_id))),
+            );
         }
         responder.send(&response);
     });

@@ -14,6 +14,7 @@ use highwater_core::coordinator::group::questions::{
 };
 use highwater_core::ids::{PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -21,6 +22,7 @@ use highwater_protocol::messages::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
+use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +32,11 @@ const IDS_SINCE: i16 = 10;
 
 /// Serves OffsetCommit.
 pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitRequest) {
-    let refused = keep_known(&call.topics(Read).image(), &mut request, call.responder.version() >= IDS_SINCE);
+    if let Err(code) = call.coordinator(Read, &OFFSETS, &request.group_id) {
+        let topics = request.topics.iter().map(|topic| refusal(topic, code)).collect();
+        return call.responder.send(&OffsetCommitResponse { topics, ..Default::default() });
+    }
+    let refused = keep_known(call.broker, &mut request, call.responder.version() >= IDS_SINCE);
     if request.topics.is_empty() && !refused.is_empty() {
         return call.responder.send(&OffsetCommitResponse { topics: refused, ..Default::default() });
     }
@@ -41,15 +47,19 @@ pub(in crate::api) fn offset_commit(call: Call<'_>, mut request: OffsetCommitReq
     });
 }
 
-/// Gives each topic of a commit its other name. Takes out the partitions that do not exist, and returns their answers.
+/// Gives each topic of a commit its other name. Takes out the partitions that are forbidden or do not exist, and returns their answers.
 pub(super) fn keep_known(
-    image: &MetadataImage,
+    broker: &Access,
     request: &mut OffsetCommitRequest,
     uses_ids: bool,
 ) -> Vec<OffsetCommitResponseTopic> {
     let mut refused = Vec::new();
-    let mut known = Vec::new();
+    let (image, mut known) = (broker.metadata().image(), Vec::new());
     for mut topic in std::mem::take(&mut request.topics) {
+        if let Err(code) = broker.check_topic(Read, named(&topic.name, topic.topic_id, uses_ids)) {
+            refused.push(refusal(&topic, code));
+            continue;
+        }
         let found =
             if uses_ids { image.topic_by_id(TopicId(topic.topic_id.0)) } else { image.topic(&topic.name) };
         let Some(found) = found else {
@@ -82,6 +92,10 @@ pub(super) fn with_refused(
     let key = |topic: &OffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id);
     merge(&mut response.topics, refused, key, |topic, more| topic.partitions.extend(more.partitions));
     response
+}
+
+const fn named(name: &str, id: Uuid, uses_ids: bool) -> TopicRef<'_> {
+    if uses_ids { TopicRef::Id(id) } else { TopicRef::Name(name) }
 }
 
 fn has_partition(topic: &Topic, index: i32) -> bool {
@@ -117,7 +131,7 @@ fn merge<T, K: Ord>(topics: &mut Vec<T>, refused: Vec<T>, key: impl Fn(&T) -> K,
 
 /// Serves OffsetFetch: one group (below version 8) or several.
 pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) {
-    let image = call.topics(Describe).image();
+    let image = call.metadata().image();
     let version = call.responder.version();
     let mut groups = request.groups;
     if version < 8 {
@@ -150,9 +164,9 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
     });
     for mut group in groups {
         let part = gathering.clone();
-        let unknown = complete(&image, &mut group, version);
+        let unknown = complete(call.broker, &image, &mut group, version);
         let are_all_asked = group.topics.is_none();
-        let image = image.clone();
+        let (image, broker) = (image.clone(), call.broker.clone());
         match readable_partition_of(call.broker, &group.group_id) {
             Err(error_code) => {
                 let group_id = group.group_id;
@@ -161,7 +175,9 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
             Ok(partition) => {
                 let then = move |mut answer: OffsetFetchResponseGroup| {
                     if are_all_asked {
-                        answer.topics.retain_mut(|topic| is_current(&image, topic));
+                        answer
+                            .topics
+                            .retain_mut(|topic| is_current(&image, topic) && broker.shows(&topic.name));
                         merge_equal(&mut answer.topics);
                     }
                     if answer.error_code == ErrorCode::None {
@@ -180,15 +196,16 @@ pub(in crate::api) fn offset_fetch(call: Call<'_>, request: OffsetFetchRequest) 
 
 /// The partition of a group that is coordinated here, unless somebody else may coordinate it by now.
 fn readable_partition_of(broker: &Access, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
-    let partition = broker.coordinator(Describe, &OFFSETS, group_id).here()?;
+    let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.here()?;
     match may_tell_offsets(broker.holds_lease()) {
         true => Ok(partition),
         false => Err(ErrorCode::NotCoordinator),
     }
 }
 
-/// Gives each topic its other name. Topics of unknown ids are taken out and answered as such.
+/// Gives each topic its other name. Forbidden topics and those of unknown ids are taken out and answered as such.
 fn complete(
+    broker: &Access,
     image: &Arc<MetadataImage>,
     group: &mut OffsetFetchRequestGroup,
     version: i16,
@@ -196,6 +213,12 @@ fn complete(
     let mut unknown = Vec::new();
     let Some(topics) = &mut group.topics else { return unknown };
     topics.retain_mut(|topic| {
+        if let Err(code) =
+            broker.check_topic(Describe, named(&topic.name, topic.topic_id, version >= IDS_SINCE))
+        {
+            unknown.push(refused_topic(topic, code));
+            return false;
+        }
         if version < IDS_SINCE {
             // A deleted topic's offsets are gone with it: a name that is not known simply has none.
             topic.topic_id = image.topic(&topic.name).map_or(Uuid::ZERO, |known| Uuid(known.id.0));
@@ -255,8 +278,7 @@ fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFet
         committed_offset: p.committed_offset,
         committed_leader_epoch: p.committed_leader_epoch,
         metadata: p.metadata,
-        // Version 1 has no error of the group: each partition carries it.
-        error_code: if group.error_code == ErrorCode::None { p.error_code } else { group.error_code },
+        error_code: p.error_code,
     };
     let topic = |t: OffsetFetchResponseTopics| OffsetFetchResponseTopic {
         name: t.name,
@@ -271,10 +293,11 @@ fn fetched(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFet
 
 /// Serves OffsetDelete (KIP-496).
 pub(in crate::api) fn offset_delete(call: Call<'_>, mut request: OffsetDeleteRequest) {
-    let image = call.topics(Read).image();
+    let image = call.metadata().image();
     let mut unknown = Vec::new();
     for topic in &mut request.topics {
-        let known = image.topic(&topic.name);
+        let denial = call.broker.check(Read, Resource::topic(&topic.name)).err();
+        let known = image.topic(&topic.name).filter(|_| denial.is_none());
         let is_known = |index: i32| known.is_some_and(|topic| has_partition(topic, index));
         let (here, elsewhere): (Vec<_>, Vec<_>) =
             std::mem::take(&mut topic.partitions).into_iter().partition(|p| is_known(p.partition_index));
@@ -282,7 +305,7 @@ pub(in crate::api) fn offset_delete(call: Call<'_>, mut request: OffsetDeleteReq
         if !elsewhere.is_empty() {
             let refuse = |index: i32| OffsetDeleteResponsePartition {
                 partition_index: index,
-                error_code: ErrorCode::UnknownTopicOrPartition,
+                error_code: denial.unwrap_or(ErrorCode::UnknownTopicOrPartition),
             };
             unknown.push(OffsetDeleteResponseTopic {
                 name: topic.name.clone(),

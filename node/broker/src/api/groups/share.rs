@@ -3,8 +3,8 @@
 //! Members are known to the group's coordinator. What a group has read is kept by another one, which [`ShareStates`] finds.
 
 use super::{ask, by_partition, sort_as_asked};
-use crate::api::doors::Access;
 use crate::api::doors::Operation::{self, Describe, Read};
+use crate::api::doors::{Access, lacks};
 use crate::api::share::NOT_FINALIZED;
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
@@ -14,6 +14,7 @@ use highwater_core::coordinator::group::questions::{
 };
 use highwater_core::coordinator::group::share::ShareContext;
 use highwater_core::coordinator::registry::{OFFSETS, SHARE_STATE};
+use highwater_core::security::Resource;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribeResponseDescribedGroup,
@@ -31,14 +32,23 @@ pub(in crate::api) fn heartbeat(call: Call<'_>, request: ShareGroupHeartbeatRequ
         });
     }
     let limits = call.broker.broker_config().share;
-    let config = call.coordinator(Read, &OFFSETS, &request.group_id).share_group_config();
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    let checked = call.coordinator(Read, &OFFSETS, &request.group_id).and_then(|coordinator| {
+        topics.try_for_each(|topic| call.broker.check(Describe, Resource::topic(topic))).map(|()| coordinator)
+    });
+    let config = match checked {
+        Ok(coordinator) => coordinator.share_group_config(),
+        Err(error_code) => {
+            return call.responder.send(&ShareGroupHeartbeatResponse { error_code, ..Default::default() });
+        }
+    };
     let context = ShareContext {
         client_id: call.caller.name().to_owned(),
         client_host: format!("/{}", call.conn.info.peer.ip()),
         heartbeat_interval_ms: config.heartbeat_interval_ms,
         session_timeout: config.session_timeout,
         members_max: usize::try_from(limits.members_max).unwrap_or(usize::MAX),
-        image: call.topics(Describe).image(),
+        image: call.metadata().image(),
     };
     let broker = call.broker.clone();
     with_state_topic(call, move |responder| pass_on(&broker, context, request, responder));
@@ -70,12 +80,13 @@ pub(in crate::api) fn describe(call: Call<'_>, request: ShareGroupDescribeReques
     let refused = refused.into_iter().map(|(group_id, error_code)| {
         ShareGroupDescribeResponseDescribedGroup { group_id, error_code, ..Default::default() }
     });
-    let responder = call.responder;
+    let (broker, responder) = (call.broker.clone(), call.responder);
     let gathering = collect(
         asked.len(),
         refused.collect(),
         move |mut groups: Vec<ShareGroupDescribeResponseDescribedGroup>| {
             sort_as_asked(&mut groups, &order, |group| &group.group_id);
+            groups.iter_mut().for_each(|group| hide(&broker, group));
             responder.send(&ShareGroupDescribeResponse { groups, ..Default::default() });
         },
     );
@@ -84,6 +95,23 @@ pub(in crate::api) fn describe(call: Call<'_>, request: ShareGroupDescribeReques
         let part = gathering.clone();
         let request = ShareGroupDescribeRequest { group_ids, include_authorized_operations };
         partition.ask(ShareGroupDescribe(request), move |response| part.complete(response.groups));
+    }
+}
+
+/// A group that reads a topic which the client may not describe is not shown at all.
+fn hide(broker: &Access, group: &mut ShareGroupDescribeResponseDescribedGroup) {
+    broker.narrow(&mut group.authorized_operations, Resource::group(&group.group_id));
+    let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    if let Err(error_code) =
+        topics.try_for_each(|topic| broker.check(Describe, Resource::topic(&topic.topic_name)))
+    {
+        let error_message = Some(lacks(Describe, "a topic of this group"));
+        *group = ShareGroupDescribeResponseDescribedGroup {
+            group_id: group.group_id.clone(),
+            error_code,
+            error_message,
+            ..Default::default()
+        };
     }
 }
 
@@ -114,7 +142,7 @@ fn count_members(
     question: impl Question<Answer = Result<usize, ErrorCode>>,
     then: impl FnOnce(Result<usize, ErrorCode>) + Send + 'static,
 ) {
-    match broker.coordinator(operation, &OFFSETS, group_id).here() {
+    match broker.coordinator(operation, &OFFSETS, group_id).and_then(|coordinator| coordinator.here()) {
         Err(code) => then(Err(code)),
         Ok(partition) => partition.ask(question, then),
     }

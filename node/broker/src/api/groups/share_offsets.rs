@@ -9,12 +9,13 @@ use crate::api::share::NOT_FINALIZED;
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
 use crate::share::told_figures;
-use highwater_core::coordinator::registry::SHARE_STATE;
+use highwater_core::coordinator::registry::{OFFSETS, SHARE_STATE};
 use highwater_core::coordinator::share_state::peer::ShareQuestion;
 use highwater_core::coordinator::share_state::questions::{Delete, ReadGroup, Reset};
 use highwater_core::coordinator::share_state::{Kept, ShareKey};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
@@ -59,7 +60,7 @@ fn describe_group(
 ) {
     let asker = broker.clone();
     let request = ReadGroup(group.group_id.clone());
-    broker.shares(Describe).states().ask_patiently(request, move |answer| {
+    broker.shares().states().ask_patiently(request, move |answer| {
         let kept = match answer {
             Ok(kept) => kept,
             // Nobody has read anything while there is no topic for that.
@@ -78,18 +79,24 @@ fn describe_group(
         let undone = |(at, kept): (&TopicPartition, &Kept)| Some((*at, kept.state()?.undone()));
         let asked: Vec<_> = kept.iter().filter_map(undone).collect();
         let places: Vec<TopicPartition> = asked.iter().map(|(at, _)| *at).collect();
-        let (image, include_figures) = (asker.topics(Describe).image(), group.include_figures);
-        asker.topics(Describe).ask_left(asked, move |left| {
+        let (image, include_figures) = (asker.metadata().image(), group.include_figures);
+        asker.clone().metadata().ask_left(asked, move |left| {
             let known = places.into_iter().zip(left).filter_map(|(at, left)| Some((at, left?.records)));
             let lags = known.collect();
-            let topics = match group.topics {
+            let topics: Vec<_> = match group.topics {
                 Some(topics) => {
                     topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect()
                 }
-                None => topics_of(&image, &kept),
+                None => topics_of(&image, &kept).into_iter().filter(|(name, _)| asker.shows(name)).collect(),
             };
             let topics = topics.into_iter().map(|(name, partitions)| {
-                described_topic(&image, name, &partitions, (&kept, include_figures), &lags)
+                described_topic(
+                    find(&asker, Describe, &image, &name),
+                    name,
+                    &partitions,
+                    (&kept, include_figures),
+                    &lags,
+                )
             });
             then(DescribeShareGroupOffsetsResponseGroup {
                 group_id: group.group_id,
@@ -113,14 +120,24 @@ fn topics_of(image: &MetadataImage, kept: &BTreeMap<TopicPartition, Kept>) -> Ve
     topics
 }
 
+/// A topic that a request names, if the client has this right on it.
+fn find<'a>(
+    broker: &Access,
+    operation: Operation,
+    image: &'a MetadataImage,
+    name: &str,
+) -> Result<&'a Topic, ErrorCode> {
+    broker.check(operation, Resource::topic(name))?;
+    image.topic(name).map(|topic| &**topic).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
 fn described_topic(
-    image: &MetadataImage,
+    topic: Result<&Topic, ErrorCode>,
     topic_name: String,
     partitions: &[i32],
     (kept, include_figures): (&BTreeMap<TopicPartition, Kept>, bool),
     lags: &BTreeMap<TopicPartition, i64>,
 ) -> DescribeShareGroupOffsetsResponseTopic {
-    let topic = image.topic(&topic_name);
     let described = |index: &i32| {
         let partition_index = *index;
         let none = DescribeShareGroupOffsetsResponsePartition {
@@ -130,9 +147,9 @@ fn described_topic(
             ..Default::default()
         };
         let partition = PartitionIndex(partition_index);
-        let Some(topic) = topic.filter(|topic| topic.partitions.contains_key(&partition)) else {
+        let Some(topic) = topic.ok().filter(|topic| topic.partitions.contains_key(&partition)) else {
             return DescribeShareGroupOffsetsResponsePartition {
-                error_code: ErrorCode::UnknownTopicOrPartition,
+                error_code: topic.err().unwrap_or(ErrorCode::UnknownTopicOrPartition),
                 ..none
             };
         };
@@ -170,6 +187,7 @@ fn refusal(group_id: &str, members: Result<usize, ErrorCode>) -> Option<(ErrorCo
             ));
         }
         Err(ErrorCode::GroupIdNotFound) => format!("There is no share group {group_id}."),
+        Err(ErrorCode::GroupAuthorizationFailed) => "The ACLs of this group do not allow it.".to_owned(),
         Err(ErrorCode::InvalidGroupId) => "The id of the group is missing, or too long.".to_owned(),
         Err(_) => "The group's coordinator does not answer.".to_owned(),
     };
@@ -182,11 +200,16 @@ pub(in crate::api) fn alter(call: Call<'_>, request: AlterShareGroupOffsetsReque
         let refused = (ErrorCode::UnsupportedVersion, NOT_FINALIZED.to_owned());
         return refuse_alter(call.responder, refused);
     }
+    if let Some(refused) =
+        refusal(&request.group_id, call.coordinator(Read, &OFFSETS, &request.group_id).map(|_| 0))
+    {
+        return refuse_alter(call.responder, refused);
+    }
     let broker = call.broker.clone();
     with_state_topic(call, move |responder| {
-        let (image, asker) = (broker.topics(Read).image(), broker.clone());
+        let (image, asker) = (broker.metadata().image(), broker.clone());
         let group_id = request.group_id.clone();
-        if request.topics.iter().any(|topic| image.topic(&topic.topic_name).is_some()) {
+        if request.topics.iter().any(|topic| find(&broker, Read, &image, &topic.topic_name).is_ok()) {
             return members_of_new(&broker, Read, &group_id, move |members| match members {
                 Err(error_code @ ErrorCode::GroupIdNotFound) => {
                     let why = format!("Group {} is not a share group.", request.group_id);
@@ -220,23 +243,25 @@ fn alter_in_group(
     if let Some(refused) = refusal(&request.group_id, members) {
         return refuse_alter(responder, refused);
     }
-    let image = broker.topics(Read).image();
+    let image = broker.metadata().image();
     let mut responses: Vec<AlterShareGroupOffsetsResponseTopic> = Vec::new();
     let mut resets = Vec::new();
     for topic in request.topics {
-        let known = image.topic(&topic.topic_name);
+        let known = find(broker, Read, &image, &topic.topic_name);
         let partitions = topic.partitions.iter().map(|wanted| {
             let partition = PartitionIndex(wanted.partition_index);
-            let known = known.filter(|known| known.partitions.contains_key(&partition));
-            if let Some(known) = known {
+            let known = known.and_then(|known| {
+                known.partitions.get(&partition).map(|_| known).ok_or(ErrorCode::UnknownTopicOrPartition)
+            });
+            if let Ok(known) = known {
                 let at = TopicPartition { topic_id: known.id, partition };
                 let key = ShareKey { group_id: request.group_id.clone(), partition: at };
                 resets.push((key, Offset(wanted.start_offset.max(0))));
             }
-            let is_unknown = known.is_none();
+
             AlterShareGroupOffsetsResponsePartition {
                 partition_index: wanted.partition_index,
-                error_code: if is_unknown { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::None },
+                error_code: known.err().unwrap_or_default(),
                 error_message: None,
             }
         });
@@ -282,7 +307,7 @@ fn reset(
     });
     for (key, start) in resets {
         let (part, of) = (gathering.clone(), key.clone());
-        broker.shares(Read).states().ask_patiently(Reset(key, start), move |answer| {
+        broker.shares().states().ask_patiently(Reset(key, start), move |answer| {
             part.complete(answer.err().map(|error| (of, error)).into_iter().collect());
         });
     }
@@ -290,7 +315,7 @@ fn reset(
 
 /// Has the leaders of these partitions begin anew with what is kept.
 fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send + 'static) {
-    let image = broker.topics(Read).image();
+    let image = broker.metadata().image();
     let mut by_leader: BTreeMap<BrokerId, Vec<ShareKey>> = BTreeMap::new();
     for key in moved {
         if let Some(leader) = image.partition(key.partition).and_then(|state| state.leader) {
@@ -302,7 +327,7 @@ fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send 
         let part = gathering.clone();
         // One that does not hear of it is refused when it writes.
         broker
-            .shares(Read)
+            .shares()
             .states()
             .ask_broker(leader, ShareQuestion::Moved(keys), move |_| part.complete(Vec::new()));
     }
@@ -319,26 +344,23 @@ pub(in crate::api) fn delete(call: Call<'_>, request: DeleteShareGroupOffsetsReq
                 ..Default::default()
             });
         }
-        let image = broker.topics(Read).image();
+        let image = broker.metadata().image();
         let known: Vec<_> =
-            request.topics.iter().filter_map(|topic| image.topic(&topic.topic_name)).collect();
-        let topics = known.iter().map(|topic| topic.id).collect();
-        let keys = known.iter().flat_map(|topic| {
+            request.topics.iter().map(|topic| find(&broker, Read, &image, &topic.topic_name)).collect();
+        let topics = known.iter().flatten().map(|topic| topic.id).collect();
+        let keys = known.iter().flatten().flat_map(|topic| {
             let partition = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
             let partitions: Vec<_> = topic.partitions.iter().map(|(index, _)| partition(index)).collect();
             partitions.into_iter().map(|partition| ShareKey { group_id: request.group_id.clone(), partition })
         });
         let keys: Vec<ShareKey> = keys.collect();
-        let responses = request.topics.iter().map(|topic| {
-            let known = image.topic(&topic.topic_name);
-            let is_unknown = known.is_none();
-            DeleteShareGroupOffsetsResponseTopic {
+        let responses =
+            request.topics.iter().zip(known).map(|(topic, known)| DeleteShareGroupOffsetsResponseTopic {
                 topic_name: topic.topic_name.clone(),
                 topic_id: known.map(|topic| Uuid(topic.id.0)).unwrap_or_default(),
-                error_code: if is_unknown { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::None },
+                error_code: known.err().unwrap_or_default(),
                 error_message: None,
-            }
-        });
+            });
         let mut responses: Vec<_> = responses.collect();
         forget(&broker, request.group_id, Some(topics), keys, move |error| {
             for topic in responses.iter_mut().filter(|topic| topic.error_code == ErrorCode::None) {
@@ -358,7 +380,7 @@ fn forget(
     then: impl FnOnce(ErrorCode) + Send + 'static,
 ) {
     let asker = broker.clone();
-    broker.shares(Operation::Delete).states().ask_patiently(Delete(group_id, topics), move |answer| {
+    broker.shares().states().ask_patiently(Delete(group_id, topics), move |answer| {
         let error = answer.err().unwrap_or_default();
         tell_moved(&asker, keys, move || then(error));
     });
@@ -386,7 +408,7 @@ pub(super) fn forget_groups(
                 // The group's own coordinator says why not, or it is a group of another kind.
                 return part.complete(vec![(group_id, ErrorCode::None)]);
             }
-            let states = asker.shares(Operation::Delete).states().clone();
+            let states = asker.shares().states().clone();
             states.ask_patiently(ReadGroup(group_id.clone()), move |answer| {
                 let keys = answer.into_iter().flatten().map(|(key, _)| key).collect();
                 let of = group_id.clone();

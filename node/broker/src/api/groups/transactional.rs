@@ -27,11 +27,21 @@ pub(in crate::api) fn txn_offset_commit(call: Call<'_>, mut request: TxnOffsetCo
     let transaction = transactions::named(&call, &id, IMPLIED_SINCE);
     let producer = transactions::producer(request.producer_id, request.producer_epoch);
     let mut commit = commit_of(request);
-    let refused = keep_known(&call.topics(Read).image(), &mut commit, version >= IDS_SINCE);
+    let group_id = commit.group_id.clone();
+    let (transaction, coordinator) = match transaction
+        .and_then(|transaction| Ok((transaction, call.coordinator(Read, &OFFSETS, &group_id)?)))
+    {
+        Ok(allowed) => allowed,
+        Err(code) => {
+            return call
+                .responder
+                .send(&response_of(TxnOffsetCommit(producer, version, commit).refused(code), version));
+        }
+    };
+    let refused = keep_known(call.broker, &mut commit, version >= IDS_SINCE);
     let partition = match commit.group_id.is_empty() || commit.topics.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => transactions::may_exist(call.broker, &id)
-            .and_then(|()| call.coordinator(Read, &OFFSETS, &commit.group_id).here()),
+        false => transactions::may_exist(call.broker, &id).and_then(|()| coordinator.here()),
     };
     let (commit, responder) = (TxnOffsetCommit(producer, version, commit), call.responder);
     let answer = move |answer| responder.send(&response_of(with_refused(answer, refused), version));

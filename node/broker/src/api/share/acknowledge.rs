@@ -5,7 +5,7 @@ use super::response::{Leader, endpoints, leader_of};
 use super::{RENEW_SINCE, acknowledgements, partition_of, remember, session_of};
 use crate::api::Responder;
 use crate::api::doors::Access;
-use crate::api::doors::Operation::Read;
+
 use crate::requests::gathering::{Answer, Gathering};
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{AcknowledgementError, Holder};
@@ -31,7 +31,7 @@ pub(in crate::api) fn acknowledge(mut call: Call<'_>, request: ShareAcknowledgeR
         Ok(key) => key,
         Err((code, why)) => return refuse(call.responder, code, Some(why)),
     };
-    let shares = call.broker.shares(Read).clone();
+    let shares = call.broker.shares().clone();
     let turn = match shares.acknowledge(&key, request.share_session_epoch) {
         Ok(turn) => turn,
         Err(code) => return refuse(call.responder, code, None),
@@ -74,14 +74,17 @@ pub(super) fn acknowledge_one(
     may_renew: bool,
     then: impl FnOnce(Result<(), ErrorCode>) + Send + 'static,
 ) {
+    if let Err(code) = super::may_read(broker, at) {
+        return then(Err(code));
+    }
     let Some(acknowledgements) = acknowledgements(batches, may_renew) else {
         return then(Err(ErrorCode::InvalidRequest));
     };
-    match broker.shares(Read).known_cell(group_id, at) {
+    match broker.shares().known_cell(group_id, at) {
         Some(cell) => cell.acknowledge(holder, acknowledgements, move |result| {
             then(result.map_err(AcknowledgementError::code));
         }),
-        None => then(Err(match broker.topics(Read).image().partition(at).map(|state| state.leader) {
+        None => then(Err(match broker.metadata().image().partition(at).map(|state| state.leader) {
             Some(leader) if leader == Some(broker.id()) => ErrorCode::InvalidRecordState,
             Some(_) => ErrorCode::NotLeaderOrFollower,
             None => ErrorCode::UnknownTopicOrPartition,
@@ -106,7 +109,7 @@ impl Answer for Acknowledged {
     }
 
     fn finish(self) {
-        let image = self.broker.topics(Read).image();
+        let image = self.broker.metadata().image();
         let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
         let mut leaders = Vec::new();
         for (at, result) in self.results {

@@ -4,7 +4,7 @@ use super::super::Call;
 use super::acknowledge::acknowledge_one;
 use super::pending::Pending;
 use super::{RENEW_SINCE, partition_of, remember, session_of};
-use crate::api::doors::Operation::Read;
+
 use highwater_core::cell::ShareWanted;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::AcquireLimits;
@@ -41,7 +41,7 @@ pub(in crate::api) fn fetch(mut call: Call<'_>, request: ShareFetchRequest) {
         topic.partitions.iter().map(|index| partition_of(topic.topic_id, *index)).collect::<Vec<_>>()
     });
     let forgotten: Vec<TopicPartition> = forgotten.collect();
-    let shares = call.broker.shares(Read).clone();
+    let shares = call.broker.shares().clone();
     let sessions_max = usize::try_from(call.broker.broker_config().share.sessions_max).unwrap_or(0);
     let connection = call.conn.info.id.0;
     let epoch = request.share_session_epoch;

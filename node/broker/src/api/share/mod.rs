@@ -12,9 +12,12 @@ pub(super) use pending::Pending;
 
 use super::Call;
 use crate::api::doors::Access;
+use crate::api::doors::Operation::Read;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::security::Resource;
 use highwater_core::share::{Acknowledgement, FailureReason, Kind, ShareSessionKey};
 use highwater_protocol::messages::AcknowledgementBatch;
+use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
@@ -31,7 +34,12 @@ fn session_of(
         return Err((ErrorCode::UnsupportedVersion, NOT_FINALIZED));
     }
     match (group_id.unwrap_or_default(), member_id.unwrap_or_default()) {
-        (group_id, member_id) if !group_id.is_empty() && !member_id.is_empty() => Ok((group_id, member_id)),
+        (group_id, member_id) if !group_id.is_empty() && !member_id.is_empty() => {
+            broker
+                .check(Read, Resource::group(&group_id))
+                .map_err(|code| (code, "The user lacks the right read on this group."))?;
+            Ok((group_id, member_id))
+        }
         _ => Err((ErrorCode::InvalidRequest, "The id of the group or of the member is missing.")),
     }
 }
@@ -39,6 +47,10 @@ fn session_of(
 /// What members hear while not every broker of the cluster knows share groups.
 pub(super) const NOT_FINALIZED: &str =
     "This cluster has no share groups yet: its operator is to set the feature share.version to 1.";
+
+fn may_read(broker: &Access, at: TopicPartition) -> Result<(), ErrorCode> {
+    broker.check_topic(Read, TopicRef::Id(Uuid(at.topic_id.0)))
+}
 
 fn partition_of(topic_id: Uuid, index: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId(topic_id.0), partition: PartitionIndex(index) }

@@ -2,7 +2,7 @@
 
 use super::response;
 use crate::api::doors::Access;
-use crate::api::doors::Operation::Read;
+
 use crate::api::{Call, Responder};
 use crate::partition::Woken;
 use crate::requests::caller::Caller;
@@ -81,10 +81,10 @@ impl Pending {
         let cut = || self.wanted.give_back(&mut &*self, &mut answers);
         let throttle =
             self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), cut);
-        let lock_duration = self.broker.shares(Read).lock_duration(&self.group_id);
+        let lock_duration = self.broker.shares().lock_duration(&self.group_id);
         response::send(
             responder,
-            &self.broker.topics(Read).image(),
+            &self.broker.metadata().image(),
             &self.listener,
             lock_duration,
             answers,
@@ -129,7 +129,8 @@ impl ShareLeader for &Pending {
         records_max: usize,
         limit: ReadLimit,
     ) -> Result<(Self::Look, usize), ErrorCode> {
-        let cell = self.broker.shares(Read).cell(&self.group_id, at)?;
+        super::may_read(&self.broker, at)?;
+        let cell = self.broker.shares().cell(&self.group_id, at)?;
         let look = cell.look(records_max, limit.bytes_max, limit.at_least_one_batch)?;
         let bytes = look.bytes;
         Ok(((cell, look), bytes))
@@ -149,7 +150,7 @@ impl ShareLeader for &Pending {
     }
 
     fn give_back(&mut self, at: TopicPartition, by: Holder, acquired: Vec<Acquired>) {
-        if let Some(cell) = self.broker.shares(Read).known_cell(&self.group_id, at) {
+        if let Some(cell) = self.broker.shares().known_cell(&self.group_id, at) {
             cell.give_back(by, acquired);
         }
     }

@@ -2,10 +2,10 @@
 
 use super::{FENCED_SINCE, abortable, ask, code_of, may_exist, producer};
 use crate::api::doors::Access;
-use crate::api::doors::Operation::{ClusterAction, Describe, Read, Write};
+use crate::api::doors::Operation::{ClusterAction, Read, Write};
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
-use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::coordinator::registry::{OFFSETS, TRANSACTIONS};
 use highwater_core::coordinator::transaction::questions::{Add, Addition, AdditionKind};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -15,7 +15,7 @@ use highwater_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The first version of AddPartitionsToTxn that carries many transactions. Kafka's brokers send it (KIP-890).
@@ -34,14 +34,17 @@ pub(in crate::api) fn add_partitions(call: Call<'_>, request: AddPartitionsToTxn
             verify_only: false,
             topics: request.v3_and_below_topics,
         };
-        return add(broker, broker.topics(Write).image(), version, only, |result| {
+        return add(broker, broker.metadata().image(), version, only, |result| {
             responder.send(&AddPartitionsToTxnResponse {
                 results_by_topic_v3_and_below: result.topic_results,
                 ..Default::default()
             });
         });
     }
-    let image = broker.cluster(ClusterAction).metadata().image();
+    if let Err(error_code) = broker.cluster(ClusterAction) {
+        return responder.send(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
+    }
+    let (broker, image) = (&broker.widened(ClusterAction), broker.metadata().image());
     let gathering = collect(request.transactions.len(), Vec::new(), |results_by_transaction| {
         responder.send(&AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() });
     });
@@ -56,7 +59,7 @@ fn find(image: &MetadataImage, topic: &str, index: i32) -> Option<TopicPartition
     image.partition(at).map(|_| at)
 }
 
-/// Adds all partitions of one transaction, or none: one that does not exist spoils it for the others.
+/// Adds all partitions of one transaction, or none: one that does not exist, or is forbidden, spoils it for the others.
 fn add(
     broker: &Access,
     image: Arc<MetadataImage>,
@@ -64,11 +67,15 @@ fn add(
     asked: AddPartitionsToTxnTransaction,
     then: impl FnOnce(AddPartitionsToTxnResult) + Send + 'static,
 ) {
+    let refusal = broker.coordinator(Write, &TRANSACTIONS, &asked.transactional_id).err();
+    let denied = BTreeSet::from_iter(
+        asked.topics.iter().filter(|topic| broker.denies(Write, &topic.name)).map(|topic| topic.name.clone()),
+    );
     let named =
         asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(|index| (&topic.name, *index)));
     let found: Option<BTreeMap<_, _>> =
         named.map(|(name, index)| Some((find(&image, name, index)?, name))).collect();
-    let addition = found.map(|found| Addition {
+    let addition = found.filter(|_| refusal.is_none() && denied.is_empty()).map(|found| Addition {
         producer: producer(asked.producer_id, asked.producer_epoch),
         partitions: found.into_iter().map(|(at, name)| (at, name.clone())).collect(),
         metadata_offset: image.offset(),
@@ -79,8 +86,13 @@ fn add(
         let code = abortable(code_of(answer, version >= FENCED_SINCE), version >= ABORTABLE_SINCE);
         let result = |topic: &str, partition_index| AddPartitionsToTxnPartitionResult {
             partition_index,
-            partition_error_code: find(&image, topic, partition_index)
-                .map_or(ErrorCode::UnknownTopicOrPartition, |_| code),
+            partition_error_code: match refusal {
+                Some(refusal) => refusal,
+                None if denied.contains(topic) => ErrorCode::TopicAuthorizationFailed,
+                None => {
+                    find(&image, topic, partition_index).map_or(ErrorCode::UnknownTopicOrPartition, |_| code)
+                }
+            },
         };
         let topics = asked.topics.into_iter().map(|topic| AddPartitionsToTxnTopicResult {
             results_by_partition: topic.partitions.iter().map(|index| result(&topic.name, *index)).collect(),
@@ -100,19 +112,29 @@ fn add(
 /// Serves AddOffsetsToTxn: the group's partition of `__consumer_offsets` joins the transaction.
 pub(in crate::api) fn add_offsets(call: Call<'_>, request: AddOffsetsToTxnRequest) {
     let (broker, id) = (call.broker.clone(), request.transactional_id);
+    if let Err(error_code) = broker
+        .coordinator(Write, &TRANSACTIONS, &id)
+        .and_then(|_| broker.coordinator(Read, &OFFSETS, &request.group_id))
+    {
+        return call.responder.send(&AddOffsetsToTxnResponse { error_code, ..Default::default() });
+    }
     let is_first_group = !broker.has(&OFFSETS) && may_exist(&broker, &id).is_ok();
     let add = move |responder: Responder| {
         let answer = move |answer| {
             let error_code = code_of(answer, responder.version() >= FENCED_SINCE);
             responder.send(&AddOffsetsToTxnResponse { error_code, ..Default::default() });
         };
-        let Some(at) = broker.coordinator(Read, &OFFSETS, &request.group_id).partition() else {
+        let Some(at) = broker
+            .coordinator(Read, &OFFSETS, &request.group_id)
+            .ok()
+            .and_then(|coordinator| coordinator.partition())
+        else {
             return answer(may_exist(&broker, &id).and(Err(ErrorCode::CoordinatorLoadInProgress)));
         };
         let addition = Addition {
             producer: producer(request.producer_id, request.producer_epoch),
             partitions: vec![(at, OFFSETS.name.to_owned())],
-            metadata_offset: broker.topics(Describe).image().offset(),
+            metadata_offset: broker.metadata().image().offset(),
             kind: AdditionKind::Announced,
         };
         ask(&broker, Write, &id, Add(id.clone(), addition), answer);

@@ -1,7 +1,7 @@
 //! ListTransactions (66), DescribeTransactions (65) and WriteTxnMarkers (27): what operators do with transactions (KIP-664).
 
 use super::{ask, producer};
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::doors::Operation::{Alter, ClusterAction, Describe};
 use crate::api::{Call, Responder};
 use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering, collect};
@@ -11,6 +11,7 @@ use highwater_core::coordinator::transaction::{ListFilter, id_pattern, questions
 use highwater_core::guard;
 use highwater_core::ids::LeaderEpoch;
 use highwater_core::replica::{ProduceError, Produced};
+use highwater_core::security::{Resource, ResourceType};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsResponseTransactionState,
@@ -22,7 +23,8 @@ use std::collections::BTreeSet;
 
 /// Serves ListTransactions for all partitions that this broker leads. One that loads makes the whole answer retriable.
 pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
-    let (partitions, responder) = (call.cluster(Describe).coordinators(&TRANSACTIONS), call.responder);
+    let (partitions, broker, responder) =
+        (call.broker.coordinators(&TRANSACTIONS), call.broker.clone(), call.responder);
     let matches = match id_pattern(request.transactional_id_pattern.as_deref()) {
         Ok(matches) => matches,
         Err(error_code) => {
@@ -38,7 +40,10 @@ pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
                 Err(_) => response.error_code = ErrorCode::CoordinatorLoadInProgress,
             }
         }
-        response.transaction_states.retain(|listed| matches(&listed.transactional_id));
+        response.transaction_states.retain(|listed| {
+            matches(&listed.transactional_id)
+                && broker.allows(Describe, Resource(ResourceType::TransactionalId, &listed.transactional_id))
+        });
         responder.send(&response);
     });
     for partition in partitions {
@@ -55,21 +60,22 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeTransactionsRequ
         responder.send(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
     });
     for id in ids {
-        let (part, transactional_id) = (gathering.clone(), id.clone());
+        let (part, broker, transactional_id) = (gathering.clone(), call.broker.clone(), id.clone());
         ask(call.broker, Describe, &id, questions::Describe(id.clone()), move |answer| {
             let refused = |error_code| DescribeTransactionsResponseTransactionState {
                 error_code,
                 transactional_id,
                 ..Default::default()
             };
-            part.complete(vec![answer.unwrap_or_else(refused)]);
+            let mut described = answer.unwrap_or_else(refused);
+            described.topics.retain(|topic| broker.shows(&topic.topic));
+            part.complete(vec![described]);
         });
     }
 }
 
 /// Serves WriteTxnMarkers, with which an operator ends a transaction that no coordinator knows. Ours do not use it.
 pub(in crate::api) fn write_markers(call: Call<'_>, request: WriteTxnMarkersRequest) {
-    call.cluster(Alter);
     let gathering = Gathering::new();
     let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
     for marker in request.markers {
@@ -105,7 +111,9 @@ fn write_marker(
     (topic, index): (&str, i32),
     waiter: impl FnOnce() -> Waiter,
 ) -> Result<ErrorCode, ErrorCode> {
-    let partition = call.partition(Alter, TopicRef::Name(topic), index)?;
+    let broker = call.broker.widened(Alter).widened(ClusterAction);
+    broker.cluster(Alter)?;
+    let partition = broker.partition(Alter, TopicRef::Name(topic), index)?;
     if !call.broker.serves_transactions() {
         return Err(super::REFUSAL);
     }

@@ -55,9 +55,13 @@ pub(super) const fn producer(id: i64, epoch: i16) -> Producer {
 }
 
 /// The transaction in which a request writes. The partition's cell asks the coordinator, so the request passes that door here.
-pub(super) fn named<'a>(call: &Call<'_>, id: &'a str, implied_since: i16) -> InTransaction<'a> {
-    call.broker.coordinator(Write, &TRANSACTIONS, id);
-    InTransaction { id, is_implied: call.responder.version() >= implied_since }
+pub(super) fn named<'a>(
+    call: &Call<'_>,
+    id: &'a str,
+    implied_since: i16,
+) -> Result<InTransaction<'a>, ErrorCode> {
+    call.broker.coordinator(Write, &TRANSACTIONS, id)?;
+    Ok(InTransaction { id, is_implied: call.responder.version() >= implied_since })
 }
 
 /// Refuses an id for good if no coordinator can have given it to a producer.
@@ -90,7 +94,10 @@ fn ask<Q: Question>(
     question: Q,
     then: impl FnOnce(Q::Answer) + Send + 'static,
 ) {
-    match may_exist(broker, id).and_then(|()| broker.coordinator(operation, &TRANSACTIONS, id).here()) {
+    match broker
+        .coordinator(operation, &TRANSACTIONS, id)
+        .and_then(|coordinator| may_exist(broker, id).and(coordinator.here()))
+    {
         Ok(partition) => partition.ask(question, then),
         Err(code) => then(question.refused(code)),
     }
@@ -109,7 +116,11 @@ fn ask_for_epoch<Q: Question<Answer = Result<Producer, ErrorCode>>>(
             return then(answer);
         }
         let (broker, id) = kept;
-        match broker.coordinator(Write, &TRANSACTIONS, &id).unused_producer_id() {
+        match broker
+            .coordinator(Write, &TRANSACTIONS, &id)
+            .ok()
+            .and_then(|coordinator| coordinator.unused_producer_id())
+        {
             None => then(Err(ErrorCode::CoordinatorLoadInProgress)),
             unused => ask(&broker, Write, &id, question(id.clone(), unused), then),
         }

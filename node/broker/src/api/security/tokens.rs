@@ -1,0 +1,175 @@
+//! CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and DescribeDelegationToken (41).
+
+use crate::api::Call;
+use crate::api::doors::Operation::{CreateTokens, Describe, DescribeTokens};
+use highwater_core::metadata::{TokenChange, TokenContext};
+use highwater_core::security::{ANONYMOUS, DelegationToken, Resource, ResourceType, Secret};
+use highwater_protocol::messages::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, DescribedDelegationToken, DescribedDelegationTokenRenewer,
+    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, RenewDelegationTokenRequest,
+    RenewDelegationTokenResponse,
+};
+use highwater_protocol::{ApiKey, ErrorCode, Message, Uuid};
+use std::collections::BTreeSet;
+
+/// Whether a request is about tokens, and comes from nobody or from a token. Only the client's own broker knows that.
+pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
+    use ApiKey::{
+        CreateDelegationToken, DescribeDelegationToken, ExpireDelegationToken, RenewDelegationToken,
+    };
+    let is_token = || {
+        call.conn
+            .state
+            .session
+            .as_ref()
+            .and_then(|session| session.proven())
+            .is_some_and(|proven| proven.is_token)
+    };
+    matches!(
+        call.responder.header().key,
+        CreateDelegationToken | RenewDelegationToken | ExpireDelegationToken | DescribeDelegationToken
+    ) && (call.caller.principal() == ANONYMOUS || is_token())
+}
+
+fn split(principal: &str) -> (String, String) {
+    let (kind, name) = principal.split_once(':').unwrap_or_default();
+    (kind.to_owned(), name.to_owned())
+}
+
+/// Serves CreateDelegationToken.
+pub(in crate::api) fn create(call: Call<'_>, request: CreateDelegationTokenRequest) {
+    let Some((call, metadata, settings)) = call.tokens() else { return };
+    let requester = call.caller.principal();
+    let named =
+        request.owner_principal_type.zip(request.owner_principal_name).filter(|(_, name)| !name.is_empty());
+    let owner = named.map_or_else(|| requester.to_owned(), |(kind, name)| format!("{kind}:{name}"));
+    if owner != requester
+        && let Err(code) = call.broker.check(CreateTokens, Resource(ResourceType::User, &owner))
+    {
+        return call.refuse(code, "");
+    }
+    let renewers = request
+        .renewers
+        .iter()
+        .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
+    let context = TokenContext { settings: &settings, requester, now: call.broker.clock().timestamp() };
+    let id = Uuid(call.broker.uuid()).to_string();
+    metadata.plan(call.responder, |controller, _| {
+        controller.plan_create_token(context, &id, owner, renewers.collect(), request.max_lifetime_ms).map(
+            |created| {
+                let error_code = created.as_ref().err().copied().unwrap_or_default();
+                let token =
+                    created.map(|token| described(&id, &token, settings.hmac(&id))).unwrap_or_default();
+                CreateDelegationTokenResponse {
+                    error_code,
+                    principal_type: token.principal_type,
+                    principal_name: token.principal_name,
+                    token_requester_principal_type: token.token_requester_principal_type,
+                    token_requester_principal_name: token.token_requester_principal_name,
+                    issue_timestamp_ms: token.issue_timestamp,
+                    expiry_timestamp_ms: token.expiry_timestamp,
+                    max_timestamp_ms: token.max_timestamp,
+                    token_id: token.token_id,
+                    hmac: token.hmac,
+                    throttle_time_ms: 0,
+                }
+            },
+        )
+    });
+}
+
+/// Serves RenewDelegationToken.
+pub(in crate::api) fn renew(call: Call<'_>, request: &RenewDelegationTokenRequest) {
+    change(
+        call,
+        &request.hmac,
+        TokenChange::Renew(request.renew_period_ms),
+        |error_code, expiry_timestamp_ms| RenewDelegationTokenResponse {
+            error_code,
+            expiry_timestamp_ms,
+            throttle_time_ms: 0,
+        },
+    );
+}
+
+/// Serves ExpireDelegationToken.
+pub(in crate::api) fn expire(call: Call<'_>, request: &ExpireDelegationTokenRequest) {
+    change(
+        call,
+        &request.hmac,
+        TokenChange::Expire(request.expiry_time_period_ms),
+        |error_code, expiry_timestamp_ms| ExpireDelegationTokenResponse {
+            error_code,
+            expiry_timestamp_ms,
+            throttle_time_ms: 0,
+        },
+    );
+}
+
+fn change<R: Message + Clone + Send + 'static>(
+    call: Call<'_>,
+    hmac: &[u8],
+    change: TokenChange,
+    response: fn(ErrorCode, i64) -> R,
+) {
+    let Some((call, metadata, settings)) = call.tokens() else { return };
+    let context = TokenContext {
+        settings: &settings,
+        requester: call.caller.principal(),
+        now: call.broker.clock().timestamp(),
+    };
+    metadata.plan(call.responder, |controller, _| {
+        let plan = controller.plan_change_token(context, &Secret(hmac.to_vec()), change);
+        plan.map(|expires| response(expires.err().unwrap_or_default(), expires.map_or(-1, |at| at.0)))
+    });
+}
+
+/// Serves DescribeDelegationToken. The answer has the passwords of the tokens.
+pub(in crate::api) fn describe(call: Call<'_>, request: DescribeDelegationTokenRequest) {
+    let Some((call, metadata, settings)) = call.tokens() else { return };
+    let wanted = request.owners.map(|owners| {
+        BTreeSet::from_iter(
+            owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)),
+        )
+    });
+    let is_wanted = |token: &DelegationToken| {
+        wanted.as_ref().is_none_or(|wanted| token.principals().any(|known| wanted.contains(known)))
+    };
+    let is_visible = |id: &str, token: &DelegationToken| {
+        token.belongs_to(call.caller.principal())
+            || call.broker.allows(Describe, Resource(ResourceType::DelegationToken, id))
+            || call.broker.allows(DescribeTokens, Resource(ResourceType::User, &token.owner))
+    };
+    let (image, now) = (metadata.image(), call.broker.clock().timestamp());
+    let found = image
+        .security()
+        .tokens
+        .iter()
+        .filter(|(id, token)| now < token.expires && is_wanted(token) && is_visible(id, token));
+    let tokens = found.map(|(id, token)| described(id, token, settings.hmac(id))).collect();
+    call.responder.send(&DescribeDelegationTokenResponse { tokens, ..Default::default() });
+}
+
+fn described(id: &str, token: &DelegationToken, hmac: Secret) -> DescribedDelegationToken {
+    let (principal_type, principal_name) = split(&token.owner);
+    let (token_requester_principal_type, token_requester_principal_name) = split(&token.requester);
+    let renewers = token.renewers.iter().map(|renewer| split(renewer));
+    DescribedDelegationToken {
+        principal_type,
+        principal_name,
+        token_requester_principal_type,
+        token_requester_principal_name,
+        issue_timestamp: token.issued.0,
+        expiry_timestamp: token.expires.0,
+        max_timestamp: token.expires_max.0,
+        token_id: id.to_owned(),
+        hmac: hmac.0.into(),
+        renewers: renewers
+            .map(|(principal_type, principal_name)| DescribedDelegationTokenRenewer {
+                principal_type,
+                principal_name,
+            })
+            .collect(),
+    }
+}

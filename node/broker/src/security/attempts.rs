@@ -1,0 +1,49 @@
+//! Slows down a client that keeps failing to log in.
+
+use highwater_core::time::Instant;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Failures are remembered for one to two such times.
+const MEMORY: Duration = Duration::from_secs(60);
+const CLIENTS_MAX: usize = 10_000;
+const NAME_BYTES_MAX: usize = 64;
+const DOUBLINGS_MAX: u32 = 4;
+
+/// Recent failures by address and claimed user, so that others behind the same address do not wait.
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    newer: BTreeMap<(IpAddr, String), u32>,
+    older: BTreeMap<(IpAddr, String), u32>,
+    turned_at: Instant,
+}
+
+impl Attempts {
+    /// By how many usual delays the verdict waits. After a failure a success waits, too: else silence would give a failure away.
+    pub(super) fn delays(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
+        if now.since(self.turned_at) >= MEMORY || self.newer.len() >= CLIENTS_MAX {
+            (self.older, self.turned_at) = (std::mem::take(&mut self.newer), now);
+        }
+        let client = (host, user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned());
+        let failures = self.newer.remove(&client).or_else(|| self.older.remove(&client)).unwrap_or(0);
+        if has_failed {
+            self.newer.insert(client, DOUBLINGS_MAX.min(failures + 1));
+        }
+        u32::from(has_failed || failures > 0) << failures
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_keeps_failing_waits_longer() {
+        let mut attempts = Attempts::default();
+        let mut delays =
+            |user, has_failed| attempts.delays(Instant::ZERO, [10, 0, 0, 1].into(), user, has_failed);
+        assert_eq!([true; 6].map(|has_failed| delays("ada", has_failed)), [1, 2, 4, 8, 16, 16]);
+        assert_eq!([delays("bob", false), delays("ada", false), delays("ada", false)], [0, 16, 0]);
+    }
+}

@@ -1,0 +1,234 @@
+//! SaslHandshake (17) and SaslAuthenticate (36) on a listener with SASL, and which other requests may pass (KIP-43, KIP-152, KIP-368).
+
+use super::{Gate, UNINFORMED, lock};
+use bytes::Bytes;
+use highwater_client::random_text;
+use highwater_core::security::quoted;
+use highwater_core::security::sasl::{Exchange, Failure, Mechanism, Proven, Realm, Step};
+use highwater_core::time::Instant;
+use highwater_net_tcp::{ConnInfo, LoginPhase, Reply};
+use highwater_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use highwater_protocol::{ApiKey, ErrorCode, Message, Reader, ResponseHeader};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// No session is longer, so that its end fits every clock.
+const SESSION_MS_MAX: i64 = 10 * 365 * 86_400_000;
+
+#[derive(Debug)]
+enum Stage {
+    /// Before the first handshake.
+    New,
+    /// In a login, the first or a later one.
+    Proving(Box<Exchange>),
+    /// Logged in, until then.
+    Open(Option<Instant>),
+    /// The connection is about to close.
+    Over,
+}
+
+/// The logins of one connection.
+#[derive(Debug)]
+pub(crate) struct Session {
+    gate: Arc<Gate>,
+    conn: ConnInfo,
+    phase: LoginPhase,
+    stage: Stage,
+    proven: Option<(Mechanism, Proven)>,
+}
+
+impl Session {
+    /// `None` on a listener without SASL.
+    pub(crate) fn begin(gate: &Arc<Gate>, conn: &ConnInfo) -> Option<Box<Self>> {
+        let image = gate.view.image();
+        let settings = gate.settings(&image, &conn.listener);
+        settings.protocol().has_sasl.then(|| {
+            let frame_bytes_max =
+                usize::try_from(settings.number("sasl.server.max.receive.size")).unwrap_or(0);
+            let phase = LoginPhase { frame_bytes_max, is_bare: false };
+            Box::new(Self { gate: gate.clone(), conn: conn.clone(), phase, stage: Stage::New, proven: None })
+        })
+    }
+
+    pub(crate) fn phase(&self) -> Option<LoginPhase> {
+        self.proven.is_none().then_some(self.phase)
+    }
+
+    pub(crate) fn proven(&self) -> Option<&Proven> {
+        self.proven.as_ref().map(|(_, proven)| proven)
+    }
+
+    /// The reply to a request that must not reach its handler, and how long that reply waits.
+    pub(crate) fn intercept(
+        &mut self,
+        header: ResponseHeader,
+        body: &Bytes,
+        received_at: Instant,
+    ) -> Option<(Reply, Duration)> {
+        let key = header.key;
+        // Whatever does not lead on ends the session, so nothing passes behind a refusal.
+        let reply = match (std::mem::replace(&mut self.stage, Stage::Over), key) {
+            (Stage::New | Stage::Open(_), ApiKey::SaslHandshake) => self.shake_hands(header, body),
+            (Stage::Proving(exchange), ApiKey::SaslAuthenticate) => {
+                return Some(self.prove(exchange, header, body));
+            }
+            (_, ApiKey::SaslAuthenticate) => {
+                let why = "SaslAuthenticate came without a SaslHandshake before it";
+                reply(header, &refusal(ErrorCode::IllegalSaslState, why.to_owned())).then_close(why)
+            }
+            (Stage::Open(Some(end)), _) if end <= received_at => {
+                let who = quoted(self.proven().map_or("", |proven| &proven.principal));
+                Reply::close(format!(
+                    "the session of {who} has expired, and the client has not logged in again"
+                ))
+            }
+            (stage @ Stage::Open(_), _) | (stage @ Stage::New, ApiKey::ApiVersions) => {
+                self.stage = stage;
+                return None;
+            }
+            (Stage::New, _) => Reply::close(format!(
+                "{key} came without a login, and this listener has SASL: check the client's security.protocol"
+            )),
+            (Stage::Proving(_) | Stage::Over, _) => {
+                Reply::close(format!("{key} came before the login was complete"))
+            }
+        };
+        Some((reply, Duration::ZERO))
+    }
+
+    fn shake_hands(&mut self, header: ResponseHeader, body: &Bytes) -> Reply {
+        let wanted = SaslHandshakeRequest::decode(&mut Reader::new(body), header.version)
+            .unwrap_or_default()
+            .mechanism;
+        let image = self.gate.view.image();
+        let mut enabled = Vec::from_iter(self.gate.settings(&image, &self.conn.listener).mechanisms());
+        enabled.retain(|mechanism| self.proven.as_ref().is_none_or(|(first, _)| first == mechanism));
+        let names = Vec::from_iter(enabled.iter().map(|mechanism| mechanism.name().to_owned()));
+        let answer =
+            |error_code| reply(header, &SaslHandshakeResponse { error_code, mechanisms: names.clone() });
+        match enabled.into_iter().find(|mechanism| mechanism.name() == wanted) {
+            None => {
+                self.gate.counters.logins_failed.fetch_add(1, Relaxed);
+                let why = format!(
+                    "login failed: the client asks for the mechanism {}, and can have {}",
+                    quoted(&wanted),
+                    names.join(", ")
+                );
+                answer(ErrorCode::UnsupportedSaslMechanism).then_close(why)
+            }
+            Some(_) if header.version == 0 && self.proven.is_some() => answer(ErrorCode::IllegalSaslState)
+                .then_close("a second login needs version 1 of SaslHandshake"),
+            Some(Mechanism::Scram(_)) if !self.gate.is_informed() => Reply::close(UNINFORMED),
+            Some(mechanism) => {
+                self.phase.is_bare = header.version == 0;
+                self.stage = Stage::Proving(Box::new(Exchange::new(mechanism)));
+                answer(ErrorCode::None)
+            }
+        }
+    }
+
+    fn prove(
+        &mut self,
+        mut exchange: Box<Exchange>,
+        header: ResponseHeader,
+        body: &Bytes,
+    ) -> (Reply, Duration) {
+        let (gate, listener, mechanism) = (self.gate.clone(), self.conn.listener.clone(), exchange.mechanism);
+        let (image, now, bearers) =
+            (gate.view.image(), gate.view.clock().now(), lock(&gate.bearers).get(&*listener).cloned());
+        let settings = gate.settings(&image, &listener).with(mechanism);
+        let realm = Realm {
+            settings,
+            security: image.security(),
+            bearers: bearers.as_deref(),
+            now: now.wall,
+            nonce: &random_text(),
+        };
+        let message = match self.phase.is_bare {
+            true => body.clone(),
+            false => {
+                SaslAuthenticateRequest::decode(&mut Reader::new(body), header.version)
+                    .unwrap_or_default()
+                    .auth_bytes
+            }
+        };
+        let verdict = match exchange.step(realm, &message) {
+            Ok(Step::Challenge(challenge)) => {
+                self.stage = Stage::Proving(exchange);
+                return (self.say(header, challenge, 0), Duration::ZERO);
+            }
+            Ok(Step::Proven(proven))
+                if self.proven().is_none_or(|first| first.principal == proven.principal) =>
+            {
+                Ok(proven)
+            }
+            Ok(Step::Proven(_)) => Err(Failure::open("a connection cannot change its user")),
+            Err(failure) => Err(failure),
+        };
+        let delays =
+            lock(&gate.attempts).delays(now.mono, self.conn.peer.ip(), &exchange.user, verdict.is_err());
+        let delay = Duration::from_millis(
+            settings.number("connection.failed.authentication.delay.ms").unsigned_abs(),
+        ) * delays;
+        let proven = match verdict {
+            Ok(proven) => proven,
+            Err(failure) => return (self.fail(header, &exchange, &failure), delay),
+        };
+        let limits = [
+            Some(settings.number("connections.max.reauth.ms")),
+            proven.expires.map(|end| end.ms_since(now.wall)),
+        ];
+        let lifetime_ms =
+            limits.into_iter().flatten().filter(|ms| *ms > 0).min().map(|ms| ms.min(SESSION_MS_MAX));
+        self.stage =
+            Stage::Open(lifetime_ms.map(|ms| now.mono + delay + Duration::from_millis(ms.unsigned_abs())));
+        tracing::debug!(peer = %self.conn.peer, principal = proven.principal, mechanism = mechanism.name(), "logged in");
+        let reply = self.say(header, proven.message.clone(), lifetime_ms.unwrap_or(0));
+        self.proven = Some((mechanism, proven));
+        (reply, delay)
+    }
+
+    fn say(&self, header: ResponseHeader, message: String, session_lifetime_ms: i64) -> Reply {
+        match self.phase.is_bare {
+            true => Reply::new(message),
+            false => reply(
+                header,
+                &SaslAuthenticateResponse {
+                    auth_bytes: message.into(),
+                    session_lifetime_ms,
+                    ..Default::default()
+                },
+            ),
+        }
+    }
+
+    fn fail(&self, header: ResponseHeader, exchange: &Exchange, failure: &Failure) -> Reply {
+        self.gate.counters.logins_failed.fetch_add(1, Relaxed);
+        let mechanism = exchange.mechanism.name();
+        let user = if exchange.user.is_empty() {
+            String::new()
+        } else {
+            format!(" for user {}", quoted(&exchange.user))
+        };
+        let why = format!("login failed{user} by {mechanism}: {}", failure.cause);
+        let told = refusal(
+            ErrorCode::SaslAuthenticationFailed,
+            format!("the login by {mechanism} has failed: {}", failure.told),
+        );
+        // Version 0 has no way to say no.
+        if self.phase.is_bare { Reply::close(why) } else { reply(header, &told).then_close(why) }
+    }
+}
+
+fn refusal(error_code: ErrorCode, why: String) -> SaslAuthenticateResponse {
+    SaslAuthenticateResponse { error_code, error_message: Some(why), ..Default::default() }
+}
+
+fn reply(header: ResponseHeader, body: &impl Message) -> Reply {
+    header
+        .frame(body)
+        .map_or_else(|error| Reply::close(error.to_string()), |frame| Reply::framed(frame, Vec::new()))
+}

@@ -1,0 +1,88 @@
+//! A node's side of logins and ACLs. The decisions are in [`highwater_core::security`].
+
+mod attempts;
+mod login;
+mod rights;
+
+pub(crate) use login::Session;
+pub(crate) use rights::Rights;
+
+use crate::runtime::counters::Counters;
+use crate::view::{UNREGISTERED, View};
+use attempts::Attempts;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::notices::Notices;
+use highwater_core::security::sasl::BearerValidator;
+use highwater_core::security::{Authorizer, ListenerSettings};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Why a connection is closed while [`Gate::is_informed`] is false. Clients connect again; a refusal would end them.
+pub(crate) const UNINFORMED: &str =
+    "this broker has just started, and waits for the present users and ACLs from the controller";
+
+/// What all connections of a node share.
+#[derive(Debug)]
+pub struct Gate {
+    view: Arc<View>,
+    counters: Arc<Counters>,
+    authorizer: Option<Arc<Authorizer>>,
+    is_informed: AtomicBool,
+    bearers: Mutex<BTreeMap<String, Arc<dyn BearerValidator>>>,
+    attempts: Mutex<Attempts>,
+    refusals: Mutex<Notices<String>>,
+}
+
+impl Gate {
+    pub(crate) fn new(view: Arc<View>, counters: Arc<Counters>) -> Arc<Self> {
+        Arc::new(Self {
+            authorizer: Authorizer::of(view.fixed()).map(Arc::new),
+            view,
+            counters,
+            is_informed: AtomicBool::new(false),
+            bearers: Mutex::default(),
+            attempts: Mutex::default(),
+            refusals: Mutex::default(),
+        })
+    }
+
+    /// Lets clients of a listener log in by OAUTHBEARER.
+    pub fn check_bearers(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
+        lock(&self.bearers).insert(listener.to_owned(), validator);
+    }
+
+    pub(crate) const fn has_acls(&self) -> bool {
+        self.authorizer.is_some()
+    }
+
+    /// What a client may do; `None` if everything.
+    pub(crate) fn rights(self: &Arc<Self>, principal: &Arc<str>, host: IpAddr) -> Option<Arc<Rights>> {
+        let authorizer = self.authorizer.clone().filter(|authorizer| !authorizer.is_super_user(principal))?;
+        Some(Arc::new(Rights::new(self.clone(), authorizer, principal.clone(), host)))
+    }
+
+    /// Whether the metadata are as new as the process. Older ones may lack a user, or have a right that was taken away.
+    pub(crate) fn is_informed(&self) -> bool {
+        self.is_informed.load(Relaxed) || {
+            let (epoch, image) = (self.view.broker_epoch(), self.view.image());
+            let is_informed =
+                epoch != UNREGISTERED && image.broker(self.view.id()).is_some_and(|own| own.epoch >= epoch);
+            self.is_informed.fetch_or(is_informed, Relaxed);
+            is_informed
+        }
+    }
+
+    pub(crate) fn settings<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        listener: &'a str,
+    ) -> ListenerSettings<'a> {
+        ListenerSettings::new(image.layers(self.view.id(), self.view.fixed()), listener)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,84 @@
+//! What the client of one connection may do.
+
+use super::{Gate, lock};
+use highwater_core::planted;
+use highwater_core::security::{Acls, Authorizer, Operation, Resource, ResourceType, Subject};
+use highwater_protocol::ApiKey;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+
+/// The memory that the decisions of a connection may take, and what one takes beside its name.
+const CACHE_BYTES_MAX: usize = 128 << 10;
+const DECISION_BYTES: usize = 64;
+
+#[derive(Debug)]
+pub(crate) struct Rights {
+    gate: Arc<Gate>,
+    authorizer: Arc<Authorizer>,
+    principal: Arc<str>,
+    host: IpAddr,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// The rules that have decided. No others can get this address while it is held.
+    acls: Weak<Acls>,
+    decisions: BTreeMap<(ResourceType, Operation), BTreeMap<Box<str>, bool>>,
+    bytes: usize,
+}
+
+impl Rights {
+    pub(super) fn new(
+        gate: Arc<Gate>,
+        authorizer: Arc<Authorizer>,
+        principal: Arc<str>,
+        host: IpAddr,
+    ) -> Self {
+        Self { gate, authorizer, principal, host, cache: Mutex::default() }
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject { principal: &self.principal, host: self.host }
+    }
+
+    /// Decides by the present rules.
+    pub(crate) fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let image = self.gate.view.image();
+        let (acls, mut cache) = (&image.security().acls, lock(&self.cache));
+        let is_current = planted!(DecisionOfPresentRules, true, cache.acls.as_ptr() == Arc::as_ptr(acls));
+        if !is_current || cache.bytes > CACHE_BYTES_MAX {
+            *cache = Cache { acls: Arc::downgrade(acls), ..Cache::default() };
+        }
+        let decisions = cache.decisions.entry((resource.0, operation)).or_default();
+        if let Some(allows) = decisions.get(resource.1) {
+            return *allows;
+        }
+        let allows = self.authorizer.decide(acls, self.subject(), operation, resource).allows();
+        decisions.insert(resource.1.into(), allows);
+        cache.bytes += DECISION_BYTES + resource.1.len();
+        allows
+    }
+
+    pub(crate) fn allow_writing_somewhere(&self) -> bool {
+        self.authorizer.allows_writing_somewhere(&self.gate.view.image().security().acls, self.subject())
+    }
+
+    /// Counts a refusal, and logs it unless the same one was logged lately.
+    pub(crate) fn report(&self, request: ApiKey, operation: Operation, resource: Resource<'_>) {
+        let Gate { view, counters, refusals, .. } = &*self.gate;
+        counters.access_denials.fetch_add(1, Relaxed);
+        let what = format!(
+            "{} at {} lacks the right {} on {resource}",
+            self.principal.escape_debug(),
+            self.host,
+            operation.word()
+        );
+        let Some(suppressed) = lock(refusals).are_due(view.clock().mono(), what.clone()) else { return };
+        let image = view.image();
+        let why = self.authorizer.decide(&image.security().acls, self.subject(), operation, resource);
+        tracing::warn!(request = request.name(), suppressed, "access denied: {what}; {why}");
+    }
+}
