@@ -56,9 +56,10 @@ impl Collector for Metrics {
         let mut page = Page { encoder };
         page.build()?;
         page.process(&self.process)?;
-        if let Some(Running { node, server, .. }) = self.stage.running() {
+        if let Some(Running { node, server, viewer }) = self.stage.running() {
             page.requests(node)?;
             page.connections(server)?;
+            page.security(node, server, viewer.keys.expiry())?;
             page.peers(node)?;
             page.node(node)?;
             page.cluster(node)?;
@@ -134,6 +135,28 @@ impl Page<'_> {
             "Records that share groups gave up and that were stored as dead letters",
             letters,
         )
+    }
+
+    fn security(&mut self, node: &Node, server: &Server<NodeService>, expiry: Option<i64>) -> fmt::Result {
+        let counters = node.counters();
+        self.counter(
+            "highwater_tls_handshakes_failed",
+            "TLS handshakes of clients that failed",
+            server.counters().handshakes_failed(),
+        )?;
+        self.counter(
+            "highwater_logins_failed",
+            "SASL logins that failed",
+            counters.logins_failed.load(Relaxed),
+        )?;
+        self.counter(
+            "highwater_access_denials",
+            "Operations that ACLs refused",
+            counters.access_denials.load(Relaxed),
+        )?;
+        let help = "End of the node's first certificate to expire, in seconds since 1970";
+
+        expiry.map_or(Ok(()), |expiry| self.gauge("highwater_certificate_expiry_time_seconds", help, expiry))
     }
 
     fn connections(&mut self, server: &Server<NodeService>) -> fmt::Result {

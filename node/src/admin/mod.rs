@@ -12,6 +12,7 @@ mod process;
 
 pub use page::PageSettings;
 
+use crate::platform::{Keys, TlsListen};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -36,6 +37,9 @@ use tokio::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Admin {
     inner: Arc<Inner>,
+    keys: Arc<Keys>,
+    /// Whether the cluster keeps anybody out. The page must not be a way around that.
+    is_closed: bool,
 }
 
 #[derive(Debug)]
@@ -79,12 +83,21 @@ impl Admin {
     /// For a broker that is about to start. `log_lines_lost` rises with each line that its log lacks.
     pub fn new(log_lines_lost: Arc<AtomicU64>) -> Self {
         let process = Process::started(log_lines_lost);
-        Self { inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting) }) }
+        Self {
+            inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting) }),
+            keys: Arc::default(),
+            is_closed: false,
+        }
+    }
+
+    /// The same for a node with TLS, logins or ACLs.
+    pub(crate) fn secured(self, keys: Arc<Keys>, is_closed: bool) -> Self {
+        Self { keys, is_closed, ..self }
     }
 
     /// The node runs, and listens at this address for other nodes.
     pub fn running(&self, node: &Arc<Node>, server: &Server<NodeService>, peer_port: SocketAddr) {
-        let viewer = Viewer::new(node, peer_port);
+        let viewer = Viewer::new(node, peer_port, self.keys.clone());
         self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
     }
 
@@ -126,10 +139,14 @@ impl Admin {
 
     /// Serves everything until the task is aborted.
     pub async fn serve(self, listener: TcpListen, page: PageSettings) -> io::Result<()> {
-        let page = page::routes(self.clone(), page, listener.local_addr()?);
+        let page = match self.is_closed && page.password.is_none() {
+            true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
+            false => page::routes(self.clone(), page, listener.local_addr()?),
+        };
         let router = self.probes().merge(page);
         let router = router.into_make_service_with_connect_info::<page::Caller>();
-        axum::serve(Patient(listener, AcceptTrouble::default()), router).await
+        axum::serve(Patient(TlsListen(listener, self.keys.admin.clone()), AcceptTrouble::default()), router)
+            .await
     }
 
     /// Everything that is measured, in Prometheus' text form.
@@ -147,14 +164,17 @@ impl Admin {
     }
 }
 
+const NEEDS_PASSWORD: &str = "This cluster has logins or ACLs, and the page shows every record. So it needs a password: set \
+                              highwater.admin.password and restart the node. Metrics and health need none.\n";
+
 /// What a panic in a page is told to have ended.
 const PAGE: &str = "a page of the admin port";
 
 /// A listener that outlives failures of accept.
-struct Patient(TcpListen, AcceptTrouble);
+struct Patient(TlsListen, AcceptTrouble);
 
 impl axum::serve::Listener for Patient {
-    type Io = tokio::net::TcpStream;
+    type Io = highwater_security::Socket;
     type Addr = std::net::SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {

@@ -1,15 +1,20 @@
 //! `highwater health`: for health checks that can run a program and nothing else, as in a container without a shell.
 
+use super::connect::block_on;
 use super::serve::usual_port;
 use super::settings::{self, SettingsArgs};
 use super::{CliError, Output};
+use crate::platform::Keys;
 use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
+use highwater_security::{Socket, Tls};
 use serde::Serialize;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 /// How long a node may take to answer. A check that is given up by its runner says nothing.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
@@ -53,13 +58,16 @@ struct Health<'a> {
 pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     let mut given = args.settings.clone();
     given.config = given.config.or_else(|| args.config_file.clone());
-    let at = admin_port(&settings::load(&given)?)?;
+    let config = settings::load(&given)?;
+    let at = admin_port(&config)?;
+    let tls = Keys::of_admin(&config).map_err(CliError::usage)?.map(|own| own.tls.current().mirror());
     let path = match (args.live, args.sync) {
         (true, _) => "/livez",
         (_, true) => "/syncz",
         _ => "/readyz",
     };
-    let asked = ask(&at, path);
+    let asked = block_on(async { Ok(tokio::time::timeout(ANSWER_MAX, ask(&at, tls, path)).await) })?
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let (status, answer) = asked.map_err(|error| {
         CliError::new(format!("no node answers at {at}: {error}\n  --admin HOST:PORT names another address"))
     })?;
@@ -100,25 +108,18 @@ fn admin_port(config: &NodeConfig) -> Result<HostPort, CliError> {
 }
 
 /// Gets a page: its status and text.
-fn ask(at: &HostPort, path: &str) -> io::Result<(u16, String)> {
-    let mut refused = io::Error::other("the name has no address");
-    for address in (at.host.as_str(), at.port).to_socket_addrs()? {
-        let mut stream = match TcpStream::connect_timeout(&address, ANSWER_MAX) {
-            Ok(stream) => stream,
-            Err(error) => {
-                refused = error;
-                continue;
-            }
-        };
-        stream.set_read_timeout(Some(ANSWER_MAX))?;
-        // Without a version that keeps connections open the answer ends with the stream.
-        write!(stream, "GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n")?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-        return parsed(&String::from_utf8_lossy(&answer))
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "that is no admin port"));
-    }
-    Err(refused)
+async fn ask(at: &HostPort, tls: Option<Arc<Tls>>, path: &str) -> io::Result<(u16, String)> {
+    let stream = TcpStream::connect((at.host.as_str(), at.port)).await?;
+    let mut stream = match tls {
+        Some(tls) => Socket::connect(&tls, None, stream).await?,
+        None => Socket::plain(stream),
+    };
+    // Without a version that keeps connections open the answer ends with the stream.
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
+    let mut answer = Vec::new();
+    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
+    parsed(&String::from_utf8_lossy(&answer))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "that is no admin port"))
 }
 
 fn parsed(answer: &str) -> Option<(u16, String)> {

@@ -3,9 +3,9 @@
 //! Where no port was named the system chooses one, and only the node's metadata, which are read later, say at which port it
 //! was listed. Until then nobody is let in, so that the listener can still go there.
 
-use super::inner::{Junction, Visitors, visitors};
+use super::Keys;
+use super::inner::{Junction, NodeDial, Visitors, visitors};
 use highwater_broker::peers::{MoveDoor, OpenPeers, over};
-use highwater_client::TcpDial;
 use highwater_core::transport::PeerAddress;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::io;
@@ -20,6 +20,7 @@ pub struct Door {
     bound: Arc<Mutex<Bound>>,
     /// The runtime on which connections are accepted.
     control: Handle,
+    keys: Arc<Keys>,
 }
 
 #[derive(Debug)]
@@ -33,7 +34,16 @@ impl Door {
     /// The door of this listener, which is a socket of the runtime `control`.
     pub fn new(listener: TcpListen, control: Handle) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        Ok(Self { bound: Arc::new(Mutex::new(Bound { listener: Some(listener), address })), control })
+        Ok(Self {
+            bound: Arc::new(Mutex::new(Bound { listener: Some(listener), address })),
+            control,
+            keys: Arc::default(),
+        })
+    }
+
+    /// The same with TLS, as far as the keys ask for it.
+    pub(crate) fn with_keys(self, keys: Arc<Keys>) -> Self {
+        Self { keys, ..self }
     }
 
     /// Where it listens now.
@@ -47,7 +57,7 @@ impl Door {
         let (clients, visitors) = visitors(self.clone());
         let open = Box::new(move |setup| {
             let listener = door.bound().listener.take().expect("a door is opened once");
-            over(TcpDial::default(), Junction::new(listener, clients))(setup)
+            over(NodeDial(door.keys.clone()), Junction::new(listener, clients, door.keys))(setup)
         });
         (open, visitors)
     }

@@ -9,13 +9,18 @@
 //! network only, such as `localhost` outside of a container. The peer listener is known to work: without it there would be
 //! no cluster. Its name among listeners is [`PEER_LISTENER`], so the metadata send such a client from one peer port to the next.
 
+use super::Keys;
 use super::door::Door;
+use highwater_broker::config::PeerTls;
 use highwater_broker::view::View;
 use highwater_client::{Dial, TcpDial};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{Endpoint, MetadataImage};
+use highwater_core::notices::Notices;
+use highwater_core::time::Instant;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::{Listen, Stream, TcpListen};
+use highwater_security::Socket;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -33,8 +38,8 @@ const PREFACE: [u8; 4] = *b"KFK1";
 /// How long a connection may take to say what it is. The transport decides about those that are silent.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// So many connections may be silent at once; more go to the transport, which turns away whom it has no room for.
-const SILENT_MAX: usize = 64;
+/// So many connections may be silent at once; more are closed.
+const SILENT_MAX: usize = 256;
 
 /// So many clients may wait to be accepted.
 const BACKLOG: usize = 64;
@@ -42,14 +47,20 @@ const BACKLOG: usize = 64;
 /// How long another address of a broker is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-type Arrived = (TcpStream, SocketAddr);
+/// The first byte of a handshake of TLS.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+type Arrived = (Socket, SocketAddr);
 
 /// The peer listener for the transport: clients are sent on to [`Visitors`].
 #[derive(Debug)]
 pub(super) struct Junction {
     listener: TcpListen,
     /// Each answers with the connection if it is the transport's.
-    silent: JoinSet<Option<Arrived>>,
+    silent: JoinSet<(SocketAddr, io::Result<Option<Socket>>)>,
+    keys: Arc<Keys>,
+    refusals: Notices<String>,
+    started: std::time::Instant,
     visitors: mpsc::Sender<Arrived>,
 }
 
@@ -67,29 +78,46 @@ pub(super) fn visitors(door: Door) -> (mpsc::Sender<Arrived>, Visitors) {
 }
 
 impl Junction {
-    pub(super) fn new(listener: TcpListen, visitors: mpsc::Sender<Arrived>) -> Self {
-        Self { listener, silent: JoinSet::new(), visitors }
+    pub(super) fn new(listener: TcpListen, visitors: mpsc::Sender<Arrived>, keys: Arc<Keys>) -> Self {
+        Self {
+            listener,
+            silent: JoinSet::new(),
+            keys,
+            refusals: Notices::default(),
+            started: std::time::Instant::now(),
+            visitors,
+        }
+    }
+
+    fn report(&mut self, from: SocketAddr, why: impl std::fmt::Display) {
+        let line = format!("a connection from {} to the listener for nodes is closed: {why}", from.ip());
+        if let Some(suppressed) = self.refusals.are_due(Instant::ZERO + self.started.elapsed(), line.clone())
+        {
+            tracing::warn!(suppressed, "{line}");
+        }
     }
 }
 
 impl Listen for Junction {
-    type Stream = TcpStream;
+    type Stream = Socket;
 
     async fn accept(&mut self) -> io::Result<Arrived> {
         loop {
             tokio::select! {
                 biased;
-                Some(sorted) = self.silent.join_next() => {
-                    if let Ok(Some(peer)) = sorted {
-                        return Ok(peer);
-                    }
-                }
+                Some(sorted) = self.silent.join_next() => match sorted {
+                    Ok((from, Ok(Some(peer)))) => return Ok((peer, from)),
+                    Ok((from, Err(error))) if error.kind() == io::ErrorKind::InvalidData => self.report(from, error),
+                    _ => {}
+                },
                 accepted = self.listener.accept() => {
-                    let arrived = accepted?;
+                    let (stream, from) = accepted?;
                     if self.silent.len() >= SILENT_MAX {
-                        return Ok(arrived);
+                        self.report(from, "too many others have not said hello yet");
+                        continue;
                     }
-                    self.silent.spawn(sort(arrived, self.visitors.clone()));
+                    let (keys, visitors) = (self.keys.clone(), self.visitors.clone());
+                    self.silent.spawn(async move { (from, sort(&keys, stream, from, visitors).await) });
                 }
             }
         }
@@ -100,28 +128,50 @@ impl Listen for Junction {
     }
 }
 
+/// Completes TLS if the other side begins it. Nobody gets past without, where it is required.
+async fn secure(keys: &Keys, stream: TcpStream) -> io::Result<Socket> {
+    let mut first = [0];
+    let has_spoken = matches!(timeout(SILENCE_MAX, stream.peek(&mut first)).await, Ok(Ok(1)));
+    let refuse = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    match (&keys.peers, first) {
+        (Some((_, certified)), [TLS_HANDSHAKE]) => {
+            let mut socket = Socket::accept(certified.tls.current(), stream);
+            std::future::poll_fn(|cx| socket.poll_handshake(cx)).await.map(|_| socket)
+        }
+        (None, [TLS_HANDSHAKE]) => refuse("it speaks TLS, and highwater.peer.tls is none here"),
+        (Some((PeerTls::Required, _)), _) if has_spoken => {
+            refuse("it does not speak TLS, and highwater.peer.tls is required here")
+        }
+        (Some((PeerTls::Required, _)), _) => Err(io::ErrorKind::TimedOut.into()),
+        _ => Ok(Socket::plain(stream)),
+    }
+}
+
 /// Sends a client on; gives back whoever is none.
-async fn sort((mut stream, address): Arrived, visitors: mpsc::Sender<Arrived>) -> Option<Arrived> {
-    let mut first = [0; PREFACE.len()];
-    let is_client =
-        matches!(timeout(SILENCE_MAX, stream.peek(&mut first)).await, Ok(Ok(_))) && first == PREFACE;
-    if !is_client {
-        return Some((stream, address));
+async fn sort(
+    keys: &Keys,
+    stream: TcpStream,
+    address: SocketAddr,
+    visitors: mpsc::Sender<Arrived>,
+) -> io::Result<Option<Socket>> {
+    let mut stream = secure(keys, stream).await?;
+    if !matches!(timeout(SILENCE_MAX, stream.begins_with(PREFACE)).await, Ok(Ok(true))) {
+        return Ok(Some(stream));
     }
     // It is there, and the buffer of a new connection has room for the answer.
     let met = async {
-        stream.read_exact(&mut first).await?;
+        stream.read_exact(&mut [0; PREFACE.len()]).await?;
         stream.write_all(&PREFACE).await
     };
     if matches!(timeout(SILENCE_MAX, met).await, Ok(Ok(()))) {
         // With too many before it, it is closed, and comes again.
         let _ = visitors.try_send((stream, address));
     }
-    None
+    Ok(None)
 }
 
 impl Listen for Visitors {
-    type Stream = TcpStream;
+    type Stream = Socket;
 
     async fn accept(&mut self) -> io::Result<Arrived> {
         match self.arrived.recv().await {
@@ -135,18 +185,47 @@ impl Listen for Visitors {
     }
 }
 
+/// Connects a node's transport to the others.
+#[derive(Debug)]
+pub(super) struct NodeDial(pub(super) Arc<Keys>);
+
+impl Dial for NodeDial {
+    type Stream = Socket;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+        self.0.call_node(Some(host), TcpDial::default().dial(host, port).await?).await
+    }
+}
+
 /// Connects a node's own client to the brokers of its cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct InnerDial {
     view: Arc<View>,
     /// The node's own peer listener. What others are told may not lead back here.
     here: SocketAddr,
+    keys: Arc<Keys>,
 }
 
 impl InnerDial {
     /// For the clients of a node whose peer listener is at `peer_port`.
-    pub(crate) const fn new(view: Arc<View>, peer_port: SocketAddr) -> Self {
-        Self { view, here: reachable(peer_port) }
+    pub(crate) const fn new(view: Arc<View>, peer_port: SocketAddr, keys: Arc<Keys>) -> Self {
+        Self { view, keys, here: reachable(peer_port) }
+    }
+
+    /// Connects to a peer listener as a client.
+    async fn meet(&self, host: &str, port: u16) -> io::Result<Socket> {
+        let is_here = host.parse() == Ok(self.here.ip()) && port == self.here.port();
+        let mut stream = self
+            .keys
+            .call_node((!is_here).then_some(host), TcpDial::default().dial(host, port).await?)
+            .await?;
+        stream.write_all(&PREFACE).await?;
+        let mut answer = [0; PREFACE.len()];
+        stream.read_exact(&mut answer).await?;
+        match answer == PREFACE {
+            true => Ok(stream),
+            false => Err(io::Error::new(io::ErrorKind::InvalidData, "no Highwater node listens there")),
+        }
     }
 
     /// The broker to ask first: this one.
@@ -156,25 +235,25 @@ impl InnerDial {
 }
 
 impl Dial for InnerDial {
-    type Stream = TcpStream;
+    type Stream = Socket;
 
-    async fn dial(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
         let Some((id, endpoints)) = broker_at(&self.view.image(), host, port) else {
-            return meet(host, port).await;
+            return self.meet(host, port).await;
         };
         if id == self.view.id() {
-            return meet(&self.here.ip().to_string(), self.here.port()).await;
+            return self.meet(&self.here.ip().to_string(), self.here.port()).await;
         }
         let (peer, others): (Vec<_>, Vec<_>) =
             endpoints.iter().partition(|at| at.listener.eq_ignore_ascii_case(PEER_LISTENER));
-        let Some(peer) = peer.first() else { return meet(host, port).await };
-        match meet(&peer.host, peer.port).await {
-            Err(error) if is_turned_away(&error) => {
+        let Some(peer) = peer.first() else { return self.meet(host, port).await };
+        match self.meet(&peer.host, peer.port).await {
+            Err(error) if is_turned_away(&error) && self.keys.peers.is_none() => {
                 // A release without this listener for clients: one of those that clients are told of may do.
                 for at in others {
                     let dialed = timeout(CONNECT_MAX, TcpDial::default().dial(&at.host, at.port)).await;
                     if let Ok(Ok(stream)) = dialed {
-                        return Ok(stream);
+                        return Ok(Socket::plain(stream));
                     }
                 }
                 Err(error)
@@ -197,18 +276,6 @@ fn is_turned_away(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
     )
-}
-
-/// Connects to a peer listener as a client.
-async fn meet(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut stream = TcpDial::default().dial(host, port).await?;
-    stream.write_all(&PREFACE).await?;
-    let mut answer = [0; PREFACE.len()];
-    stream.read_exact(&mut answer).await?;
-    match answer == PREFACE {
-        true => Ok(stream),
-        false => Err(io::Error::new(io::ErrorKind::InvalidData, "no Highwater node listens there")),
-    }
 }
 
 /// Where this machine reaches a listener of its own.

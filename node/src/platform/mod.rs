@@ -2,11 +2,13 @@
 
 mod door;
 mod inner;
+mod keys;
 pub mod sendfile;
 mod sled_store;
 
 pub use door::Door;
 pub(crate) use inner::InnerDial;
 pub use inner::Visitors;
+pub(crate) use keys::{Keys, TlsListen};
 pub use sendfile::SendfileListen;
 pub use sled_store::SledMeta;

@@ -4,7 +4,7 @@ use super::cluster::{self, Snapshot};
 use super::groups::{self, Groups};
 use super::shared::Shared;
 use super::transactions;
-use crate::platform::InnerDial;
+use crate::platform::{InnerDial, Keys};
 use crate::report::client::{Client, Route};
 use highwater_broker::node::Node;
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
@@ -27,6 +27,7 @@ pub(in crate::admin) struct Viewer {
     node: Weak<Node>,
     /// Where the node listens for others, and for clients such as its own.
     peer_port: SocketAddr,
+    pub(in crate::admin) keys: Arc<Keys>,
     client: Mutex<Option<Client>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
@@ -34,12 +35,13 @@ pub(in crate::admin) struct Viewer {
 }
 
 impl Viewer {
-    pub(in crate::admin) fn new(node: &Arc<Node>, peer_port: SocketAddr) -> Arc<Self> {
+    pub(in crate::admin) fn new(node: &Arc<Node>, peer_port: SocketAddr, keys: Arc<Keys>) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             Self {
                 node: Arc::downgrade(node),
                 peer_port,
+                keys,
                 client: Mutex::new(None),
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
@@ -68,7 +70,7 @@ impl Viewer {
         if let Some(client) = &*known {
             return Ok(client.clone());
         }
-        let dial = InnerDial::new(self.node()?.view().clone(), self.peer_port);
+        let dial = InnerDial::new(self.node()?.view().clone(), self.peer_port, self.keys.clone());
         let bootstrap = dial.bootstrap().to_string();
         let client = ClientOptions {
             client_id: "highwater-page".into(),

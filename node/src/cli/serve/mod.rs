@@ -18,8 +18,7 @@ pub use panics::end_on_panic;
 
 use super::settings::{self, SettingsArgs};
 use super::{CliError, Output};
-use crate::platform::Door;
-use crate::platform::SledMeta;
+use crate::platform::{Door, Keys, SendfileListen, SledMeta};
 use crate::random::random;
 use advice::NoStart;
 use clap::{Args, ValueEnum};
@@ -180,11 +179,12 @@ async fn serve(
     let systemd = Systemd::from_environment();
     control.spawn(systemd.clone().ask_for_patience());
     tokio::spawn(orphans::bury());
-    let clients = ClientPorts::open(config).await?;
+    let keys = Arc::new(Keys::load(config, &args.initial_controllers).map_err(CliError::usage)?);
+    let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
-    let door = Door::new(peers.listener, control.clone()).map_err(CliError::new)?;
+    let door = Door::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
-    let admin = AdminPort::open(config, listens_at, args.page_port, log).await?;
+    let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys).await?;
     let (open_peers, visitors) = door.open();
     let setup = NodeSetup {
         endpoints: clients.endpoints.clone(),
@@ -203,15 +203,19 @@ async fn serve(
         }),
         control: control.clone(),
     };
-    let started = Broker::start(setup, platform, clients.listeners);
+    let started = Broker::start::<SendfileListen>(setup, platform, Vec::new());
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
+    keys.clone()
+        .follow(broker.node())
+        .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
+    clients.serve(&mut broker, &keys);
     broker.also_serve(PEER_LISTENER, visitors);
     let addresses = Addresses {
         clients: clients.bound,
         peer: door.local_addr(),
         admin: admin.address,
         told: clients.endpoints,
-        page: admin.page,
+        page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
     admin.pages.running(broker.node(), broker.server(), door.local_addr());
     let serving = async {

@@ -5,18 +5,20 @@ use super::CliError;
 use super::advice::NoPort;
 use super::log_output::LogOutput;
 use crate::admin::{Admin, PageSettings};
-use crate::platform::SendfileListen;
-use highwater_broker::config::{AdminListener, CLIENT_PORT, HostPort, Listener, NodeConfig};
+use crate::platform::{Keys, SendfileListen, TlsListen};
+use highwater_broker::broker::Broker;
+use highwater_broker::config::{AdminListener, CLIENT_PORT, HostPort, Listener, NodeConfig, is_closed};
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// The listeners for clients.
 pub(super) struct ClientPorts {
-    pub(super) listeners: Vec<(String, SendfileListen)>,
+    listeners: Vec<TcpListen>,
     /// Where they really are, in the same order.
     pub(super) bound: Vec<(String, SocketAddr)>,
     /// What clients are told, in the same order.
@@ -49,9 +51,23 @@ impl ClientPorts {
             }
             ports.endpoints.push(endpoint);
             ports.bound.push((listener.name.clone(), address));
-            ports.listeners.push((listener.name.clone(), SendfileListen(bound)));
+            ports.listeners.push(bound);
         }
         Ok(ports)
+    }
+
+    /// Lets clients in.
+    pub(super) fn serve(&mut self, broker: &mut Broker, keys: &Keys) {
+        for (listener, Endpoint { listener: name, host, .. }) in self.listeners.drain(..).zip(&self.endpoints)
+        {
+            match keys.listeners.get(name) {
+                Some(certified) => {
+                    certified.check_host(host);
+                    broker.also_serve(name, TlsListen(listener, Some(certified.clone())));
+                }
+                None => broker.also_serve(name, SendfileListen(listener)),
+            }
+        }
     }
 }
 
@@ -99,8 +115,10 @@ impl AdminPort {
         clients: Option<SocketAddr>,
         wish: Option<u16>,
         log: &LogOutput,
+        keys: &Arc<Keys>,
     ) -> Result<Self, CliError> {
-        let pages = Admin::new(log.losses());
+        let pages =
+            Admin::new(log.losses()).secured(keys.clone(), is_closed(&config.fixed, &config.listeners));
         let listener = match &config.admin {
             AdminListener::None => None,
             AdminListener::Usual => usual(clients, wish).await,

@@ -97,7 +97,7 @@ pub(super) struct Addresses {
     /// What clients are told, in the same order.
     pub(super) told: Vec<Endpoint>,
     /// Where people find the page.
-    pub(super) page: Option<SocketAddr>,
+    pub(super) page: Option<String>,
 }
 
 /// Prints the line that scripts wait for.
@@ -134,7 +134,7 @@ impl Addresses {
             add(&key("advertised", at, listener), &HostPort { host: host.clone(), port: *port });
         }
         if let Some(page) = &self.page {
-            add("page", &format_args!("http://{page}/"));
+            add("page", page);
         }
         line
     }
@@ -160,7 +160,7 @@ mod tests {
             peer: at("127.0.0.1:40000"),
             admin: Some(at("127.0.0.1:9644")),
             told: vec![told("PLAINTEXT", "fd00::7", 9092), told("OUTSIDE", "broker.example", 443)],
-            page: Some(at("127.0.0.1:9644")),
+            page: Some("http://127.0.0.1:9644/".to_owned()),
         };
         assert_eq!(
             addresses.line(3, "id"),
