@@ -5,6 +5,7 @@ mod running;
 use super::output::{note, table, text};
 use super::settings::{self, SettingsArgs};
 use super::{CliError, Output};
+use crate::platform::Keys;
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_broker::config::{Explanation, TopicSetting, explain, group_settings, topic_settings};
 use serde::Serialize;
@@ -107,6 +108,7 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         Explanations::Topic { settings }
     } else {
         let mut config = settings::load(&args.settings)?;
+        Keys::load(&config, &[]).map_err(CliError::usage)?;
         config.warnings.extend(settings::refused_by_directory(&config));
         let mut settings = explain(&config);
         settings.retain(|setting| {

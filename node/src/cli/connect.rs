@@ -1,12 +1,17 @@
 //! How commands reach a broker.
 
 use super::CliError;
+use super::client_settings::{BOOTSTRAP, ClientSettingsArgs};
 use super::waiting::tell_waits;
 use crate::report::client::{Client, Route};
 use crate::report::error::error_text;
 use clap::Args;
 use highwater_broker::config::{CLIENT_PORT, HostPort};
-use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions, TcpDial};
+use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::SecurityProtocol;
+use highwater_security::SecureDial;
+use std::cell::OnceCell;
 use std::future::Future;
 use std::io;
 use std::time::{Duration, Instant};
@@ -14,18 +19,39 @@ use std::time::{Duration, Instant};
 /// Flags of every command that talks to a broker.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ConnectArgs {
-    /// Ask these brokers first; separate several by commas
-    #[arg(
-        short = 'b',
-        long,
-        value_name = "HOST:PORT",
-        env = "HIGHWATER_BOOTSTRAP",
-        default_value = "127.0.0.1:9092"
-    )]
-    pub bootstrap: String,
+    /// Ask these brokers first; separate several by commas [default: 127.0.0.1:9092]
+    #[arg(short = 'b', long, value_name = "HOST:PORT", env = "HIGHWATER_BOOTSTRAP")]
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    client: ClientSettingsArgs,
+    /// Read once, because the file may be a pipe.
+    #[arg(skip)]
+    settings: OnceCell<ConfigMap>,
 }
 
 impl ConnectArgs {
+    /// The client's settings, with the addresses of the brokers.
+    pub(super) fn settings(&self) -> Result<&ConfigMap, CliError> {
+        if let Some(settings) = self.settings.get() {
+            return Ok(settings);
+        }
+        let mut settings = self.client.load()?;
+        let bootstrap = self.bootstrap.clone().or_else(|| settings.remove(BOOTSTRAP));
+        settings
+            .insert(BOOTSTRAP.to_owned(), bootstrap.unwrap_or_else(|| format!("127.0.0.1:{CLIENT_PORT}")));
+        Ok(self.settings.get_or_init(|| settings))
+    }
+
+    /// The brokers that are asked first.
+    pub(super) fn bootstrap(&self) -> Result<&str, CliError> {
+        Ok(&self.settings()?[BOOTSTRAP])
+    }
+
+    /// How brokers are connected to.
+    pub(super) fn dial(&self) -> Result<SecureDial, CliError> {
+        SecureDial::of(self.settings()?).map_err(CliError::usage)
+    }
+
     /// Runs `work` with a cluster that has been reached.
     pub(super) fn run<T, F>(&self, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
     where
@@ -43,7 +69,7 @@ impl ConnectArgs {
 
     /// Reaches the cluster, or says at once why not.
     pub(super) async fn connect(&self) -> Result<Client, CliError> {
-        reach(&self.bootstrap, "--bootstrap").await
+        reach(self.dial()?, self.bootstrap()?, "--bootstrap").await
     }
 }
 
@@ -52,7 +78,7 @@ impl ConnectArgs {
 const STARTING_MAX: Duration = Duration::from_secs(2);
 
 /// Reaches the cluster at `bootstrap`, which `flag` named, or says soon why not: whoever types a command waits for it.
-pub(super) async fn reach(bootstrap: &str, flag: &str) -> Result<Client, CliError> {
+pub(super) async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Client, CliError> {
     let client = ClientOptions {
         client_id: "highwater-cli".into(),
         connect_max: Duration::from_secs(5),
@@ -60,7 +86,8 @@ pub(super) async fn reach(bootstrap: &str, flag: &str) -> Result<Client, CliErro
     };
     let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
     let bootstrap = &addresses(bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
-    let cluster = Cluster::new(Route::Told(TcpDial::default()), bootstrap, options)
+    let protocol = dial.protocol();
+    let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
     let begun = Instant::now();
     loop {
@@ -74,7 +101,7 @@ pub(super) async fn reach(bootstrap: &str, flag: &str) -> Result<Client, CliErro
             Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if begun.elapsed() < STARTING_MAX => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            Err(error) => return Err(unreachable(bootstrap, flag, &error)),
+            Err(error) => return Err(unreachable(bootstrap, flag, protocol, &error)),
         }
     }
 }
@@ -92,13 +119,16 @@ fn addresses(text: &str) -> Result<String, String> {
     if addresses.is_empty() { Err("no broker is named".to_owned()) } else { Ok(addresses.join(",")) }
 }
 
-fn unreachable(bootstrap: &str, flag: &str, error: &ClientError) -> CliError {
+fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &ClientError) -> CliError {
     let (why, advice) = match error {
+        ClientError::Security(why) if protocol == SecurityProtocol::default() => {
+            (why.clone(), "--config FILE names a client.properties with the settings".to_owned())
+        }
+        ClientError::Security(why) => return CliError::new(format!("no connection to {bootstrap}: {why}")),
         ClientError::Io(io::ErrorKind::ConnectionRefused) => (
             "connection refused".to_owned(),
             format!(
-                "is a broker running there? `highwater serve` starts one; {flag} HOST:PORT names \
-                 another"
+                "is a broker running there? `highwater serve` starts one; {flag} HOST:PORT names another"
             ),
         ),
         ClientError::TimedOut => (
@@ -108,7 +138,14 @@ fn unreachable(bootstrap: &str, flag: &str, error: &ClientError) -> CliError {
         ClientError::Closed
         | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
             "the connection was closed at once".to_owned(),
-            "is that port Kafka's protocol without TLS or SASL?".to_owned(),
+            match (protocol.has_tls, protocol.has_sasl) {
+                (false, false) => {
+                    "is that port Kafka's protocol without TLS or SASL? If it has them, --config FILE names \
+                     a client.properties"
+                }
+                _ => "does security.protocol fit that listener? The broker's log says why it closed",
+            }
+            .to_owned(),
         ),
         ClientError::Io(_) => (error_text(error), "is the host name right?".to_owned()),
         other => (error_text(other), "is that a Kafka-compatible broker?".to_owned()),

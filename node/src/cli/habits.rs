@@ -14,6 +14,9 @@ const ANY: &[&str] = &[""];
 
 const HABITS: &[Habit] = &[
     (ANY, &["--bootstrap-server", "--bootstrap-servers", "--brokers"], &["--bootstrap"]),
+    (ANY, &["--consumer.config", "--producer.config"], &["--command-config"]),
+    (ANY, &["--consumer-property", "--producer-property"], &["--command-property"]),
+    (&["produce", "consume"], &["-F"], &["--command-config"]),
     (&["serve", "config explain", "dev"], &["--override"], &["--set"]),
     (&["topic", "produce", "consume"], &["--topic"], &[]),
     (&["produce", "consume"], &["-t"], &[]),
@@ -122,23 +125,21 @@ const HINTS: &[Hint] = &[
     (
         &["format"],
         &["--add-scram", "--feature", "--release-version"],
-        "a new cluster has the newest features, and no users yet",
+        "a new cluster has the newest features; `highwater secure init` makes its first user",
     ),
     (ANY, &["--zookeeper"], "--bootstrap HOST:PORT names a broker; there is no ZooKeeper"),
+    (&["user"], &["--password", "-p"], "--password-stdin reads it, so that no list of processes shows it"),
+    (
+        &["acl"],
+        &["create", "add", "--add", "--allow-principal", "--deny-principal", "--producer", "--consumer"],
+        "`highwater acl allow --user NAME --operation write --topic TOPIC` adds a rule",
+    ),
+    (&["acl"], &["--resource-pattern-type"], "--prefix takes the names as beginnings"),
     (
         ANY,
-        &[
-            "--command-config",
-            "--command-property",
-            "--consumer.config",
-            "--consumer-property",
-            "--producer.config",
-            "--producer-property",
-            "-X",
-        ],
-        "clients have no settings of their own here; --help shows the flags",
+        &["--user", "--password", "--tls-enabled", "--sasl-mechanism"],
+        "--config FILE names a client.properties, and -X sasl.username=NAME changes one of its settings",
     ),
-    (ANY, &["--user", "--password", "--tls-enabled", "--sasl-mechanism"], "TLS and SASL are not there yet"),
 ];
 
 /// The same command line in our own words.
@@ -158,6 +159,10 @@ pub(super) fn translate(words: impl IntoIterator<Item = OsString>) -> Vec<OsStri
             translated.push("--format".into());
             continue;
         }
+        if let Some(inline) = client_file(&command, &word, words.peek()) {
+            translated.push(format!("--command-config{inline}").into());
+            continue;
+        }
         // As rpk has it, everywhere but where --format is ours.
         let mut is_json = || {
             word == "--format=json" || (word == "--format" && words.next_if(|next| next == "json").is_some())
@@ -170,6 +175,17 @@ pub(super) fn translate(words: impl IntoIterator<Item = OsString>) -> Vec<OsStri
     }
     translated.extend(words);
     translated
+}
+
+/// What follows `--config` in the same word, if it names a client's file. Elsewhere it names a broker's file, or `NAME=VALUE`.
+fn client_file<'a>(command: &str, word: &'a OsString, next: Option<&OsString>) -> Option<&'a str> {
+    let inline = word.to_str()?.strip_prefix("--config")?;
+    let value = if inline.is_empty() { next?.to_str()? } else { inline.strip_prefix('=')? };
+    let looks_like_file = !value.contains('=')
+        && (value.contains('/') || value.ends_with(".properties") || std::path::Path::new(value).is_file());
+    let is_setting = is_in(command, &["topic create", "topic alter", "group alter"]) && !looks_like_file;
+    (!is_setting && !is_in(command, &["serve", "format", "dev", "health", "config explain"]))
+        .then_some(inline)
 }
 
 fn translate_word(command: &str, word: OsString, translated: &mut Vec<OsString>) {

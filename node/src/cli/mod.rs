@@ -1,7 +1,9 @@
 //! The command line: for people first, `--json` for machines.
 
+mod acl;
 mod alter;
 mod bench;
+mod client_settings;
 mod cluster;
 mod completions;
 mod config;
@@ -20,11 +22,13 @@ mod hostname;
 mod log;
 mod output;
 mod produce;
+mod secure;
 pub mod serve;
 mod settings;
 mod sim;
 mod topic;
 mod txn;
+mod user;
 mod waiting;
 mod work;
 
@@ -52,6 +56,7 @@ use std::process::ExitCode;
   highwater log verify highwater-data
 
 Commands ask the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092.
+For TLS and SASL they take Kafka's client.properties by --config, or HIGHWATER_SECURITY_PROTOCOL and its kin.
 Exit codes: 0 success, 1 failure, 2 wrong flags or settings.")]
 pub struct Cli {
     #[command(subcommand)]
@@ -97,6 +102,15 @@ enum Command {
     /// Show records that share groups have given up, and send them back
     #[command(subcommand)]
     Dlq(dlq::DlqCommand),
+    /// Make certificates and settings for a cluster with TLS, logins and ACLs
+    #[command(subcommand)]
+    Secure(secure::SecureCommand),
+    /// Add, list and remove users
+    #[command(subcommand, alias = "users")]
+    User(user::UserCommand),
+    /// Allow, deny, list and explain what users may do
+    #[command(subcommand, alias = "acls")]
+    Acl(acl::AclCommand),
     /// Print or check the data in a directory
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -140,6 +154,9 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Txn(command) => txn::run(command, output),
         Command::Work(args) => work::run(args, output),
         Command::Dlq(command) => dlq::run(command, output),
+        Command::Secure(command) => secure::run(command, output),
+        Command::User(command) => user::run(command, output),
+        Command::Acl(command) => acl::run(command, output),
         Command::Log(command) => log::run(command, output),
         Command::Bench(args) => bench::run(args, output),
         Command::Health(args) => health::run(args, output),

@@ -1,17 +1,21 @@
 //! The settings of a broker on the command line, for every command that takes them: `serve`, `format`, `config explain`.
 
 use super::CliError;
+use super::client_settings::variable;
 use clap::Args;
 use highwater_broker::config::{Loader, NodeConfig, Origin};
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::read_owner;
+use highwater_core::config::BROKER;
 use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
+use highwater_security::CLIENT_SETTINGS;
 use std::path::PathBuf;
 
 /// Variables of the environment that begin like settings and are none.
 const OTHER_VARIABLES: &[&str] = &[
     "HIGHWATER_BIN",
     "HIGHWATER_BOOTSTRAP",
+    "HIGHWATER_COMMAND_CONFIG",
     "HIGHWATER_DIR",
     "HIGHWATER_LOG",
     "HIGHWATER_SEED",
@@ -111,6 +115,10 @@ pub(super) fn environment(loader: Loader) -> Result<Loader, CliError> {
             Err(_) => {}
         }
     }
+    let of_commands = Vec::from_iter(
+        CLIENT_SETTINGS.iter().filter(|name| BROKER.definition(name).is_none()).map(|name| variable(name)),
+    );
+    variables.retain(|(name, _)| !of_commands.contains(name));
     Ok(loader.environment(variables, OTHER_VARIABLES))
 }
 

@@ -6,7 +6,7 @@
 use super::output::note;
 use crate::report::client::Client;
 use crate::report::error::error_text;
-use highwater_client::{Awaited, BrokerAddress, ClientOptions, Connection, TcpDial, Wait};
+use highwater_client::{Awaited, BrokerAddress, ClientOptions, Connection, Dial, Wait};
 use highwater_core::ids::BrokerId;
 use highwater_protocol::ApiKey;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
@@ -122,17 +122,20 @@ impl Outlook {
         let mut outlook = Self { brokers: cluster.brokers(), ..Self::default() };
         let named = cluster.bootstrap().iter().cloned();
         let asked: BTreeSet<BrokerAddress> = outlook.brokers.values().cloned().chain(named).collect();
-        outlook.ask(asked.clone()).await;
+        outlook.ask(cluster, asked.clone()).await;
         let told: BTreeSet<_> = outlook.brokers.values().filter(|at| !asked.contains(at)).cloned().collect();
-        outlook.ask(told).await;
+        outlook.ask(cluster, told).await;
         outlook
     }
 
-    async fn ask(&mut self, addresses: BTreeSet<BrokerAddress>) {
+    async fn ask(&mut self, cluster: &Client, addresses: BTreeSet<BrokerAddress>) {
+        // A login doubles the round trips.
+        let patience = if cluster.dialer().login().is_some() { 2 * WORD_MAX } else { WORD_MAX };
         let mut asked = JoinSet::new();
         for at in addresses {
+            let cluster = cluster.clone();
             asked.spawn(async move {
-                let word = timeout(WORD_MAX, ask(&at)).await.ok().flatten();
+                let word = timeout(patience, ask(&cluster, &at)).await.ok().flatten();
                 (at, word)
             });
         }
@@ -172,9 +175,9 @@ impl Outlook {
 }
 
 /// A connection of its own shows that a process answers, not only its machine.
-async fn ask(at: &BrokerAddress) -> Option<Word> {
+async fn ask(cluster: &Client, at: &BrokerAddress) -> Option<Word> {
     let options = ClientOptions { client_id: "highwater-cli".into(), ..ClientOptions::default() };
-    let connection = Connection::connect(&TcpDial::default(), &at.host, at.port, options).await.ok()?;
+    let connection = Connection::connect(cluster.dialer(), &at.host, at.port, options).await.ok()?;
     let metadata = MetadataRequest { topics: Some(Vec::new()), include_age: true, ..Default::default() };
     let age_ms = connection.send(&metadata).await.ok()?.age_ms;
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };

@@ -1,9 +1,9 @@
 //! The client with which commands and the page ask the cluster.
 
 use crate::platform::InnerDial;
-use highwater_client::{Cluster, Dial, TcpDial};
+use highwater_client::{Cluster, Dial, Login};
+use highwater_security::{SecureDial, Socket};
 use std::io;
-use tokio::net::TcpStream;
 
 /// The cluster that a command talks to, or a node.
 pub(crate) type Client = Cluster<Route>;
@@ -12,15 +12,22 @@ pub(crate) type Client = Cluster<Route>;
 #[derive(Clone, Debug)]
 pub(crate) enum Route {
     /// Where it tells clients that it is.
-    Told(TcpDial),
+    Told(SecureDial),
     /// As nodes reach each other.
     Inner(InnerDial),
 }
 
 impl Dial for Route {
-    type Stream = TcpStream;
+    type Stream = Socket;
 
-    async fn dial(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+    fn login(&self) -> Option<&Login> {
+        match self {
+            Self::Told(dial) => dial.login(),
+            Self::Inner(_) => None,
+        }
+    }
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
         match self {
             Self::Told(dial) => dial.dial(host, port).await,
             Self::Inner(dial) => dial.dial(host, port).await,

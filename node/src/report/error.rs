@@ -46,6 +46,11 @@ impl CliError {
         Self::call(what, &ClientError::Kafka(code, message))
     }
 
+    /// As [`CliError::refused`], if the code is an error.
+    pub(crate) fn unless_ok(what: &str, code: ErrorCode, message: Option<String>) -> Result<(), Self> {
+        if code.is_error() { Err(Self::refused(what, code, message)) } else { Ok(()) }
+    }
+
     /// What was tried, in front of the message.
     #[must_use]
     pub fn context(mut self, what: impl fmt::Display) -> Self {
@@ -127,6 +132,15 @@ pub(crate) fn advice(error: &ClientError) -> &'static str {
         }
         ClientError::WrongAddress { .. } => {
             "\n  start the broker with --advertise HOST:PORT (advertised.listeners), an address that clients reach"
+        }
+        ClientError::Kafka(
+            ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed,
+            _,
+        ) => {
+            "\n  an administrator gives rights with `highwater acl allow`; the broker's log names the missing one"
         }
         ClientError::UnsupportedApi(_) => "\n  the broker is too old or too new for this command",
         ClientError::TimedOut => {

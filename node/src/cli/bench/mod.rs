@@ -49,7 +49,7 @@ pub(super) struct BenchArgs {
     /// Records of a large batch, or of a transaction
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..100_000))]
     batch_records: u32,
-    /// Partitions that a transaction writes to; the other rows use one
+    /// Partitions of the topic; the rows with single records use the first
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
     partitions: i32,
     /// How large batches are compressed
@@ -92,17 +92,13 @@ pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         report::cpu_ms(pid).map_err(|error| CliError::usage(format!("--pid {pid}: {error}")))?;
     }
     let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
+    let dial = args.connect.dial()?;
     connect::block_on(async {
         let mut targets = vec![
-            Target::prepare(args.connect.connect().await?, &args.connect.bootstrap, pid, args.partitions)
-                .await?,
+            Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), pid, args.partitions).await?,
         ];
         if let Some(address) = &args.against {
-            let prepared = match connect::reach(address, "--against").await {
-                Ok(cluster) => Target::prepare(cluster, address, against_pid, args.partitions).await,
-                Err(error) => Err(error),
-            };
-            match prepared {
+            match Target::prepare(&dial, (address, "--against"), against_pid, args.partitions).await {
                 Ok(target) => targets.push(target),
                 Err(error) => {
                     clean_up(&targets).await?;

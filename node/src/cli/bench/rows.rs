@@ -12,6 +12,7 @@ use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionProduceData, ProduceRequest,
     ProduceResponse, TopicProduceData,
 };
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -61,13 +62,13 @@ impl Row {
     /// Runs it once.
     pub(super) fn run(self, target: &Target, shape: Shape) -> Result<Sample, CliError> {
         match self {
-            Self::Batches => produce(target, shape, batches(shape), BATCHES_IN_FLIGHT),
-            Self::Produce1 => produce(target, shape, one_record(shape), 1),
-            Self::Produce32 => produce(target, shape, one_record(shape), 32),
+            Self::Batches => produce(target, shape, &target.led, batches(shape), BATCHES_IN_FLIGHT),
+            Self::Produce1 => produce(target, shape, &[0], one_record(shape), 1),
+            Self::Produce32 => produce(target, shape, &[0], one_record(shape), 32),
             Self::Fetch => fetch(target, shape),
             Self::Latency => latency(target, shape),
             Self::Transactions => Handle::current().block_on(transactions::write(target, shape)),
-            Self::ReadCommitted => Handle::current().block_on(transactions::read(target, shape)),
+            Self::ReadCommitted => transactions::read(target, shape),
         }
     }
 }
@@ -99,51 +100,71 @@ fn one_record(shape: Shape) -> (Bytes, usize) {
     (batch(1, shape.record_bytes, Codec::None), 1)
 }
 
-fn produce_request(target: &Target, records: Bytes) -> Result<Prepared, CliError> {
-    let data = PartitionProduceData { index: 0, records: Some(records) };
+fn produce_request(
+    target: &Target,
+    partitions: &[i32],
+    records: &Bytes,
+) -> Result<Prepared<ProduceRequest>, CliError> {
+    let data = partitions.iter().map(|&index| PartitionProduceData { index, records: Some(records.clone()) });
     let topic = TopicProduceData {
         name: target.topic.clone(),
         topic_id: target.topic_id,
-        partition_data: vec![data],
+        partition_data: data.collect(),
     };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-    prepare(&request, target.produce_version)
+    prepare(request, target.produce_version)
 }
 
-fn fetch_request(target: &Target, offset: i64, wait: Duration) -> Result<Prepared, CliError> {
-    let partition =
-        FetchPartition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topic =
-        FetchTopic { topic: target.topic.clone(), topic_id: target.topic_id, partitions: vec![partition] };
+fn fetch_request(
+    target: &Target,
+    offsets: &Offsets,
+    wait: Duration,
+) -> Result<Prepared<FetchRequest>, CliError> {
+    let partitions = offsets.iter().map(|(&partition, &fetch_offset)| FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    });
+    let topic = FetchTopic {
+        topic: target.topic.clone(),
+        topic_id: target.topic_id,
+        partitions: partitions.collect(),
+    };
     let request = FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: 1,
         topics: vec![topic],
         ..Default::default()
     };
-    prepare(&request, target.fetch_version)
+    prepare(request, target.fetch_version)
 }
 
-/// The base offset that a batch got.
-fn appended(answer: ProduceResponse) -> Result<i64, CliError> {
-    let partition = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-    let partition = partition.unwrap_or_default();
-    match partition.error_code.is_error() {
-        true => Err(CliError::refused("a batch was refused", partition.error_code, partition.error_message)),
-        false => Ok(partition.base_offset),
-    }
+/// An offset for each partition.
+type Offsets = BTreeMap<i32, i64>;
+
+/// The base offsets that the batches got.
+fn appended(answer: ProduceResponse) -> Result<Offsets, CliError> {
+    let partitions = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
+    partitions
+        .map(|of| {
+            CliError::unless_ok("a batch was refused", of.error_code, of.error_message)
+                .map(|()| (of.index, of.base_offset))
+        })
+        .collect()
 }
 
-fn fetched(answer: FetchResponse) -> Result<Bytes, CliError> {
-    let partition =
-        answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
-    for code in [answer.error_code, partition.error_code] {
-        if code.is_error() {
-            return Err(CliError::refused("a fetch was refused", code, None));
-        }
-    }
-    Ok(partition.records.unwrap_or_default())
+/// Moves the offsets behind what was fetched. Returns how many records and bytes that were.
+fn fetched(answer: FetchResponse, offsets: &mut Offsets) -> Result<(u64, u64), CliError> {
+    CliError::unless_ok("a fetch was refused", answer.error_code, None)?;
+    answer.responses.into_iter().flat_map(|topic| topic.partitions).try_fold((0, 0), |sums, of| {
+        CliError::unless_ok("a fetch was refused", of.error_code, None)?;
+        let offset = offsets.entry(of.partition_index).or_default();
+        let (next, records, bytes) = followed(&of.records.unwrap_or_default(), *offset);
+        *offset = next;
+        Ok((sums.0 + records, sums.1 + bytes))
+    })
 }
 
 /// The offset behind the last whole batch, and how many records and bytes those are.
@@ -163,18 +184,19 @@ pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
 fn produce(
     target: &Target,
     shape: Shape,
+    partitions: &[i32],
     (batch, records): (Bytes, usize),
     in_flight: usize,
 ) -> Result<Sample, CliError> {
-    let bytes = batch.len() as u64;
-    let request = produce_request(target, batch)?;
+    let (records, bytes) = (records * partitions.len(), (batch.len() * partitions.len()) as u64);
+    let request = produce_request(target, partitions, &batch)?;
     let mut socket = Socket::connect(target)?;
     // The first requests find caches and buffers cold.
     let warm = Instant::now() + shape.duration / 10;
-    socket.pump::<ProduceRequest>(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
+    socket.pump(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
     let mut meter = Meter::start(target.pid);
     let until = Instant::now() + shape.duration;
-    socket.pump::<ProduceRequest>(&request, in_flight, until, |answer, took| {
+    socket.pump(&request, in_flight, until, |answer, took| {
         appended(answer)?;
         meter.count(records as u64, bytes, took);
         Ok(())
@@ -185,24 +207,25 @@ fn produce(
 /// Reads a stretch of large batches over and over.
 fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let (batch, _) = batches(shape);
-    let write = produce_request(target, batch.clone())?;
+    let write = produce_request(target, &target.led, &batch)?;
     let mut socket = Socket::connect(target)?;
-    let begin = appended(socket.call::<ProduceRequest>(&write)?)?;
-    let mut end = begin;
-    for _ in 0..STRETCH_BYTES.div_ceil(batch.len()) {
-        end = appended(socket.call::<ProduceRequest>(&write)?)?;
+    let begin = appended(socket.call(&write)?)?;
+    let mut end = begin.clone();
+    for _ in 0..STRETCH_BYTES.div_ceil(batch.len() * target.led.len()) {
+        end = appended(socket.call(&write)?)?;
     }
+    let mut socket = Socket::connect(target)?;
     let mut meter = Meter::start(target.pid);
     let until = Instant::now() + shape.duration;
-    let mut offset = begin;
+    let mut offsets = begin.clone();
     while Instant::now() < until {
-        let request = fetch_request(target, offset, Duration::from_millis(500))?;
+        let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
         let at = Instant::now();
-        let data = fetched(socket.call::<FetchRequest>(&request)?)?;
-        let took = at.elapsed();
-        let (next, records, bytes) = followed(&data, offset);
-        meter.count(records, bytes, took);
-        offset = if next > end || next == offset { begin } else { next };
+        let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
+        meter.count(records, bytes, at.elapsed());
+        if offsets > end || bytes == 0 {
+            offsets.clone_from(&begin);
+        }
     }
     Ok(meter.stop())
 }
@@ -211,26 +234,25 @@ fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
 fn latency(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let (batch, _) = one_record(shape);
     let bytes = batch.len() as u64;
-    let write = produce_request(target, batch)?;
+    let write = produce_request(target, &[0], &batch)?;
     let mut writer = Socket::connect(target)?;
     let mut reader = Socket::connect(target)?;
-    let mut offset = appended(writer.call::<ProduceRequest>(&write)?)? + 1;
+    let mut offsets = appended(writer.call(&write)?)?;
+    offsets.values_mut().for_each(|offset| *offset += 1);
     let mut meter = Meter::start(target.pid);
     let until = Instant::now() + shape.duration;
     while Instant::now() < until {
-        let waiting = fetch_request(target, offset, Duration::from_secs(10))?;
+        let waiting = fetch_request(target, &offsets, Duration::from_secs(10))?;
         reader.send(&waiting)?;
         // So that the fetch waits when the record comes.
         std::thread::sleep(Duration::from_millis(1));
         let at = Instant::now();
         writer.send(&write)?;
-        let answer = reader.answer()?;
+        let answer = reader.answer(&waiting)?;
         let took = at.elapsed();
-        let decoded = highwater_protocol::decode_response::<FetchRequest>(&answer, waiting.version);
-        let data = fetched(decoded.map_err(CliError::new)?.1)?;
-        offset = followed(&data, offset).0;
+        fetched(answer, &mut offsets)?;
         meter.count(1, bytes, took);
-        writer.answer()?;
+        writer.answer(&write)?;
     }
     Ok(meter.stop())
 }

@@ -2,13 +2,14 @@
 
 use super::super::CliError;
 use crate::report::client::Client;
+use highwater_client::BrokerAddress;
 use highwater_core::ids::PartitionIndex;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest,
     FetchRequest, ProduceRequest,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::net::{SocketAddr, ToSocketAddrs};
+use highwater_security::SecureDial;
 use std::time::SystemTime;
 
 /// Everything that a row needs to know of a broker.
@@ -20,7 +21,10 @@ pub(super) struct Target {
     pub(super) topic: String,
     pub(super) topic_id: Uuid,
     /// The leader of the topic's first partition.
-    pub(super) leader: SocketAddr,
+    pub(super) leader: BrokerAddress,
+    /// The partitions that it leads.
+    pub(super) led: Vec<i32>,
+    pub(super) dial: SecureDial,
     pub(super) produce_version: i16,
     pub(super) fetch_version: i16,
 }
@@ -28,11 +32,12 @@ pub(super) struct Target {
 impl Target {
     /// Creates the topic.
     pub(super) async fn prepare(
-        cluster: Client,
-        address: &str,
+        dial: &SecureDial,
+        (address, flag): (&str, &str),
         pid: Option<u32>,
         partitions: i32,
     ) -> Result<Self, CliError> {
+        let cluster = crate::cli::connect::reach(dial.clone(), address, flag).await?;
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
         let name = format!("highwater-bench-{}-{nanos}", std::process::id());
         let failed = |error| CliError::call(format!("no topic for the load on {address}"), &error);
@@ -58,16 +63,21 @@ impl Target {
         let at = brokers
             .get(&leader)
             .ok_or_else(|| CliError::new(format!("{address}: broker {leader} is gone")))?;
-        let unresolved =
-            |error| CliError::new(format!("{}:{} cannot be resolved: {error}", at.host, at.port));
-        let mut resolved = (at.host.as_str(), at.port).to_socket_addrs().map_err(unresolved)?;
-        let leader = resolved.next().ok_or_else(|| CliError::new(format!("{} has no address", at.host)))?;
+        let mut led = Vec::new();
+        for index in 0..partitions {
+            led.extend(
+                (cluster.leader(&name, PartitionIndex(index)).await.map_err(failed)?.0 == leader)
+                    .then_some(index),
+            );
+        }
         Ok(Self {
             topic_id: cluster.topic(&name).await.map_err(failed)?.id,
             address: address.to_owned(),
             pid,
             topic: name,
-            leader,
+            leader: at.clone(),
+            led,
+            dial: dial.clone(),
             produce_version: connection.version::<ProduceRequest>().map_err(failed)?,
             fetch_version: connection.version::<FetchRequest>().map_err(failed)?,
             cluster,

@@ -97,20 +97,19 @@ pub(super) async fn write(target: &Target, shape: Shape) -> Result<Sample, CliEr
 }
 
 /// Reads a stretch of committed and aborted transactions over and over.
-pub(super) async fn read(target: &Target, shape: Shape) -> Result<Sample, CliError> {
-    let mut writer = Writer::new(target, shape).await?;
+pub(super) fn read(target: &Target, shape: Shape) -> Result<Sample, CliError> {
+    let runtime = tokio::runtime::Handle::current();
+    let mut writer = runtime.block_on(Writer::new(target, shape))?;
     let count =
         STRETCH_BYTES.div_ceil(shape.batch_records * shape.record_bytes).min(STRETCH_TRANSACTIONS_MAX);
     for number in 0..count {
-        writer.transact(number % ABORTED_ONE_IN != 1).await.map_err(CliError::new)?;
+        runtime.block_on(writer.transact(number % ABORTED_ONE_IN != 1)).map_err(CliError::new)?;
     }
     let mut partitions = Vec::new();
     // One connection reads, so in a cluster only the partitions of one broker are read.
-    let leader = async |index| {
-        target.cluster.leader(&target.topic, PartitionIndex(index)).await.ok().map(|(id, _)| id)
-    };
+
     for (&partition, &(fetch_offset, _)) in &writer.written {
-        if leader(partition).await == leader(0).await {
+        if target.led.contains(&partition) {
             partitions.push(FetchPartition {
                 partition,
                 fetch_offset,
@@ -127,7 +126,7 @@ pub(super) async fn read(target: &Target, shape: Shape) -> Result<Sample, CliErr
     let until = Instant::now() + shape.duration;
     while Instant::now() < until {
         let at = Instant::now();
-        let answer = socket.call::<FetchRequest>(&prepare(&request, target.fetch_version)?)?;
+        let answer = socket.call(&prepare(request.clone(), target.fetch_version)?)?;
         let (took, mut records, mut bytes) = (at.elapsed(), 0, 0);
         let answered = answer.responses.iter().flat_map(|topic| &topic.partitions);
         if let Some(code) =

@@ -96,7 +96,7 @@ pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError>
 async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     let nodes = Nodes::start(args.port).await?;
     let bootstrap = nodes.layout.bootstrap();
-    let client = reach(&bootstrap, "the demo's cluster").await?;
+    let client = reach(Default::default(), &bootstrap, "the demo's cluster").await?;
     create_topics(&client).await?;
     let traffic = Traffic::new(bootstrap.clone(), usize::from(args.riders));
     let city = Arc::new(City::new(args.seed));

@@ -119,7 +119,7 @@ impl Traffic {
     }
 
     async fn connect(&self) -> Result<Client, CliError> {
-        reach(&self.bootstrap, "the demo's cluster").await
+        reach(Default::default(), &self.bootstrap, "the demo's cluster").await
     }
 
     /// Has all riders ride until [`Traffic::finish`].

@@ -8,6 +8,9 @@ use super::super::topic;
 use crate::report::client::Client;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::client::producer::NewRecord;
+use highwater_core::security::Operation;
+use highwater_protocol::messages::MetadataRequest;
+use highwater_protocol::messages::MetadataRequestTopic;
 
 const SETTING: &str = "max.message.bytes";
 
@@ -20,7 +23,9 @@ pub(super) struct Limit(Option<usize>);
 
 impl Limit {
     pub(super) async fn of(topic: &str, cluster: &Client) -> Self {
-        // Whoever may write to a topic need not be allowed to read its settings.
+        if is_hidden(topic, cluster).await {
+            return Self(None);
+        }
         let settings = topic::configs::describe(cluster, topic).await.unwrap_or_default();
         let setting = settings.into_iter().find(|setting| setting.name == SETTING);
         Self(setting.and_then(|setting| setting.value?.parse().ok()))
@@ -43,6 +48,22 @@ impl Limit {
             format!("it has {}, but the topic takes {} ({SETTING}={limit})", text(size), text(limit))
         })
     }
+}
+
+/// Whoever may write to a topic need not be allowed to read its settings. To try would put a denial into the broker's log.
+async fn is_hidden(topic: &str, cluster: &Client) -> bool {
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..MetadataRequest::default()
+    };
+    let topics = cluster.send(&request).await.map(|answer| answer.topics).unwrap_or_default();
+    // A broker that does not say sends a negative number.
+    topics
+        .iter()
+        .map(|topic| topic.topic_authorized_operations)
+        .any(|rights| rights > 0 && rights & (1 << Operation::DescribeConfigs as i8) == 0)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use crate::report::letters::topics::LETTERS_TOPIC;
 use highwater_client::{AcknowledgeType, SharedRecord};
 
 const ATTEMPTS: &str = "share.delivery.count.limit";
+/// The limit for a user who may not read the group's settings. No delivery reaches it.
+const UNKNOWN: u16 = u16::MAX;
 
 /// What a group's settings say of records whose work fails.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +22,7 @@ impl Attempts {
     pub(super) async fn of(cluster: &Client, group: &str) -> Result<Self, CliError> {
         let read = read_group_settings(cluster, [group.to_owned()], &[ATTEMPTS, LETTERS_TOPIC]).await?;
         let settings = read.into_iter().next().map(|(_, settings)| settings).unwrap_or_default();
-        let max = settings.get(ATTEMPTS).and_then(|max| max.parse().ok()).unwrap_or(u16::MAX);
+        let max = settings.get(ATTEMPTS).and_then(|max| max.parse().ok()).unwrap_or(UNKNOWN);
         Ok(Self { max, has_letters: settings.get(LETTERS_TOPIC).is_some_and(|topic| !topic.is_empty()) })
     }
 
@@ -33,7 +35,7 @@ impl Attempts {
                  such records: highwater group alter {group} --config {LETTERS_TOPIC}=dlq.{group}"
             )
         };
-        (!has_letters).then(warning)
+        (!has_letters && *max != UNKNOWN).then(warning)
     }
 
     /// What becomes of a record: one that is released after its last attempt does not come again.

@@ -34,6 +34,7 @@ mod refusals;
 mod requests;
 mod retention;
 mod roles;
+mod security;
 mod serving;
 mod share_consumer;
 mod sharing;

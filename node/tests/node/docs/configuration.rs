@@ -39,7 +39,8 @@ const JOBS: Subjects = &[
     ("Transactions", "transaction add.partitions."),
     (
         "Security",
-        "authorizer. connection.failed. connections.max.reauth. delegation. principal. sasl. security. ssl.",
+        "allow.everyone. super.users highwater.sasl. \
+         authorizer. connection.failed. connections.max.reauth. delegation. principal. sasl. security. ssl.",
     ),
     ("Tiered storage", "remote. log.local. follower.fetch.last."),
 ];

@@ -23,6 +23,7 @@ const SUBJECTS: Subjects = &[
         "highwater_active highwater_brokers highwater_leaderless highwater_unclean highwater_reassigned \
          highwater_preferred highwater_quorum highwater_metadata",
     ),
+    ("Security", "highwater_tls highwater_logins highwater_access"),
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),

@@ -1,0 +1,80 @@
+//! `highwater acl explain`: the broker's own decision, made here from its rules and settings.
+
+use super::{AclArgs, document, rules};
+use crate::cli::{CliError, Output};
+use crate::report::client::Client;
+use highwater_core::metadata::resource_type;
+use highwater_core::security::{Acls, Authorizer, Decision, Subject, WILDCARD};
+use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource};
+use serde_json::json;
+use std::net::{IpAddr, Ipv6Addr};
+
+async fn authorizer(cluster: &Client) -> Result<Authorizer, CliError> {
+    const WHAT: &str = "super.users cannot be read";
+    let broker =
+        cluster.brokers().into_keys().next().ok_or_else(|| CliError::new("no broker runs").context(WHAT))?;
+    let resource = DescribeConfigsResource {
+        resource_type: resource_type::BROKER,
+        resource_name: broker.to_string(),
+        ..Default::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let result = cluster
+        .send_to(broker, &request)
+        .await
+        .map_err(|error| CliError::call(WHAT, &error))?
+        .results
+        .pop()
+        .unwrap_or_default();
+    CliError::unless_ok(WHAT, result.error_code, result.error_message)?;
+    let settings =
+        result.configs.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect();
+    Authorizer::of(&settings).ok_or_else(|| {
+        CliError::new(format!("ACLs are off on broker {broker}, so everybody may do everything there"))
+    })
+}
+
+pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> Result<(), CliError> {
+    let rights = selection.rights()?;
+    let host: Option<IpAddr> = match &selection.hosts[..] {
+        _ if selection.prefix => return Err(CliError::usage("explain takes whole names, without --prefix")),
+        [] => None,
+        hosts => Some(
+            hosts.join(",").parse().map_err(|_| CliError::usage("explain takes one IP address as --host"))?,
+        ),
+    };
+    let (rules, authorizer) =
+        connect.run(|cluster| async move { Ok((rules(&cluster).await?, authorizer(&cluster).await?)) })?;
+
+    let mut acls = Acls::default();
+    rules.iter().for_each(|acl| acls.set(acl, true));
+    let (mut decisions, mut human) = (Vec::new(), String::new());
+    for (principal, &(operation, resource)) in
+        selection.users.iter().flat_map(|user| rights.iter().map(move |right| (user, right)))
+    {
+        let decision = authorizer.decide(
+            &acls,
+            Subject { principal, host: host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()) },
+            operation,
+            resource,
+        );
+        let verdict = if decision.allows() { "has" } else { "lacks" };
+        human +=
+            &format!("{principal} {verdict} the right {} on {resource}\n  {decision}\n", operation.word());
+        decisions.push(json!({
+            "principal": principal,
+            "operation": operation.word(),
+            "resource_type": resource.0.word(),
+            "name": resource.1,
+            "allowed": decision.allows(),
+            "reason": decision.to_string(),
+            "rule": if let Decision::Rule(acl) = decision { Some(document(acl)) } else { None },
+        }));
+    }
+    for acl in
+        rules.iter().filter(|acl| host.is_none() && acl.host != WILDCARD && selection.finds(acl, false))
+    {
+        human += &format!("with --host, this rule may count, too: {acl}\n");
+    }
+    output.print(&json!({ "decisions": decisions }), |_| human)
+}

@@ -1,0 +1,184 @@
+//! `highwater acl`: who may do what.
+
+mod explain;
+mod selection;
+
+use super::connect::ConnectArgs;
+use super::output::{table, text};
+use super::{CliError, Output};
+use crate::report::client::Client;
+use clap::{Args, Subcommand};
+use highwater_core::security::{Acl, AclFilter, Permission};
+use highwater_protocol::messages::{AclCreation, CreateAclsRequest, DeleteAclsRequest};
+use selection::Selection;
+use serde_json::{Value, json};
+
+/// What to do with rules.
+#[derive(Debug, Subcommand)]
+pub(super) enum AclCommand {
+    /// Give a user a right
+    #[command(after_help = "Examples:
+  highwater acl allow --user ada --operation write --topic orders
+  highwater acl allow --user bob --operation read --topic orders --group billing
+  highwater acl allow --user team-a --operation all --topic team-a. --group team-a. --prefix")]
+    Allow(AclArgs),
+    /// Forbid something, whatever other rules allow
+    #[command(after_help = "Examples:\n  highwater acl deny --user '*' --operation delete --topic orders")]
+    Deny(AclArgs),
+    /// List all rules, or those that apply to a user or a resource
+    #[command(alias = "ls", after_help = "Examples:\n  highwater acl list --topic orders")]
+    List(AclArgs),
+    /// Remove the rules that name a user or a resource
+    #[command(aliases = ["delete", "rm"], after_help = "Examples:
+  highwater acl remove --user ada
+  highwater acl remove --user bob --topic orders --permission deny --dry-run")]
+    Remove(RemoveArgs),
+    /// Say whether a user may do something, and which rule decides
+    #[command(after_help = "Examples:\n  highwater acl explain --user ada --operation read --topic orders")]
+    Explain(AclArgs),
+}
+
+/// Flags of all of them.
+#[derive(Debug, Args)]
+pub(super) struct AclArgs {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Flags of `highwater acl remove`.
+#[derive(Debug, Args)]
+pub(super) struct RemoveArgs {
+    /// Only rules of this kind
+    #[arg(long, value_parser = ["allow", "deny"])]
+    permission: Option<String>,
+    /// Show the rules, and leave them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    rules: AclArgs,
+}
+
+/// Runs one of them.
+pub(super) fn run(command: &AclCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        AclCommand::Allow(args) => add(args, Permission::Allow, output),
+        AclCommand::Deny(args) => add(args, Permission::Deny, output),
+        AclCommand::List(args) => list(args, output),
+        AclCommand::Remove(args) => remove(args, output),
+        AclCommand::Explain(args) => explain::run(args, output),
+    }
+}
+
+fn document(acl: &Acl) -> Value {
+    json!({
+        "permission": acl.permission.word(),
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": acl.operation.word(),
+        "resource_type": acl.resource_type.word(),
+        "pattern": acl.pattern.word(),
+        "name": acl.name,
+    })
+}
+
+fn print(output: Output, rules: &[Acl], human: String) -> Result<(), CliError> {
+    output.print(&json!({ "rules": Vec::from_iter(rules.iter().map(document)) }), |_| human)
+}
+
+/// All rules. The controller has those of the last command already.
+async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
+    const WHAT: &str = "rules cannot be listed";
+    let answer = cluster
+        .send_to_controller(&AclFilter::everything())
+        .await
+        .map_err(|error| CliError::call(WHAT, &error))?;
+    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
+    let described = answer.resources.into_iter().flat_map(|resource| {
+        resource.acls.into_iter().map(move |acl| AclCreation {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            resource_pattern_type: resource.pattern_type,
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        })
+    });
+    described.map(|acl| Acl::of(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
+}
+
+fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), CliError> {
+    const WHAT: &str = "a rule cannot be added";
+    let rules = args.selection.rules(permission)?;
+    if let Some((acl, doubt)) = rules.iter().find_map(|acl| Some((acl, acl.doubt()?))) {
+        let advice = if doubt.starts_with('*') {
+            "; for beginnings of names, leave it out and use --prefix"
+        } else {
+            ""
+        };
+        return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {doubt}{advice}")));
+    }
+    let request = CreateAclsRequest { creations: rules.iter().map(Acl::creation).collect() };
+    let answer = args.connect.run(|cluster| async move {
+        cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))
+    })?;
+    answer
+        .results
+        .into_iter()
+        .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
+    print(output, &rules, rules.iter().map(|acl| format!("added: {acl}\n")).collect())
+}
+
+fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {
+    let mut rules = args.connect.run(|cluster| async move { rules(&cluster).await })?;
+    rules.retain(|acl| args.selection.finds(acl, false));
+    let mut table = table(["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"]);
+    table.add_rows(rules.iter().map(|acl| {
+        [
+            &acl.principal,
+            acl.permission.word(),
+            acl.operation.word(),
+            acl.resource_type.word(),
+            &acl.name,
+            acl.pattern.word(),
+            &acl.host,
+        ]
+    }));
+    print(output, &rules, if rules.is_empty() { "no rules".to_owned() } else { text(&table) })
+}
+
+fn remove(
+    RemoveArgs { permission, dry_run, rules: args }: &RemoveArgs,
+    output: Output,
+) -> Result<(), CliError> {
+    const WHAT: &str = "a rule cannot be removed";
+    if args.selection.is_empty() {
+        return Err(CliError::usage("name a user or a resource whose rules are to go"));
+    }
+    let removed = args.connect.run(|cluster| async move {
+        let mut found = rules(&cluster).await?;
+        found.retain(|acl| {
+            args.selection.finds(acl, true)
+                && permission.as_ref().is_none_or(|word| word == acl.permission.word())
+        });
+        if !dry_run {
+            let request = DeleteAclsRequest { filters: found.iter().map(AclFilter::only).collect() };
+            let answer =
+                cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))?;
+            answer
+                .filter_results
+                .into_iter()
+                .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
+        }
+        Ok(found)
+    })?;
+    if removed.is_empty() {
+        return Err(CliError::new(
+            "no rule names exactly that\n  `highwater acl list` shows what there is; a prefixed rule needs --prefix",
+        ));
+    }
+    let done = if *dry_run { "would remove" } else { "removed" };
+    print(output, &removed, removed.iter().map(|acl| format!("{done}: {acl}\n")).collect())
+}

@@ -1,0 +1,146 @@
+//! The flags that say who may do what to what.
+
+use crate::cli::CliError;
+use clap::Args;
+use highwater_core::security::{
+    Acl, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
+};
+
+/// Users, operations and resources. Each flag may be repeated.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Selection {
+    /// The user, or '*' for everybody; for a certificate its name, such as CN=billing
+    #[arg(short, long = "user", value_name = "NAME", alias = "principal", value_parser = parse_user)]
+    pub(super) users: Vec<String>,
+    /// read, write, create, delete, alter, describe, describe-configs, alter-configs or all; separate several by commas
+    #[arg(short, long = "operation", value_name = "OPERATION", value_delimiter = ',', value_parser = parse_operation)]
+    operations: Vec<Operation>,
+    /// The topic, or '*' for all
+    #[arg(short, long = "topic", value_name = "NAME", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// The group, or '*' for all
+    #[arg(short, long = "group", value_name = "NAME")]
+    groups: Vec<String>,
+    /// The transactional id, or '*' for all
+    #[arg(long = "transactional-id", value_name = "ID")]
+    transactional_ids: Vec<String>,
+    /// The cluster itself: its brokers, users and ACLs
+    #[arg(long)]
+    cluster: bool,
+    /// Take the names as beginnings of names
+    #[arg(long, alias = "prefixed")]
+    pub(super) prefix: bool,
+    /// The client's IP address, or a network such as 10.0.0.0/8 [default: any]
+    #[arg(long = "host", value_name = "ADDRESS")]
+    pub(super) hosts: Vec<String>,
+}
+
+fn parse_user(text: &str) -> Result<String, String> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("the name is missing".to_owned()),
+        name => Ok(format!("User:{name}")),
+    }
+}
+
+/// Takes Kafka's `DescribeConfigs` and rpk's `describe_configs`, too.
+fn parse_operation(text: &str) -> Result<Operation, String> {
+    let letters = |word: &str| word.trim().to_lowercase().replace(['-', '_'], "");
+    let found = Operation::ALL.iter().copied().find(|operation| letters(operation.word()) == letters(text));
+    found.ok_or_else(|| format!("the operations are {}", words(Operation::ALL.iter())))
+}
+
+fn words<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {
+    Vec::from_iter(operations.map(|operation| operation.word())).join(", ")
+}
+
+impl Selection {
+    fn resources(&self) -> Vec<Resource<'_>> {
+        let named = [
+            (ResourceType::Topic, &self.topics),
+            (ResourceType::Group, &self.groups),
+            (ResourceType::TransactionalId, &self.transactional_ids),
+        ];
+        let named =
+            named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| Resource(kind, name)));
+        named.chain(self.cluster.then_some(Resource(ResourceType::Cluster, CLUSTER_NAME))).collect()
+    }
+
+    fn pattern(&self, kind: ResourceType) -> Pattern {
+        if self.prefix && kind != ResourceType::Cluster { Pattern::Prefixed } else { Pattern::Literal }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.users.is_empty() && self.resources().is_empty()
+    }
+
+    /// Each operation with each resource that has it. An operation or a resource that finds no partner is a mistake.
+    pub(super) fn rights(&self) -> Result<Vec<(Operation, Resource<'_>)>, CliError> {
+        let resources = self.resources();
+        if self.users.is_empty() || self.operations.is_empty() || resources.is_empty() {
+            return Err(CliError::usage(
+                "name --user, --operation, and one of --topic, --group, --transactional-id and --cluster",
+            ));
+        }
+        let pairs = resources
+            .iter()
+            .flat_map(|resource| self.operations.iter().map(|operation| (*operation, *resource)));
+        let (rights, odd): (Vec<_>, Vec<_>) =
+            pairs.partition(|(operation, resource)| resource.0.has(*operation));
+        match odd.iter().find(|(operation, resource)| {
+            rights.iter().all(|right| right.0 != *operation)
+                || rights.iter().all(|right| right.1 != *resource)
+        }) {
+            None => Ok(rights),
+            Some((operation, resource)) => {
+                let known = words(Operation::ALL.iter().filter(|known| resource.0.has(**known)));
+                Err(CliError::usage(format!(
+                    "{resource} has no operation {}; it has {known}",
+                    operation.word()
+                )))
+            }
+        }
+    }
+
+    /// The rules that it describes.
+    pub(super) fn rules(&self, permission: Permission) -> Result<Vec<Acl>, CliError> {
+        let hosts = if self.hosts.is_empty() { &[WILDCARD.to_owned()][..] } else { &self.hosts };
+        let mut rules = Vec::new();
+        for (operation, Resource(resource_type, name)) in self.rights()? {
+            for (principal, host) in
+                self.users.iter().flat_map(|user| hosts.iter().map(|host| (user.clone(), host.clone())))
+            {
+                rules.push(Acl {
+                    resource_type,
+                    pattern: self.pattern(resource_type),
+                    name: name.to_owned(),
+                    principal,
+                    host,
+                    operation,
+                    permission,
+                });
+            }
+        }
+        Ok(rules)
+    }
+
+    /// Whether a rule has what the flags name. If not `is_exact`, it may also cover it by a wildcard or a prefix.
+    pub(super) fn finds(&self, acl: &Acl, is_exact: bool) -> bool {
+        fn any<T>(wanted: &[T], fits: impl Fn(&T) -> bool) -> bool {
+            wanted.is_empty() || wanted.iter().any(fits)
+        }
+        let has_name = |name: &str| {
+            if is_exact {
+                acl.name == name && acl.pattern == self.pattern(acl.resource_type)
+            } else {
+                acl.covers_name(name)
+            }
+        };
+        any(&self.resources(), |Resource(kind, name)| acl.resource_type == *kind && has_name(name))
+            && (!self.prefix || acl.pattern == self.pattern(acl.resource_type))
+            && any(&self.users, |user| acl.principal == *user || (!is_exact && acl.principal == "User:*"))
+            && any(&self.operations, |operation| {
+                acl.operation == *operation || (!is_exact && acl.operation == Operation::All)
+            })
+            && any(&self.hosts, |host| acl.host == *host)
+    }
+}

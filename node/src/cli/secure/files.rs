@@ -1,0 +1,166 @@
+//! Files with secrets, and the settings of a client in both dialects.
+
+use crate::cli::CliError;
+use highwater_broker::config::text::{self, Legacy};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::jaas;
+use highwater_core::security::sasl::Mechanism;
+use serde::Serialize;
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+const FILE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Serialize)]
+pub(in crate::cli) struct Listed {
+    pub(super) name: String,
+    pub(super) purpose: String,
+    pub(super) is_new: bool,
+}
+
+/// A directory whose files only their owner can read.
+#[derive(Serialize)]
+pub(in crate::cli) struct Folder {
+    pub(super) dir: PathBuf,
+    pub(super) files: Vec<Listed>,
+}
+
+impl Folder {
+    pub(in crate::cli) fn open(dir: &Path) -> Result<Self, CliError> {
+        let made =
+            DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| std::path::absolute(dir));
+        Ok(Self {
+            dir: made.map_err(|error| CliError::new(format!("{}: {error}", dir.display())))?,
+            files: Vec::new(),
+        })
+    }
+
+    pub(in crate::cli) fn path(&self, name: &str) -> String {
+        self.dir.join(name).display().to_string()
+    }
+
+    /// Replaces a file in one step, because a node may read it at any moment.
+    pub(in crate::cli) fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
+        let (path, draft) = (self.path(name), self.path(&format!(".{name}.{}", std::process::id())));
+        let write = || -> io::Result<()> {
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            std::fs::rename(&draft, &path)
+        };
+        write().map_err(|error| CliError::new(format!("{path}: {error}")))
+    }
+
+    /// Writes a file unless it exists. Returns what it holds.
+    pub(super) fn keep(&mut self, name: &str, purpose: &str, text: &str) -> Result<String, CliError> {
+        let path = self.dir.join(name);
+        let is_new = !path.exists();
+        if is_new {
+            self.write(name, text)?;
+        }
+        self.files.push(Listed { name: name.to_owned(), purpose: purpose.to_owned(), is_new });
+        text::read_file(&path, FILE_BYTES_MAX, Legacy::Latin1)
+            .map_err(|why| CliError::new(format!("{}: {why}", path.display())))
+    }
+}
+
+/// A name as part of a file's name.
+pub(super) fn stem(name: &str) -> String {
+    name.replace(|c: char| !c.is_alphanumeric() && !"-.@".contains(c), "_")
+}
+
+/// Lines of a `.properties` file, in ASCII, because Java does not read it as UTF-8.
+pub(super) fn lines(settings: &[(&str, &str)]) -> String {
+    let escaped = |unit: u16| match u8::try_from(unit) {
+        Ok(b'\\') => "\\\\".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    settings
+        .iter()
+        .map(|(name, value)| format!("{name}={}\n", String::from_iter(value.encode_utf16().map(escaped))))
+        .collect()
+}
+
+pub(super) fn jaas_entry(mechanism: Mechanism, options: &[(&str, &str)]) -> String {
+    let module =
+        if mechanism == Mechanism::Plain { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
+    let options =
+        String::from_iter(options.iter().map(|(name, value)| format!(" {name}={}", jaas::quote(value))));
+    format!("org.apache.kafka.common.security.{module} required{options};")
+}
+
+/// How a client proves who it is.
+#[derive(Clone, Copy)]
+pub(in crate::cli) enum Identity<'a> {
+    Password(Mechanism, &'a str),
+    /// By this PEM file.
+    Certificate(&'a str),
+}
+
+/// Name, purpose and text of a client's two files. Addresses and trust are taken from `like`, and nothing else.
+pub(in crate::cli) fn of_client(
+    user: &str,
+    like: &ConfigMap,
+    identity: Identity<'_>,
+) -> [(String, String, String); 2] {
+    let get = |name: &str| like.get(name).map(String::as_str);
+    let protocol = match identity {
+        Identity::Certificate(_) => "SSL",
+        Identity::Password(..)
+            if get("security.protocol").is_some_and(|name| name.to_uppercase().contains("SSL")) =>
+        {
+            "SASL_SSL"
+        }
+        Identity::Password(..) => "SASL_PLAINTEXT",
+    };
+    let mut java = vec![
+        ("bootstrap.servers", get("bootstrap.servers").unwrap_or_default()),
+        ("security.protocol", protocol),
+    ];
+    let mut librdkafka = java.clone();
+    match get("ssl.ca.location")
+        .or(get("ssl.truststore.location").filter(|_| get("ssl.truststore.type") == Some("PEM")))
+    {
+        Some(pem) => {
+            java.extend([("ssl.truststore.type", "PEM"), ("ssl.truststore.location", pem)]);
+            librdkafka.push(("ssl.ca.location", pem));
+        }
+        None => java.extend(
+            like.iter()
+                .filter(|(name, _)| name.starts_with("ssl.truststore."))
+                .map(|(name, value)| (&**name, &**value)),
+        ),
+    }
+    let entry;
+    match identity {
+        Identity::Password(mechanism, password) => {
+            entry = jaas_entry(mechanism, &[("username", user), ("password", password)]);
+            java.extend([("sasl.mechanism", mechanism.name()), ("sasl.jaas.config", &entry)]);
+            librdkafka.extend([
+                ("sasl.mechanism", mechanism.name()),
+                ("sasl.username", user),
+                ("sasl.password", password),
+            ]);
+        }
+        Identity::Certificate(pem) => {
+            java.extend([("ssl.keystore.type", "PEM"), ("ssl.keystore.location", pem)]);
+            librdkafka.extend([("ssl.key.location", pem), ("ssl.certificate.location", pem)]);
+        }
+    }
+    let librdkafka = librdkafka.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+    [
+        (
+            format!("{}.properties", stem(user)),
+            format!("{user} in highwater's commands and in Java"),
+            lines(&java),
+        ),
+        (
+            format!("{}.librdkafka.conf", stem(user)),
+            format!("{user} in kcat and other clients on librdkafka"),
+            librdkafka,
+        ),
+    ]
+}

@@ -1,0 +1,209 @@
+//! `highwater secure init`: an authority, certificates and settings for a closed cluster.
+
+pub(super) mod files;
+
+use super::output::{table, text};
+use super::{CliError, Output};
+use clap::{Args, Subcommand};
+use files::{Folder, Identity, lines};
+use highwater_broker::config::{CLIENT_PORT, HostPort};
+use highwater_client::random_text;
+use highwater_core::config::ConfigMap;
+use highwater_core::security::sasl::Mechanism;
+use highwater_security::Authority;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const AUTHORITY_DAYS: u32 = 3650;
+/// All nodes have this name, by which they know each other.
+const NODE_NAME: &str = "highwater-node";
+const ADMIN: &str = "admin";
+/// How far the port for other nodes lies behind that for clients.
+const PEER_PORTS_BEHIND: u16 = 100;
+
+/// What to set up.
+#[derive(Debug, Subcommand)]
+pub(super) enum SecureCommand {
+    /// Make an authority, certificates, and settings for nodes and clients
+    Init(InitArgs),
+}
+
+/// Flags of `highwater secure init`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater secure init
+      for one broker on this machine, in ./highwater-secure
+  highwater secure init --node kafka1.example.com,kafka2.example.com,kafka3.example.com
+      for a cluster of three
+  highwater secure init --client billing
+      also a certificate for the principal User:CN=billing
+
+Files that exist stay as they are. To renew a certificate, delete its file and run the same command again.")]
+pub(super) struct InitArgs {
+    /// Write the files into this directory
+    #[arg(value_name = "DIR", default_value = "highwater-secure")]
+    dir: PathBuf,
+    /// Where clients reach node 1, 2 and so on
+    #[arg(long = "node", value_name = "HOST[:PORT]", value_delimiter = ',', default_value = "localhost:9092", value_parser = parse_node)]
+    nodes: Vec<HostPort>,
+    /// Make a certificate for this client; may be repeated
+    #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
+    clients: Vec<String>,
+    /// Days for which the certificates of nodes and clients are valid
+    #[arg(long, value_name = "N", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
+    days: u32,
+}
+
+fn parse_node(text: &str) -> Result<HostPort, String> {
+    let at = HostPort::parse(text, Some(CLIENT_PORT))?;
+    if at.is_every_address() {
+        Err("a certificate needs the name or address by which clients reach the node".to_owned())
+    } else {
+        Ok(at)
+    }
+}
+
+fn parse_client(name: &str) -> Result<String, String> {
+    if name == NODE_NAME || name.is_empty() {
+        Err("a client needs a name of its own".to_owned())
+    } else {
+        Ok(name.to_owned())
+    }
+}
+
+/// It begins yesterday, for clocks that differ.
+fn valid_for(days: u32) -> Range<SystemTime> {
+    SystemTime::now() - DAY..SystemTime::now() + DAY * days
+}
+
+/// Writes what is missing.
+pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> Result<(), CliError> {
+    if let Some(twice) =
+        args.nodes.iter().find(|at| args.nodes.iter().filter(|other| other == at).count() > 1)
+    {
+        return Err(CliError::usage(format!(
+            "--node names {twice} twice: nodes on one machine need ports of their own"
+        )));
+    }
+    let mut folder = Folder::open(&args.dir)?;
+    let authority = authority(&mut folder)?;
+    let issue = |name: &str, hosts: &[String]| {
+        authority
+            .issue(name, hosts, valid_for(args.days))
+            .map_err(|error| CliError::new(format!("no certificate for {name}: {error}")))
+    };
+    let password = folder.keep(
+        "admin.password",
+        "the password of the super user admin, and of the page",
+        &format!("{}\n", random_text()),
+    )?;
+    for (id, at) in (1..).zip(&args.nodes) {
+        let hosts = if is_loopback(at) {
+            ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec()
+        } else {
+            vec![at.host.clone()]
+        };
+        folder.keep(
+            &format!("node-{id}.pem"),
+            &format!("key and certificate of node {id}"),
+            &issue(NODE_NAME, &hosts)?,
+        )?;
+        let settings = node_settings(&folder, id, &args.nodes, password.trim());
+        folder.keep(&format!("node-{id}.properties"), &format!("settings of node {id}"), &settings)?;
+    }
+    let bootstrap = Vec::from_iter(args.nodes.iter().map(HostPort::to_string)).join(",");
+    let common = [
+        ("bootstrap.servers", bootstrap),
+        ("security.protocol", "SSL".to_owned()),
+        ("ssl.ca.location", folder.path("ca.pem")),
+    ];
+    let common = ConfigMap::from(common.map(|(name, value)| (name.to_owned(), value)));
+    for (name, purpose, text) in
+        files::of_client(ADMIN, &common, Identity::Password(Mechanism::Plain, password.trim()))
+    {
+        folder.keep(&name, &purpose, &text)?;
+    }
+    for client in &args.clients {
+        let (name, file) = (format!("client-{client}"), format!("client-{}.pem", files::stem(client)));
+        folder.keep(&file, &format!("key and certificate of User:CN={client}"), &issue(client, &[])?)?;
+        for (name, purpose, text) in
+            files::of_client(&name, &common, Identity::Certificate(&folder.path(&file)))
+        {
+            folder.keep(&name, &purpose, &text)?;
+        }
+    }
+    output.print(&folder, |folder| human(folder, args))
+}
+
+fn authority(folder: &mut Folder) -> Result<Authority, CliError> {
+    let [certificate_file, key_file] = ["ca.pem", "ca.key"].map(|name| folder.path(name));
+    if std::fs::exists(&certificate_file).ok() != std::fs::exists(&key_file).ok() {
+        return Err(CliError::new(format!(
+            "the authority needs both {certificate_file} and {key_file}: put the missing one back"
+        )));
+    }
+    let (certificate, key) = Authority::create(valid_for(AUTHORITY_DAYS)).map_err(CliError::new)?;
+    let certificate = folder.keep("ca.pem", "the authority that nodes and clients trust", &certificate)?;
+    let key = folder.keep("ca.key", "its key; only this command needs it", &key)?;
+    Authority::open(&certificate, &key).map_err(|error| {
+        CliError::new(format!("{certificate_file} and {key_file} are no authority: {error}"))
+    })
+}
+
+fn is_loopback(at: &HostPort) -> bool {
+    matches!(at.host.as_str(), "localhost" | "127.0.0.1" | "::1")
+}
+
+fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str) -> String {
+    let at = &nodes[id - 1];
+    let bound = |at: &HostPort| if is_loopback(at) { at.to_string() } else { format!(":{}", at.port) };
+    let peer =
+        |at: &HostPort| HostPort { host: at.host.clone(), port: at.port.saturating_add(PEER_PORTS_BEHIND) };
+    let mut settings = lines(&[
+        ("listeners", &format!("SASL_SSL://{}", bound(at))),
+        ("advertised.listeners", &format!("SASL_SSL://{at}")),
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.location", &folder.path(&format!("node-{id}.pem"))),
+        ("ssl.truststore.type", "PEM"),
+        ("ssl.truststore.location", &folder.path("ca.pem")),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN"),
+        (
+            "listener.name.sasl_ssl.plain.sasl.jaas.config",
+            &files::jaas_entry(Mechanism::Plain, &[(&format!("user_{ADMIN}"), password)]),
+        ),
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", &format!("User:{ADMIN}")),
+        ("highwater.peer.tls", "required"),
+        ("highwater.admin.password", password),
+    ]);
+    if nodes.len() > 1 {
+        let voters = Vec::from_iter((1..).zip(nodes).map(|(id, at)| format!("{id}@{}", peer(at))));
+        settings += &lines(&[
+            ("node.id", &id.to_string()),
+            ("highwater.peer.listener", &bound(&peer(at))),
+            ("controller.quorum.voters", &voters.join(",")),
+        ]);
+    }
+    settings
+}
+
+fn human(folder: &Folder, args: &InitArgs) -> String {
+    let mut table = table(["FILE", "STATE", "WHAT IT IS"]);
+    for file in &folder.files {
+        table.add_row([file.name.as_str(), if file.is_new { "new" } else { "kept" }, &file.purpose]);
+    }
+    let dir = args.dir.display();
+    let start = match args.nodes.len() {
+        1 => format!("Start the broker:\n  highwater serve {dir}/node-1.properties"),
+        _ => format!(
+            "Copy ca.pem and node-N.* to {} on each node's machine, and start it:\n  highwater serve {dir}/node-N.properties --data-dir DIR",
+            folder.dir.display()
+        ),
+    };
+    format!(
+        "{}\n{start}\nThen add a user:\n  export HIGHWATER_COMMAND_CONFIG={dir}/{ADMIN}.properties\n  highwater user add ada --save {dir}\n",
+        text(&table)
+    )
+}

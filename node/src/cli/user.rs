@@ -1,0 +1,247 @@
+//! `highwater user`: the users of SCRAM.
+
+use super::connect::ConnectArgs;
+use super::output::{table, text};
+use super::secure::files::{self, Folder, Identity};
+use super::{CliError, Output};
+use crate::report::client::Client;
+use clap::{Args, Subcommand};
+use highwater_broker::config::text::{Legacy, decode};
+use highwater_client::random_text;
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::scram::{Hash, ITERATIONS};
+use highwater_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, Read};
+use std::path::PathBuf;
+
+const PASSWORD_BYTES_MAX: u64 = 4096;
+
+/// What to do with users.
+#[derive(Debug, Subcommand)]
+pub(super) enum UserCommand {
+    /// Add a user with a password for SCRAM-SHA-256 and SCRAM-SHA-512
+    #[command(alias = "create")]
+    Add(AddArgs),
+    /// List the users of SCRAM
+    #[command(alias = "ls", after_help = "Examples:\n  highwater user list --json")]
+    List(ConnectArgs),
+    /// Remove a user's passwords; its ACLs stay
+    #[command(aliases = ["delete", "rm"])]
+    Remove(RemoveArgs),
+}
+
+/// Flags of `highwater user add`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater user add ada
+      makes a password, and prints it once
+  highwater user add ada --save highwater-secure
+      writes ada.properties and ada.librdkafka.conf there instead
+  highwater user add ada --replace --password-stdin < password.txt")]
+pub(super) struct AddArgs {
+    /// The user's name
+    name: String,
+    /// Read the password from standard input instead of making one
+    #[arg(long)]
+    password_stdin: bool,
+    /// Write the user's client settings, with the password, into this directory
+    #[arg(long, value_name = "DIR")]
+    save: Option<PathBuf>,
+    /// Replace the password and the files of a user that exists
+    #[arg(long)]
+    replace: bool,
+    /// How often the password is hashed, from 4096 to 16384
+    #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start(), value_parser = clap::value_parser!(u32).range(4096..=16384))]
+    iterations: u32,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Flags of `highwater user remove`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  highwater user remove ada")]
+pub(super) struct RemoveArgs {
+    /// The user's name
+    name: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs one of them.
+pub(super) fn run(command: &UserCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        UserCommand::Add(args) => add(args, output),
+        UserCommand::List(connect) => list(connect, output),
+        UserCommand::Remove(args) => remove(args, output),
+    }
+}
+
+/// A user's name, also where somebody has typed its principal.
+fn bare(name: &str) -> &str {
+    name.strip_prefix("User:").unwrap_or(name)
+}
+
+async fn users(cluster: &Client) -> Result<BTreeMap<String, Vec<Hash>>, CliError> {
+    const WHAT: &str = "users cannot be listed";
+    let answer = cluster
+        .send_to_controller(&DescribeUserScramCredentialsRequest { users: None })
+        .await
+        .map_err(|error| CliError::call(WHAT, &error))?;
+    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
+    Ok(answer
+        .results
+        .into_iter()
+        .map(|of| {
+            (of.user, of.credential_infos.iter().filter_map(|info| Hash::of_code(info.mechanism)).collect())
+        })
+        .collect())
+}
+
+/// Makes one change. Kafka takes no more for a user in one request.
+async fn alter(
+    cluster: &Client,
+    what: &str,
+    request: AlterUserScramCredentialsRequest,
+) -> Result<(), CliError> {
+    let answer = cluster.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
+    answer
+        .results
+        .into_iter()
+        .try_for_each(|result| CliError::unless_ok(what, result.error_code, result.error_message))
+}
+
+fn read_password() -> Result<String, String> {
+    if std::io::stdin().is_terminal() {
+        return Err("a terminal would show the password: pass it by a pipe or from a file".to_owned());
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin()
+        .take(PASSWORD_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| error.to_string())?;
+    let text = decode(&bytes, Legacy::Refused).map_err(|error| error.to_string())?;
+    match text.trim_end_matches(['\r', '\n']) {
+        password
+            if !password.is_empty()
+                && !password.contains(char::is_control)
+                && bytes.len() as u64 <= PASSWORD_BYTES_MAX =>
+        {
+            Ok(password.to_owned())
+        }
+        _ => Err(format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes")),
+    }
+}
+
+#[derive(Serialize)]
+struct Added<'a> {
+    user: &'a str,
+    /// Only where it is written down nowhere else.
+    password: Option<&'a str>,
+    files: Vec<String>,
+}
+
+fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
+    let user = bare(&args.name);
+    let password = &match args.password_stdin {
+        true => read_password().map_err(|why| CliError::usage(format!("--password-stdin: {why}")))?,
+        false => random_text(),
+    };
+    let folder = args.save.as_deref().map(Folder::open).transpose()?;
+    let texts = files::of_client(
+        user,
+        args.connect.settings()?,
+        Identity::Password(Mechanism::Scram(Hash::Sha512), password),
+    );
+    let files =
+        Vec::from_iter(folder.iter().flat_map(|folder| texts.iter().map(|(name, ..)| folder.path(name))));
+    if let Some(file) = files.iter().find(|file| !args.replace && std::fs::exists(file).unwrap_or(false)) {
+        return Err(CliError::new(format!(
+            "{file} exists\n  --replace gives the user a new password, and writes the file again"
+        )));
+    }
+    args.connect.run(|cluster| async move {
+        if !args.replace && users(&cluster).await?.contains_key(user) {
+            return Err(CliError::new(format!("user {user} exists\n  --replace gives it a new password")));
+        }
+        for hash in Hash::ALL {
+            let salt = random_text();
+            let salted_password =
+                hash.salted_password(password.as_bytes(), salt.as_bytes(), args.iterations).into();
+            let upsertion = ScramCredentialUpsertion {
+                name: user.to_owned(),
+                mechanism: hash as i8,
+                iterations: args.iterations.cast_signed(),
+                salt: salt.into(),
+                salted_password,
+            };
+            let request =
+                AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: Vec::new() };
+            alter(&cluster, &format!("user {user} cannot be added"), request).await?;
+        }
+        Ok(())
+    })?;
+    if let Some(folder) = &folder {
+        texts.iter().try_for_each(|(name, _, text)| folder.write(name, text))?;
+    }
+    let password = Some(password.as_str()).filter(|_| !args.password_stdin && folder.is_none());
+    output.print(&Added { user, password, files }, |added| match password {
+        Some(password) => format!("added user {user} with the password {password}\nit is not shown again"),
+        None => format!(
+            "added user {user}\n{}",
+            String::from_iter(added.files.iter().map(|file| format!("wrote {file}\n")))
+        ),
+    })
+}
+
+#[derive(Serialize)]
+struct User {
+    user: String,
+    mechanisms: Vec<&'static str>,
+}
+
+impl User {
+    fn of((user, hashes): (String, Vec<Hash>)) -> Self {
+        Self { user, mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect() }
+    }
+}
+
+fn list(connect: &ConnectArgs, output: Output) -> Result<(), CliError> {
+    let users = Vec::from_iter(
+        connect.run(|cluster| async move { users(&cluster).await })?.into_iter().map(User::of),
+    );
+    output.print(&serde_json::json!({ "users": users }), |_| {
+        let mut table = table(["USER", "MECHANISMS"]);
+        table.add_rows(users.iter().map(|of| [of.user.clone(), of.mechanisms.join(", ")]));
+        if users.is_empty() {
+            "no users of SCRAM; those of PLAIN are in the brokers' settings".to_owned()
+        } else {
+            text(&table)
+        }
+    })
+}
+
+fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
+    let user = bare(&args.name);
+    let removed = args.connect.run(|cluster| async move {
+        let found = users(&cluster).await?.remove_entry(user);
+        let found = found.ok_or_else(|| {
+            CliError::new(format!("there is no user {user}\n  `highwater user list` shows who there is"))
+        })?;
+        for hash in &found.1 {
+            let deletions = vec![ScramCredentialDeletion { name: user.to_owned(), mechanism: *hash as i8 }];
+            alter(
+                &cluster,
+                &format!("user {user} cannot be removed"),
+                AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() },
+            )
+            .await?;
+        }
+        Ok(User::of(found))
+    })?;
+    output.print(&removed, |_| format!("removed user {user}\nits open connections and its rules stay: `highwater acl remove --user {user}` takes its rights at once"))
+}

@@ -1,0 +1,9 @@
+//! Brokers with TLS, SASL and ACLs.
+
+mod commands;
+mod logins;
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in:\n{text}");
+}
