@@ -6,7 +6,7 @@ use crate::network::{NetFaults, SimDial};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
-use highwater_client::{ClientOptions, Connection};
+use highwater_client::{ClientOptions, Connection, Login};
 use highwater_core::coordinator::registry::key_type;
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
@@ -187,6 +187,7 @@ pub struct Client {
     coordinators: BTreeMap<String, i32>,
     /// The versions that it speaks, by API, where they are not the usual ones.
     versions: BTreeMap<i16, VersionRange>,
+    login: Option<Login>,
 }
 
 impl Client {
@@ -201,7 +202,14 @@ impl Client {
             newest: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             versions: BTreeMap::new(),
+            login: None,
         }
+    }
+
+    /// The same at the listener with SASL.
+    #[must_use]
+    pub fn logging_in(self, login: Login) -> Self {
+        Self { login: Some(login), ..self }
     }
 
     /// Notes an event in the trace under this client's name.
@@ -240,7 +248,12 @@ impl Client {
             request_max: Duration::from_secs(3),
             ..ClientOptions::default()
         };
-        if let Ok(connection) = Connection::connect(&dial, host, BROKER_PORT, options).await {
+        let port = if self.login.is_some() { crate::workload::guarded::LISTENER.1 } else { BROKER_PORT };
+        let mut connected = Connection::connect(&dial, host, port, options).await;
+        if let (Ok(connection), Some(login)) = (&connected, &self.login) {
+            connected = connection.log_in(login).await.map(|()| connection.clone());
+        }
+        if let Ok(connection) = connected {
             self.connections.insert(host.to_owned(), connection.clone());
             return Some(connection);
         }
@@ -359,7 +372,7 @@ impl Client {
         self.ask_host(&host, request, version).await
     }
 
-    async fn ask_host<R: Request<Response: Send> + Sync>(
+    pub(crate) async fn ask_host<R: Request<Response: Send> + Sync>(
         &mut self,
         host: &str,
         request: &R,

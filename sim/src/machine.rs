@@ -214,7 +214,10 @@ impl Machine {
         let (is_alone, peer_port) = (self.controllers.is_empty(), self.peer_port);
         let (ip, world, slot, left) = (self.ip, self.world.clone(), self.slot.clone(), self.left.clone());
         self.machine.spawn(async move {
-            let clients = listen(ip, BROKER_PORT, &world, &disk).await;
+            let mut clients = Vec::new();
+            for endpoint in &config.endpoints {
+                clients.push((endpoint.listener.clone(), listen(ip, endpoint.port, &world, &disk).await));
+            }
             let open_peers = match is_alone {
                 true => highwater_broker::peers::alone(),
                 false => {
@@ -231,14 +234,13 @@ impl Machine {
                 control: tokio::runtime::Handle::current(),
             };
             let runtime = Runtime { workers: Workers::Tasks, clock: world.forward.clock() };
-            let started =
-                match Broker::start_on(runtime, config, platform, vec![("PLAINTEXT".to_owned(), clients)]) {
-                    Ok(broker) => {
-                        after_start(&world, broker.node(), &left);
-                        Started::Up(broker)
-                    }
-                    Err(error) => Started::Failed(error.to_string()),
-                };
+            let started = match Broker::start_on(runtime, config, platform, clients) {
+                Ok(broker) => {
+                    after_start(&world, broker.node(), &left);
+                    Started::Up(broker)
+                }
+                Err(error) => Started::Failed(error.to_string()),
+            };
             *lock(&slot) = Some(started);
             std::future::pending::<()>().await;
         });
@@ -248,6 +250,9 @@ impl Machine {
     fn node_config(&mut self) -> NodeSetup {
         let seed = self.rng.bytes32();
         self.incarnation.copy_from_slice(&seed[24..]);
+        let guests =
+            self.config.contains_key("sasl.enabled.mechanisms").then_some(crate::workload::guarded::LISTENER);
+        let listeners = [("PLAINTEXT", BROKER_PORT)].into_iter().chain(guests);
         NodeSetup {
             node_id: BrokerId(self.id),
             roles: highwater_broker::config::Roles::default(),
@@ -256,11 +261,9 @@ impl Machine {
             initial_controllers: self.controllers.iter().map(|id| controller(*id)).collect(),
             bootstrap_servers: Vec::new(),
             fixed: self.config.clone(),
-            endpoints: vec![Endpoint {
-                listener: "PLAINTEXT".to_owned(),
-                host: self.ip.to_string(),
-                port: BROKER_PORT,
-            }],
+            endpoints: listeners
+                .map(|(name, port)| Endpoint { listener: name.to_owned(), host: self.ip.to_string(), port })
+                .collect(),
             peer_address: (!self.controllers.is_empty())
                 .then(|| PeerAddress { host: self.ip.to_string(), port: self.peer_port }),
             open_files_max: *self.rng.pick(&[4, 64]),

@@ -58,6 +58,8 @@ pub struct Scenario {
     pub damages: bool,
     /// Whether clients use transactions. Clusters only.
     pub transacts: bool,
+    /// Whether whole nodes have users and ACLs.
+    pub has_acls: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -142,6 +144,7 @@ impl Default for Scenario {
             keeps: false,
             damages: false,
             transacts: false,
+            has_acls: false,
             removed: None,
             expect: Vec::new(),
             durable: None,

@@ -49,6 +49,7 @@ fn told() -> ClusterPlan {
         shares: true,
         keeps: true,
         transacts: true,
+        has_acls: true,
         damages: true,
         ..ClusterPlan::default()
     }

@@ -11,7 +11,7 @@ use crate::run::{self, Outcome, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
 use crate::workload::farewell::Leaver;
 use crate::workload::sharing::{SHARERS, Sharer};
-use crate::workload::{self, mortal, told};
+use crate::workload::{self, guarded, mortal, told};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
 use madsim::runtime::{Handle, NodeHandle};
@@ -29,6 +29,7 @@ const SHAPE: u64 = 0x5348_4150_4500_0000;
 const ROAMING: u64 = 0x524f_414d_0000_0000;
 const SHARING: u64 = 0x5348_4152_4500_0000;
 const KEEPING: u64 = 0x4b45_4550_0000_0000;
+const ACLS: u64 = 0x4143_4c53_0000_0000;
 const DAMAGE: u64 = 0x4441_4d41_4745_0000;
 
 /// Records that a member forgets come back soon, and dead members go soon.
@@ -80,6 +81,8 @@ pub struct ClusterPlan {
     pub damages: bool,
     /// Whether clients use transactions.
     pub transacts: bool,
+    /// Whether there are users and ACLs.
+    pub has_acls: bool,
     /// What is left out, to see whether it matters.
     pub without: Vec<Part>,
     /// Faults end after so many milliseconds at the latest.
@@ -99,8 +102,8 @@ impl ClusterPlan {
     /// The run of a scenario with everything as it should be.
     pub fn of_scenario(scenario: &Scenario) -> Self {
         if scenario.drawn {
-            let Scenario { roams, shares, keeps, damages, transacts, .. } = *scenario;
-            return Self { roams, shares, keeps, damages, transacts, ..Self::of(scenario.seed) };
+            let Scenario { roams, shares, keeps, damages, transacts, has_acls, .. } = *scenario;
+            return Self { roams, shares, keeps, damages, transacts, has_acls, ..Self::of(scenario.seed) };
         }
         Self {
             durable: scenario.durable,
@@ -111,6 +114,7 @@ impl ClusterPlan {
             reshape: Some(scenario.reshape.clone()),
             roams: scenario.roams,
             transacts: scenario.transacts,
+            has_acls: scenario.has_acls,
             clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
             ..Self::of(scenario.seed)
         }
@@ -132,6 +136,8 @@ pub enum Part {
     Damage,
     /// The clients of transactions.
     Transactions,
+    /// Users and ACLs.
+    Acls,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -139,8 +145,15 @@ pub enum Part {
 impl Part {
     /// All there are.
     pub fn all() -> impl Iterator<Item = Self> {
-        let parts =
-            [Self::Shares, Self::Keeping, Self::Roaming, Self::Reshape, Self::Damage, Self::Transactions];
+        let parts = [
+            Self::Shares,
+            Self::Keeping,
+            Self::Roaming,
+            Self::Reshape,
+            Self::Damage,
+            Self::Transactions,
+            Self::Acls,
+        ];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
 
@@ -205,11 +218,15 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     let mut config = config(&mut rng, nodes, is_durable);
     // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
     plan.transacts &= plan.has(Part::Transactions) && (nodes >= 3 || is_durable);
-    if plan.transacts {
-        config.extend(TRANSACTION_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    }
-    if plan.shares {
-        config.extend(SHARE_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    plan.has_acls &= plan.has(Part::Acls);
+    let parts = [
+        (plan.transacts, &TRANSACTION_CONFIG[..]),
+        (plan.shares, &SHARE_CONFIG),
+        (plan.has_acls, &guarded::CONFIG),
+    ];
+    for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
+    {
+        config.insert((*name).to_owned(), (*value).to_owned());
     }
     world.note(format_args!(
         "seed {}, {nodes} nodes, durable {is_durable}, resets {reset_permille}, {config:?}",
@@ -260,6 +277,9 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     }
     if plan.transacts {
         workload::transacting::begin(&world, &clients, &mut Rng::new(!plan.seed), &mut workload).await;
+    }
+    if plan.has_acls {
+        guarded::begin(&world, &clients, &mut Rng::new(plan.seed ^ ACLS), &mut workload);
     }
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));

@@ -27,6 +27,7 @@ const SILENT: &[Reason] = &[
             Guard::ProducersRebuilt,
             Guard::LogStartInsideBatch,
             Guard::WatchBehindGap,
+            Guard::DecisionOfPresentRules,
             Guard::PageCacheAfterRecovery,
             Guard::UnnamedRecordsRemoved,
             Guard::TailRenewed,

@@ -8,6 +8,7 @@ pub mod farewell;
 pub mod group;
 pub mod group_reader;
 pub mod growth;
+pub mod guarded;
 mod letters;
 pub mod mortal;
 pub mod producer;

@@ -218,3 +218,8 @@ fn an_offset_that_expires_in_a_rebalance_is_noticed() {
 fn an_offset_that_outlives_its_topic_is_noticed() {
     found_by("OffsetTopicId", &plan(Profile::None, 3), &["O20"]);
 }
+
+#[test]
+fn a_decision_that_outlives_its_rule_is_noticed() {
+    found_by("DecisionOfPresentRules", &ClusterPlan { has_acls: true, ..plan(Profile::None, 3) }, &["O51"]);
+}

@@ -38,6 +38,7 @@ fn plan(seed: u64) -> ClusterPlan {
         shares: true,
         keeps: true,
         transacts: true,
+        has_acls: true,
         ..ClusterPlan::of(seed)
     }
 }

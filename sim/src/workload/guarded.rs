@@ -1,0 +1,241 @@
+//! Guests who log in and try everything, and a warden who keeps changing the rules (O51).
+//!
+//! All other clients are super users. An answer is judged if the rules of its node were the same before and after it.
+
+use super::Workload;
+use crate::client::{CLIENTS_HOST, Client, To, TopicInfo, World, node_host};
+use crate::rng::Rng;
+use highwater_client::Login;
+use highwater_core::security::Operation::{
+    All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use highwater_core::security::scram::Hash;
+use highwater_core::security::{
+    Acl, AclFilter, Acls, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType,
+};
+use highwater_protocol::messages::*;
+use highwater_protocol::{ErrorCode, Request};
+use madsim::runtime::NodeHandle;
+use std::sync::Arc;
+
+/// The listener of the guests, and its port.
+pub const LISTENER: (&str, u16) = ("SASL_PLAINTEXT", 9094);
+/// The settings of the nodes.
+pub const CONFIG: [(&str, &str); 5] = [
+    ("authorizer.class.name", "StandardAuthorizer"),
+    ("super.users", "User:ANONYMOUS"),
+    ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+    ("sasl.jaas.config", "Module required user_ada=password;"),
+    ("connections.max.reauth.ms", "900"),
+];
+const PASSWORD: &str = "password";
+const GROUP: &str = "group-guests";
+const RULES_MAX: usize = 12;
+
+/// Starts the warden and the guests.
+pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+    let Some(topic) = workload.topics.first() else { return };
+    workload
+        .tasks
+        .push(clients.spawn(change_rules(Client::new(world, rng.fork(), "warden"), topic.name.clone())));
+    for (name, login) in [
+        ("ada", Login::Plain("ada".into(), PASSWORD.into())),
+        ("bob", Login::Scram(Hash::Sha256, "bob".into(), PASSWORD.into())),
+    ] {
+        let client = Client::new(world, rng.fork(), name).logging_in(login);
+        workload.tasks.push(clients.spawn(Guest { client, topic: topic.clone() }.run()));
+    }
+}
+
+async fn change_rules(mut client: Client, topic: String) {
+    let salted_password = Hash::Sha256.salted_password(PASSWORD.as_bytes(), b"salt", 4096).into();
+    let bob = ScramCredentialUpsertion {
+        name: "bob".into(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: "salt".into(),
+        salted_password,
+    };
+    let mut rules = Vec::new();
+    while !client.world.is_stopping() {
+        if client
+            .ask(To::Any, &DescribeUserScramCredentialsRequest { users: None })
+            .await
+            .is_some_and(|users| users.results.is_empty())
+        {
+            client
+                .ask(
+                    To::Controller,
+                    &AlterUserScramCredentialsRequest {
+                        upsertions: vec![bob.clone()],
+                        deletions: Vec::new(),
+                    },
+                )
+                .await;
+        }
+        let new = [(); 2].map(|()| draw_rule(&mut client.rng, &topic));
+        client.note(format_args!("adds {}; {}", new[0], new[1]));
+        client
+            .ask(To::Controller, &CreateAclsRequest { creations: new.iter().map(Acl::creation).collect() })
+            .await;
+        rules.extend(new);
+        let filters =
+            rules.drain(..rules.len().saturating_sub(RULES_MAX)).map(|old| AclFilter::only(&old)).collect();
+        client.ask(To::Controller, &DeleteAclsRequest { filters }).await;
+        client.rest(50, 400).await;
+    }
+}
+
+fn draw_rule(rng: &mut Rng, topic: &str) -> Acl {
+    let Resource(resource_type, name) = *rng.pick(&[
+        Resource::topic(topic),
+        Resource::topic(topic),
+        Resource::group(GROUP),
+        Resource::CLUSTER,
+    ]);
+    let (pattern, name) = match name {
+        CLUSTER_NAME => (Pattern::Literal, name),
+        _ => *rng.pick(&[
+            (Pattern::Literal, name),
+            (Pattern::Literal, "*"),
+            (Pattern::Prefixed, &name[..3]),
+            (Pattern::Literal, &name[..3]),
+        ]),
+    };
+    Acl {
+        resource_type,
+        pattern,
+        name: name.to_owned(),
+        principal: (*rng.pick(&["User:ada", "User:bob", "User:*"])).to_owned(),
+        host: (*rng.pick(&["*", "*", CLIENTS_HOST, "10.0.0.1"])).to_owned(),
+        operation: *rng.pick(&[All, All, Read, Write, Alter, Describe, AlterConfigs]),
+        permission: if rng.happens(200) { Permission::Deny } else { Permission::Allow },
+    }
+}
+
+/// What the rules say, found without the broker's index and cache.
+fn allow(rules: &Acls, user: &str, operation: Operation, Resource(kind, name): Resource<'_>) -> bool {
+    let applies = |acl: &&Acl| {
+        let has_name = if acl.pattern == Pattern::Prefixed {
+            name.starts_with(&acl.name)
+        } else {
+            [name, "*"].contains(&&*acl.name)
+        };
+        acl.resource_type == kind
+            && has_name
+            && [user, "*"].contains(&&acl.principal["User:".len()..])
+            && [CLIENTS_HOST, "*"].contains(&&*acl.host)
+    };
+    let says = |permission, operations: &[Operation]| {
+        rules
+            .iter()
+            .filter(applies)
+            .any(|acl| acl.permission == permission && operations.contains(&acl.operation))
+    };
+    let implying: &[Operation] = match operation {
+        Describe => &[Read, Write, Delete, Alter],
+        DescribeConfigs => &[AlterConfigs],
+        _ => &[],
+    };
+    !says(Permission::Deny, &[operation, All])
+        && (says(Permission::Allow, &[operation, All]) || says(Permission::Allow, implying))
+}
+
+struct Guest {
+    client: Client,
+    topic: TopicInfo,
+}
+
+impl Guest {
+    /// None of its requests changes anything, so the other oracles need not know of it.
+    async fn run(mut self) {
+        let TopicInfo { name, id: topic_id, .. } = self.topic.clone();
+        let topic = Resource::topic(&name);
+        let produce = ProduceRequest {
+            acks: 1,
+            topic_data: vec![TopicProduceData {
+                name: name.clone(),
+                topic_id,
+                partition_data: vec![Default::default()],
+            }],
+            ..Default::default()
+        };
+        let fetch = FetchRequest {
+            topics: vec![FetchTopic { topic: name.clone(), topic_id, partitions: vec![Default::default()] }],
+            ..Default::default()
+        };
+        let list = MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+        let configs = DescribeConfigsRequest {
+            resources: vec![DescribeConfigsResource {
+                resource_type: 2,
+                resource_name: name.clone(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let grow = CreatePartitionsRequest {
+            topics: vec![CreatePartitionsTopic { name: name.clone(), count: 9, ..Default::default() }],
+            timeout_ms: 500,
+            validate_only: true,
+        };
+        let heartbeat = HeartbeatRequest { group_id: GROUP.to_owned(), ..Default::default() };
+        while !self.client.world.is_stopping() {
+            self.ask(Write, topic, &produce, |answer| answer.responses[0].partition_responses[0].error_code)
+                .await;
+            self.ask(Read, topic, &fetch, |answer| answer.responses[0].partitions[0].error_code).await;
+            self.ask(Describe, topic, &list, |answer| {
+                answer
+                    .topics
+                    .iter()
+                    .find(|of| of.topic_id == topic_id)
+                    .map_or(topic.0.refusal(), |of| of.error_code)
+            })
+            .await;
+            self.ask(DescribeConfigs, topic, &configs, |answer| answer.results[0].error_code).await;
+            self.ask(Alter, topic, &grow, |answer| answer.results[0].error_code).await;
+            self.ask(Read, Resource::group(GROUP), &heartbeat, |answer| answer.error_code).await;
+            self.ask(Describe, Resource::CLUSTER, &AclFilter::everything(), |answer| answer.error_code).await;
+        }
+    }
+
+    /// The rules of these nodes, if all of them run.
+    fn rules(&self, nodes: std::ops::RangeInclusive<i32>) -> Option<Vec<Arc<Acls>>> {
+        let history = self.client.world.history();
+        nodes.map(|id| Some(history.nodes.get(&id)?.upgrade()?.image().security().acls.clone())).collect()
+    }
+
+    async fn ask<R: Request<Response: Send> + Sync>(
+        &mut self,
+        operation: Operation,
+        resource: Resource<'_>,
+        request: &R,
+        code_of: impl FnOnce(R::Response) -> ErrorCode,
+    ) -> Option<()> {
+        self.client.rest(5, 60).await;
+        let last = self.client.world.hosts.len() as i32;
+        let (node, version) = (self.client.rng.within(1, last as u64) as i32, self.client.version::<R>());
+        // A change is decided by the controller, which may be any node.
+        let deciders = if operation == Alter { 1..=last } else { node..=node };
+        let before = self.rules(deciders.clone())?;
+        let code = code_of(self.client.ask_host(&node_host(node), request, version).await?);
+        let is_steady = before
+            .iter()
+            .zip(self.rules(deciders)?)
+            .all(|(then, now)| Arc::ptr_eq(then, &now) && now == before[0]);
+        let is_allowed = allow(&before[0], &self.client.name, operation, resource);
+        let is_undecided = code == ErrorCode::RequestTimedOut
+            || (resource.0 == ResourceType::Topic && code == ErrorCode::UnknownTopicId);
+        if is_steady && !is_undecided && is_allowed == (code == resource.0.refusal()) {
+            let (user, verdict) = (&self.client.name, if is_allowed { "allow" } else { "forbid" });
+            self.client.world.history().complain(
+                "O51",
+                format_args!(
+                    "{} of {user} gets {code} from node {node}, whose rules {verdict} {} on {resource}",
+                    R::KEY,
+                    operation.word()
+                ),
+            );
+        }
+        Some(())
+    }
+}
