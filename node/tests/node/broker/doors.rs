@@ -196,7 +196,8 @@ async fn every_request_passes_the_doors_of_its_line() {
         )
     });
     for api in &served {
-        ask(broker.address(), api, api.versions.min, topic_id).expect(api.key.name());
+        ask(broker.address(), api, api.versions.min, topic_id)
+            .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()));
     }
     let topic_id = create_topic(&client).await;
     let log = broker.stop_cleanly();
@@ -207,8 +208,10 @@ async fn every_request_passes_the_doors_of_its_line() {
         let passes = format!(" {} needs ", api.key.name());
         let doors: BTreeSet<&str> =
             log.lines().filter_map(|line| Some(line.split_once(&passes)?.1)).collect();
-        let errors = (api.versions.min..=api.versions.max)
-            .flat_map(|version| ask(closed.address(), api, version, topic_id).expect(api.key.name()));
+        let errors = (api.versions.min..=api.versions.max).flat_map(|version| {
+            ask(closed.address(), api, version, topic_id)
+                .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()))
+        });
         let words = |words: BTreeSet<&str>| {
             if words.is_empty() { "-".to_owned() } else { Vec::from_iter(words).join(" ") }
         };
