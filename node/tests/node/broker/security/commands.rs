@@ -39,7 +39,11 @@ impl Closed {
 
     #[track_caller]
     fn run(&self, user: &str, words: &str, said: &[&str]) -> String {
-        let out = run(&self.dir, &format!("{words} --config {user}.properties -b {}", self.broker.address()));
+        let (words, program) = words.split_at(words.find(" -- ").unwrap_or(words.len()));
+        let out = run(
+            &self.dir,
+            &format!("{words} --config {user}.properties -b {}{program}", self.broker.address()),
+        );
         has(&out, said);
         out
     }
