@@ -78,6 +78,6 @@ fn no_oracle_complains() {
     summary.assert_sound();
     let totals = &summary.totals;
     assert!(totals.acked > 0 && totals.seen > 0, "a workload that does nothing would find nothing");
-    let keeps = !asked_for && told.without.is_empty();
+    let keeps = !asked_for && told.keeps && told.clients.is_none() && told.without.is_empty();
     assert!(!keeps || totals.compacted > 0, "a topic from which nothing is cleaned shows nothing");
 }
