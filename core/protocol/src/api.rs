@@ -117,6 +117,9 @@ macro_rules! for_each_api {
                 AddRaftVoter(AddRaftVoterRequest -> AddRaftVoterRequest, AddRaftVoterResponse),
                 RemoveRaftVoter(RemoveRaftVoterRequest -> RemoveRaftVoterRequest, RemoveRaftVoterResponse),
                 ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest -> ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse),
+                ConsumerGroupDescribe(ConsumerGroupDescribeRequest -> ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse),
+                StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest -> StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse),
+                StreamsGroupDescribe(StreamsGroupDescribeRequest -> StreamsGroupDescribeRequest, StreamsGroupDescribeResponse),
                 ShareGroupHeartbeat(ShareGroupHeartbeatRequest -> ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse),
                 ShareGroupDescribe(ShareGroupDescribeRequest -> ShareGroupDescribeRequest, ShareGroupDescribeResponse),
                 ShareFetch(ShareFetchRequest -> ShareFetchRequest, ShareFetchResponse),
@@ -136,9 +139,7 @@ macro_rules! for_each_api {
                 ExpireDelegationToken(ExpireDelegationTokenRequest -> ExpireDelegationTokenRequest, ExpireDelegationTokenResponse),
                 DescribeDelegationToken(DescribeDelegationTokenRequest -> DescribeDelegationTokenRequest, DescribeDelegationTokenResponse),
             }
-            declared {
-                ConsumerGroupDescribe(ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse),
-            }
+            declared {}
         }
     };
 }

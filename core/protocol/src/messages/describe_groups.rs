@@ -1,6 +1,7 @@
 //! DescribeGroups (15): classic groups in full.
 //!
-//! One thing is ours: who asks for rebalances gets the last of them with their causes. Both stand in tagged fields, which
+//! One thing is ours: who asks for rebalances gets the last of them with their causes, and gets consumer and streams groups, too.
+//! All that stands in tagged fields, which
 //! brokers and clients pass over if they do not know them (KIP-482); Kafka's own tags count up from 0.
 
 use bytes::Bytes;
@@ -41,6 +42,12 @@ pub struct DescribedGroup {
     pub authorized_operations: i32,
     #[kafka(tag = 10000, tagged = "5+")]
     pub rebalances: Vec<DescribedRebalance>,
+    /// Empty for a classic group.
+    #[kafka(tag = 10001, tagged = "5+")]
+    pub group_type: String,
+    /// Why a streams group is not ready.
+    #[kafka(tag = 10002, tagged = "5+")]
+    pub obstacle: String,
 }
 
 /// A rebalance that began at `timestamp_ms` and ended `generation`.
@@ -50,6 +57,12 @@ pub struct DescribedRebalance {
     pub generation: i32,
     pub member_id: String,
     pub cause: String,
+    /// Until the group was stable; -1 if it is not yet, or the broker does not tell.
+    #[kafka(tag = 10000, tagged = "5+", default = -1)]
+    pub duration_ms: i64,
+    /// Whether all members stopped reading meanwhile.
+    #[kafka(tag = 10001, tagged = "5+")]
+    pub is_pause: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]
@@ -61,4 +74,13 @@ pub struct DescribedGroupMember {
     pub client_host: String,
     pub member_metadata: Bytes,
     pub member_assignment: Bytes,
+    /// What the broker wants it to own, in the form of an assignment.
+    #[kafka(tag = 10000, tagged = "5+")]
+    pub target_assignment: Bytes,
+    /// For how long the group has waited for it to let go or to join again; -1 if it does not.
+    #[kafka(tag = 10001, tagged = "5+", default = -1)]
+    pub awaited_ms: i64,
+    /// A static member has stopped, and keeps its partitions.
+    #[kafka(tag = 10002, tagged = "5+")]
+    pub is_away: bool,
 }

@@ -138,6 +138,8 @@ fn api_versions_lists_what_kafka_has_of_one_broker() {
     ];
     // share groups, whose requests Apache Kafka 4.4.0 has in these versions
     kafka.extend([(76, 1, 1), (77, 1, 1), (78, 1, 2), (79, 1, 2), (90, 0, 1), (91, 0, 0), (92, 0, 0)]);
+    // groups that the broker assigns
+    kafka.extend([(69, 0, 1), (88, 0, 1), (89, 0, 1)]);
     // delegation tokens
     kafka.extend([(38, 1, 3), (39, 1, 2), (40, 1, 2), (41, 1, 3)]);
     kafka.sort_unstable();

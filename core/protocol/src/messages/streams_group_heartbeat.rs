@@ -1,0 +1,170 @@
+//! StreamsGroupHeartbeat (88): the membership of Kafka Streams applications (KIP-1071).
+
+use crate::{ErrorCode, Message};
+
+/// A member's state. A null means that nothing has changed.
+#[derive(Clone, Debug, PartialEq, Message)]
+#[kafka(key = StreamsGroupHeartbeat, versions = "0-1", flexible = "0+", response = StreamsGroupHeartbeatResponse)]
+pub struct StreamsGroupHeartbeatRequest {
+    pub group_id: String,
+    pub member_id: String,
+    pub member_epoch: i32,
+    pub endpoint_information_epoch: i32,
+    #[kafka(nullable = "0+")]
+    pub instance_id: Option<String>,
+    #[kafka(nullable = "0+")]
+    pub rack_id: Option<String>,
+    #[kafka(default = -1)]
+    pub rebalance_timeout_ms: i32,
+    #[kafka(nullable = "0+")]
+    pub topology: Option<StreamsTopology>,
+    #[kafka(nullable = "0+")]
+    pub active_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(nullable = "0+")]
+    pub standby_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(nullable = "0+")]
+    pub warmup_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(nullable = "0+")]
+    pub process_id: Option<String>,
+    #[kafka(nullable = "0+")]
+    pub user_endpoint: Option<StreamsEndpoint>,
+    #[kafka(nullable = "0+")]
+    pub client_tags: Option<Vec<StreamsKeyValue>>,
+    #[kafka(nullable = "0+")]
+    pub task_offsets: Option<Vec<StreamsTaskOffset>>,
+    #[kafka(nullable = "0+")]
+    pub task_end_offsets: Option<Vec<StreamsTaskOffset>>,
+    pub shutdown_application: bool,
+}
+
+/// The topics that an application reads and writes.
+#[derive(Clone, Debug, PartialEq, Message)]
+#[kafka(versions = "0-1", flexible = "0+")]
+pub struct StreamsTopology {
+    pub epoch: i32,
+    pub subtopologies: Vec<StreamsSubtopology>,
+}
+
+impl StreamsTopology {
+    /// Every topic that it names; some more than once.
+    pub fn topics(&self) -> impl Iterator<Item = &String> {
+        self.subtopologies.iter().flat_map(|of| {
+            let internal = of.repartition_source_topics.iter().chain(&of.state_changelog_topics);
+            of.source_topics
+                .iter()
+                .chain(&of.repartition_sink_topics)
+                .chain(internal.map(|topic| &topic.name))
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsSubtopology {
+    pub subtopology_id: String,
+    pub source_topics: Vec<String>,
+    pub source_topic_regex: Vec<String>,
+    pub state_changelog_topics: Vec<StreamsTopicInfo>,
+    pub repartition_sink_topics: Vec<String>,
+    pub repartition_source_topics: Vec<StreamsTopicInfo>,
+    pub copartition_groups: Vec<StreamsCopartitionGroup>,
+}
+
+/// Topics that are joined, as indexes into their subtopology's lists.
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsCopartitionGroup {
+    pub source_topics: Vec<i16>,
+    pub source_topic_regex: Vec<i16>,
+    pub repartition_source_topics: Vec<i16>,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsTopicInfo {
+    pub name: String,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub topic_configs: Vec<StreamsKeyValue>,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsKeyValue {
+    pub key: String,
+    pub value: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsEndpoint {
+    pub host: String,
+    pub port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsTaskOffset {
+    pub subtopology_id: String,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsTaskIds {
+    pub subtopology_id: String,
+    pub partitions: Vec<i32>,
+}
+
+/// The tasks that the member shall run.
+#[derive(Clone, Debug, PartialEq, Message)]
+#[kafka(versions = "0-1", flexible = "0+")]
+pub struct StreamsGroupHeartbeatResponse {
+    pub throttle_time_ms: i32,
+    pub error_code: ErrorCode,
+    #[kafka(nullable = "0+")]
+    pub error_message: Option<String>,
+    pub member_id: String,
+    pub member_epoch: i32,
+    pub heartbeat_interval_ms: i32,
+    #[kafka(versions = "0")]
+    pub acceptable_recovery_lag_legacy: i32,
+    pub task_offset_interval_ms: i32,
+    #[kafka(versions = "1+", default = -1)]
+    pub acceptable_recovery_lag: i64,
+    #[kafka(nullable = "0+")]
+    pub status: Option<Vec<StreamsStatus>>,
+    #[kafka(nullable = "0+")]
+    pub active_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(nullable = "0+")]
+    pub standby_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(nullable = "0+")]
+    pub warmup_tasks: Option<Vec<StreamsTaskIds>>,
+    #[kafka(versions = "1+")]
+    pub topology_description_required: bool,
+    pub endpoint_information_epoch: i32,
+    #[kafka(nullable = "0+")]
+    pub partitions_by_user_endpoint: Option<Vec<StreamsEndpointPartitions>>,
+}
+
+/// Why a group does not run as usual.
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsStatus {
+    pub status_code: i8,
+    pub status_detail: String,
+}
+
+impl StreamsStatus {
+    pub const MISSING_SOURCE_TOPICS: i8 = 1;
+    pub const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
+    pub const MISSING_INTERNAL_TOPICS: i8 = 3;
+    pub const SHUTDOWN_APPLICATION: i8 = 4;
+    pub const ASSIGNMENT_DELAYED: i8 = 5;
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsEndpointPartitions {
+    pub user_endpoint: StreamsEndpoint,
+    pub active_partitions: Vec<StreamsTopicPartitions>,
+    pub standby_partitions: Vec<StreamsTopicPartitions>,
+}
+
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct StreamsTopicPartitions {
+    pub topic: String,
+    pub partitions: Vec<i32>,
+}
