@@ -323,6 +323,14 @@ guards! {
     ShareSessionEpoch,
     /// A member of a share group knows the epoch that it was told last (KIP-932).
     ShareMemberEpoch,
+/// A member of a group that the broker assigns names its epoch, or one whose successor it has missed (KIP-848).
+MemberEpoch,
+/// A member gets a partition only after its last owner has let go of it.
+PartitionReleased,
+/// The target of an epoch does not change once a member has that epoch.
+OneTargetPerEpoch,
+/// A commit with an older epoch is for partitions that the member has had since then (KIP-1251).
+AssignmentEpoch,
     /// A member acknowledges what it has, and nothing else (SH-01).
     ShareRecordsHeld,
     /// An acknowledgement is answered once it is stored (SH-02).

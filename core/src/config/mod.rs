@@ -9,6 +9,7 @@
 //! It reads no files and no environment variables: the `node` crate does. `docs/configuration.md` is generated from
 //! the definitions.
 
+mod assigned;
 mod broker;
 mod client_match;
 mod definition;
@@ -23,6 +24,7 @@ mod throttled;
 mod topic;
 mod value;
 
+pub use assigned::AssignedGroupConfig;
 pub use broker::{
     BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, OffsetsConfig, QuotaWindow,
     TransactionsConfig,

@@ -103,11 +103,11 @@ mod tests {
             names.dedup();
             assert_eq!(names.len(), count);
         }
-        // Apache Kafka 4.3's 33, 17, 3 and 360, what dead letters brought with 4.4, and ours.
+        // Apache Kafka 4.3's 33, 17, 3 and 360, what dead letters and warm-ups brought with 4.4, and ours.
         assert_eq!(TOPIC.definitions().count(), 33 + 1 + 1);
-        assert_eq!(GROUP.definitions().count(), 17 + 2 + 4);
+        assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 360 + 2 + 4 + 14);
+        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 14);
     }
 
     #[test]

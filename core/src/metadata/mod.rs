@@ -20,7 +20,7 @@ mod image;
 pub mod peer;
 mod placement;
 mod records;
-mod topic_name;
+pub(crate) mod topic_name;
 
 pub use answer::{
     Asker, MetadataAnswer, TOPIC_OPERATIONS, answer_client_quotas, answer_cluster, answer_config_resources,

@@ -11,44 +11,44 @@ definitions! {
     "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), Valid::Any, Medium, ReadOnly, Implemented,
         "How the names of topics for dead letters begin. Empty allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group. \
          Groups override it with consumer.assignment.interval.ms.";
-    "group.consumer.assignors", List, Some("uniform,range"), Valid::Any, Medium, ReadOnly, Accepted,
+    "group.consumer.assignors", List, Some("uniform,range"), Valid::Any, Medium, ReadOnly, Implemented,
         "Ways to spread partitions over the members of a KIP-848 consumer group; the first one applies \
          if the members name none.";
-    "group.consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a KIP-848 consumer group. Groups override \
          it with consumer.heartbeat.interval.ms.";
     "group.consumer.max.assignment.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.assignment.interval.ms.";
     "group.consumer.max.heartbeat.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.heartbeat.interval.ms.";
     "group.consumer.max.session.timeout.ms", Int, Some("60000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for consumer.session.timeout.ms.";
-    "group.consumer.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.consumer.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members that a KIP-848 consumer group may have.";
     "group.consumer.migration.policy", String, Some("bidirectional"),
-        Valid::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Accepted,
+        Valid::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Implemented,
         "Whether a consumer group with members can change between the classic protocol and KIP-848, \
          and in which direction.";
     "group.consumer.min.assignment.interval.ms", Int, Some("0"),
-        Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.assignment.interval.ms.";
     "group.consumer.min.heartbeat.interval.ms", Int, Some("5000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.heartbeat.interval.ms.";
     "group.consumer.min.session.timeout.ms", Int, Some("45000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for consumer.session.timeout.ms.";
     "group.consumer.regex.refresh.interval.ms", Int, Some("600000"),
         Valid::AtLeast(10000), Medium, ReadOnly, Accepted,
         "Milliseconds between two checks for new topics that fit the patterns of a KIP-848 consumer \
          group.";
-    "group.consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. \
          Groups override it with consumer.session.timeout.ms.";
     "group.coordinator.append.linger.ms", Int, Some("-1"), Valid::AtLeast(-1), Medium, ReadOnly, Accepted,
@@ -61,8 +61,8 @@ definitions! {
         "Bytes of the largest write buffer that Kafka's group coordinator keeps for the next write.";
     "group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
         Valid::OneOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Accepted,
-        "Group protocols that Kafka's coordinator offers to clients. This broker offers classic and \
-         share.";
+        "Group protocols that Kafka's coordinator offers to clients. Here the features \
+         group.version, share.version and streams.version decide.";
     "group.coordinator.threads", Int, Some("4"), Valid::AtLeast(1), High, ReadOnly, Accepted,
         "Threads with which Kafka's group coordinator answers requests.";
     "group.initial.rebalance.delay.ms", Int, Some("3000"), Valid::Any, Medium, ReadOnly, Implemented,
@@ -137,42 +137,52 @@ definitions! {
     "group.share.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member. Groups override \
          it with share.session.timeout.ms.";
+    "group.streams.acceptable.recovery.lag", Long, Some("10000"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        "Records that a copy of a task's state may lack when the task moves to it.";
     "group.streams.assignment.interval.ms", Int, Some("1000"),
-        Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+        Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group. Groups \
          override it with streams.assignment.interval.ms.";
-    "group.streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group. Groups override it with \
          streams.heartbeat.interval.ms.";
     "group.streams.initial.rebalance.delay.ms", Int, Some("3000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks. \
          Groups override it with streams.initial.rebalance.delay.ms.";
     "group.streams.max.assignment.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.assignment.interval.ms.";
     "group.streams.max.heartbeat.interval.ms", Int, Some("15000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.heartbeat.interval.ms.";
-    "group.streams.max.session.timeout.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.streams.max.session.timeout.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.session.timeout.ms.";
-    "group.streams.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.streams.max.size", Int, Some("2147483647"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Members that a streams group may have.";
-    "group.streams.max.standby.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+    "group.streams.max.standby.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Highest value that a group may have for streams.num.standby.replicas.";
-    "group.streams.min.assignment.interval.ms", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+    "group.streams.max.warmup.replicas", Int, Some("20"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        "The highest streams.num.warmup.replicas that a group may set.";
+    "group.streams.min.assignment.interval.ms", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.assignment.interval.ms.";
     "group.streams.min.heartbeat.interval.ms", Int, Some("5000"),
-        Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+        Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.heartbeat.interval.ms.";
-    "group.streams.min.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.streams.min.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value that a group may have for streams.session.timeout.ms.";
-    "group.streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Accepted,
+    "group.streams.min.task.offset.interval.ms", Int, Some("15000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        "The lowest streams.task.offset.interval.ms that a group may set.";
+    "group.streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Further members of a streams group that keep a copy of each task's state. Groups override it \
          with streams.num.standby.replicas.";
-    "group.streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Accepted,
+    "group.streams.num.warmup.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ReadOnly, Implemented,
+        "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+    "group.streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member. Groups \
          override it with streams.session.timeout.ms.";
+    "group.streams.task.offset.interval.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ReadOnly, Implemented,
+        "Milliseconds between two reports of how far a member's copies of tasks are.";
     "offset.metadata.max.bytes", Int, Some("4096"), Valid::Any, High, ReadOnly, Implemented,
         "Length of the note that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), Valid::AtLeast(1), High, ReadOnly, Implemented,

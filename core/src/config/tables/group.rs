@@ -7,11 +7,11 @@ definitions! {
     /// Every setting a group can have.
     GROUP:
 
-    "consumer.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "consumer.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group.";
-    "consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Accepted,
+    "consumer.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a KIP-848 consumer group.";
-    "consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Accepted,
+    "consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), Valid::Any, Medium, ClusterWide, Implemented,
         "Whether a dead letter of a share group holds the record itself, with its key, headers and \
@@ -48,14 +48,20 @@ definitions! {
         "Whether a member of a share group can ask for more time with a record.";
     "share.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member.";
-    "streams.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "streams.acceptable.recovery.lag", Long, Some("10000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        "Records that a copy of a task's state may lack when the task moves to it.";
+    "streams.assignment.interval.ms", Int, Some("1000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group.";
-    "streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Accepted,
+    "streams.heartbeat.interval.ms", Int, Some("5000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group.";
-    "streams.initial.rebalance.delay.ms", Int, Some("3000"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "streams.initial.rebalance.delay.ms", Int, Some("3000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks.";
-    "streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Accepted,
+    "streams.num.standby.replicas", Int, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Further members of a streams group that keep a copy of each task's state.";
-    "streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Accepted,
+    "streams.num.warmup.replicas", Int, Some("2"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+    "streams.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
+    "streams.task.offset.interval.ms", Int, Some("60000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
+        "Milliseconds between two reports of how far a member's copies of tasks are.";
 }

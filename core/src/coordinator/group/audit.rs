@@ -21,6 +21,10 @@ pub(super) fn groups(
                 needed.extend(group.deadlines());
                 group.compare(reloaded.get(group_id).unwrap_or(&ClassicGroup::new(group_id)))
             }
+            Group::Assigned(group) => {
+                needed.extend(group.deadlines());
+                group.compare(reloaded.get(group_id).unwrap_or(&Default::default()))
+            }
             Group::Share(group) => {
                 needed.extend(group.member_ids().map(|member_id| session(group_id, member_id)));
                 group.compare(reloaded.get(group_id).unwrap_or(&Default::default()))

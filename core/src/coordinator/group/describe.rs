@@ -9,7 +9,9 @@ use highwater_protocol::messages::{
     DescribedGroup, DescribedGroupMember, ListGroupsRequest, ListGroupsResponse, ListedGroup,
 };
 
+use super::assigned::AssignedGroup;
 use super::classic::{ClassicGroup, ClassicGroupState, Member};
+use super::questions::Described;
 use super::share::ShareGroup;
 use super::{Group, GroupEvent, GroupReply, Groups, Turn, records};
 use crate::ids::Token;
@@ -35,11 +37,20 @@ impl Turn<'_> {
         let with_rebalances = request.include_rebalances;
         let described = request.groups.into_iter().map(|group_id| {
             let mut described = match groups.get::<ClassicGroup>(&group_id) {
-                Some(group) if with_rebalances => DescribedGroup {
-                    rebalances: group.rebalances.iter().cloned().collect(),
-                    ..described(group)
-                },
+                Some(group) if with_rebalances => {
+                    DescribedGroup { rebalances: group.rebalances.described(), ..described(group) }
+                }
                 Some(group) => described(group),
+                None if with_rebalances => match groups.get::<AssignedGroup>(&group_id) {
+                    Some(group) => group.described(self.now.mono),
+                    None => DescribedGroup {
+                        rebalances: groups
+                            .get::<ShareGroup>(&group_id)
+                            .map(|group| group.history.described())
+                            .unwrap_or_default(),
+                        ..not_found(group_id, api_version)
+                    },
+                },
                 None => not_found(group_id, api_version),
             };
             if with_operations && described.error_code == ErrorCode::None {
@@ -50,6 +61,18 @@ impl Turn<'_> {
         let answer =
             DescribeGroupsResponse { groups: described.collect(), ..DescribeGroupsResponse::default() };
         self.plan.reply_committed(token, GroupReply::DescribeGroups(answer));
+    }
+
+    /// Plans a ConsumerGroupDescribe.
+    pub(super) fn describe_consumer_groups(&mut self, groups: &Groups, token: Token, ids: &[String]) {
+        let answer = each_assigned(groups, ids, AssignedGroup::as_consumer_group);
+        self.plan.reply_committed(token, GroupReply::ConsumerDescribe(answer));
+    }
+
+    /// Plans a StreamsGroupDescribe.
+    pub(super) fn describe_streams_groups(&mut self, groups: &Groups, token: Token, ids: &[String]) {
+        let answer = each_assigned(groups, ids, AssignedGroup::as_streams_group);
+        self.plan.reply_committed(token, GroupReply::StreamsDescribe(answer));
     }
 
     /// Plans a ListGroups: the groups of this partition that pass both filters (KIP-518, KIP-848).
@@ -63,7 +86,9 @@ impl Turn<'_> {
         let classic = groups.of_type::<ClassicGroup>().map(|(_, group)| group);
         let classic = classic.filter(|group| passes(group.state.name(), CLASSIC)).map(listed);
         let shares = groups.of_type::<ShareGroup>().filter_map(|(id, group)| group.listed(id, passes));
-        let groups = classic.chain(shares).collect();
+        let assigned = groups.of_type::<AssignedGroup>().map(|(_, group)| group.listed());
+        let assigned = assigned.filter(|group| passes(&group.group_state, &group.group_type));
+        let groups = classic.chain(shares).chain(assigned).collect();
         let answer = ListGroupsResponse { groups, ..ListGroupsResponse::default() };
         self.plan.reply_committed(token, GroupReply::ListGroups(answer));
     }
@@ -84,6 +109,11 @@ impl Turn<'_> {
     fn delete_one(&mut self, groups: &mut Groups, group_id: &str) -> Result<(), ErrorCode> {
         match groups.any_mut(group_id).ok_or(ErrorCode::GroupIdNotFound)? {
             Group::Classic(group) => self.delete_classic_group(group, group_id)?,
+            Group::Assigned(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
+            Group::Assigned(_) => {
+                self.delete_all_offsets(group_id);
+                self.erase(group_id, []);
+            }
             Group::Share(group) => self.delete_share_group(group, group_id)?,
         }
         groups.remove(group_id);
@@ -104,6 +134,16 @@ impl Turn<'_> {
         }
         Ok(())
     }
+}
+
+fn each_assigned<G>(
+    groups: &Groups,
+    ids: &[String],
+    describe: fn(&AssignedGroup) -> Result<G, ErrorCode>,
+) -> Described<G> {
+    ids.iter()
+        .map(|id| (id.clone(), groups.get(id).ok_or(ErrorCode::GroupIdNotFound).and_then(describe)))
+        .collect()
 }
 
 fn described(group: &ClassicGroup) -> DescribedGroup {
@@ -127,6 +167,7 @@ fn described_member(member: &Member, protocol: Option<&str>) -> DescribedGroupMe
         client_host: member.client_host.clone(),
         member_metadata: protocol.map_or_else(Bytes::new, |protocol| member.metadata_of(Some(protocol))),
         member_assignment: member.assignment.clone(),
+        ..DescribedGroupMember::default()
     }
 }
 

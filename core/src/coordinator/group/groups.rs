@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::assigned::AssignedGroup;
 use super::classic::ClassicGroup;
 use super::share::ShareGroup;
 
@@ -12,6 +13,18 @@ use super::share::ShareGroup;
 pub(super) enum Group {
     Classic(Box<ClassicGroup>),
     Share(ShareGroup),
+    Assigned(Box<AssignedGroup>),
+}
+
+impl Group {
+    /// Whether members may need their committed offsets of this topic.
+    pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
+        match self {
+            Self::Classic(group) => group.is_subscribed_to(topic),
+            Self::Assigned(group) => group.is_subscribed_to(topic),
+            Self::Share(_) => false,
+        }
+    }
 }
 
 /// One type of group. The requests of its protocol find groups of this type only.
@@ -35,6 +48,20 @@ impl GroupType for ClassicGroup {
     }
 }
 
+impl GroupType for AssignedGroup {
+    fn of(group: &Group) -> Option<&Self> {
+        if let Group::Assigned(group) = group { Some(group) } else { None }
+    }
+
+    fn of_mut(group: &mut Group) -> Option<&mut Self> {
+        if let Group::Assigned(group) = group { Some(group) } else { None }
+    }
+
+    fn into_group(self) -> Group {
+        Group::Assigned(Box::new(self))
+    }
+}
+
 impl GroupType for ShareGroup {
     fn of(group: &Group) -> Option<&Self> {
         if let Group::Share(group) = group { Some(group) } else { None }
@@ -55,6 +82,10 @@ pub(super) struct Groups(BTreeMap<String, Group>);
 
 impl Groups {
     /// The group with this id, whatever its type.
+    pub(super) fn any(&self, group_id: &str) -> Option<&Group> {
+        self.0.get(group_id)
+    }
+
     pub(super) fn any_mut(&mut self, group_id: &str) -> Option<&mut Group> {
         self.0.get_mut(group_id)
     }
@@ -79,6 +110,11 @@ impl Groups {
         new: impl FnOnce() -> G,
     ) -> Option<&mut G> {
         G::of_mut(self.0.entry(group_id.to_owned()).or_insert_with(|| new().into_group()))
+    }
+
+    /// Gives an id to a group, whichever had it before.
+    pub(super) fn replace(&mut self, group_id: &str, group: impl GroupType) {
+        self.0.insert(group_id.to_owned(), group.into_group());
     }
 
     pub(super) fn remove(&mut self, group_id: &str) {

@@ -3,15 +3,17 @@
 //! One [`GroupCoordinator`] serves the groups of one partition of `__consumer_offsets`, inside a
 //! [`CoordinatorShard`](super::CoordinatorShard). This file has its timers and events, and passes each of its
 //! [`questions`] on. Groups of the classic protocol are in [`classic`], committed offsets in `offsets`, share groups in
-//! [`share`], and the records of all in `records`.
+//! [`share`], and their records in `records`. Consumer and streams groups are in [`assigned`].
 //!
 //! It knows topics and clients only from what requests and connections say of them.
 
+pub mod assigned;
 mod audit;
 pub mod classic;
 mod config;
 mod describe;
 mod groups;
+mod history;
 mod offsets;
 pub mod questions;
 mod records;
@@ -25,6 +27,7 @@ use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::guard;
 use crate::ids::Token;
 use crate::time::Now;
+use assigned::AssignedGroup;
 use classic::ClassicGroup;
 use groups::{Group, Groups};
 use share::ShareGroup;
@@ -57,6 +60,8 @@ pub struct JoinContext {
     pub client_host: String,
     /// Fresh randomness, for the member's id if it needs one.
     pub member_uuid: Uuid,
+    /// Without it a classic member cannot join a consumer group (KIP-848).
+    pub environment: Option<std::sync::Arc<assigned::Environment>>,
 }
 
 /// A topic that is no more.
@@ -96,6 +101,13 @@ pub enum GroupTimer {
     },
     /// The next look for expired offsets.
     OffsetExpiry,
+    /// A member to let go of partitions, or to join again.
+    Release {
+        /// Its group.
+        group_id: String,
+        /// Its id.
+        member_id: String,
+    },
 }
 
 /// What an operator wants to know of groups.
@@ -157,6 +169,26 @@ pub enum GroupEvent {
         /// Which.
         group_id: String,
     },
+    /// A group that the broker assigns has other members or topics.
+    Changed {
+        /// Which.
+        group_id: String,
+        /// The epoch that begins.
+        epoch: i32,
+        /// How many members it has.
+        members: usize,
+        /// Why.
+        cause: String,
+    },
+    /// Each member of such a group has its target.
+    Settled {
+        /// Which.
+        group_id: String,
+        /// In which epoch.
+        epoch: i32,
+        /// How many members it has.
+        members: usize,
+    },
     /// A group without members lost its last offset.
     Expired {
         /// Which.
@@ -180,6 +212,12 @@ impl std::fmt::Display for GroupEvent {
             }
             Self::Emptied { group_id, generation } => {
                 write!(f, "group {group_id} is empty, generation {generation}")
+            }
+            Self::Changed { group_id, epoch, members, cause } => {
+                write!(f, "group {group_id} has {members} members, epoch {epoch}: {cause}")
+            }
+            Self::Settled { group_id, epoch, members } => {
+                write!(f, "group {group_id} is stable, epoch {epoch}, {members} members")
             }
             Self::Deleted { group_id } => write!(f, "group {group_id} was deleted"),
             Self::ShareChanged { group_id, epoch, members, member_id, cause } => {
@@ -267,6 +305,7 @@ impl Coordinator for GroupCoordinator {
         }
         let mut turn = Turn { config: &self.config, now, durable, plan };
         turn.arm_expiry();
+        turn.resume_assigned(&mut groups);
         groups.of_type_mut().for_each(|group| turn.resume(group));
         groups.of_type().for_each(|(group_id, group)| turn.resume_share_group(group_id, group));
         GroupVolatile { groups }
@@ -282,8 +321,8 @@ impl Coordinator for GroupCoordinator {
         plan: &mut Plan<Self>,
     ) {
         let groups = &mut volatile.groups;
-        if let Some((group_id, error)) = needs_classic_group(&request)
-            && groups.is_other_than::<ClassicGroup>(group_id)
+        if let Some((group_id, error)) = not_for_share_groups(&request)
+            && groups.get::<ShareGroup>(group_id).is_some()
         {
             return plan.reply_now(token, reply::refusal(request, error));
         }
@@ -296,11 +335,11 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::OffsetCommit(version, request) => {
                 turn.commit_offsets(groups, token, version, &request);
             }
-            GroupRequest::OffsetFetch(request) => turn.fetch_offsets(token, request),
+            GroupRequest::OffsetFetch(request) => turn.fetch_offsets(groups, token, request),
             GroupRequest::TxnOffsetCommit(producer, version, request) => {
                 turn.hold_offsets(groups, token, producer, version, &request);
             }
-            GroupRequest::StableOffsetFetch(request) => turn.fetch_stable_offsets(token, request),
+            GroupRequest::StableOffsetFetch(request) => turn.fetch_stable_offsets(groups, token, request),
             GroupRequest::OffsetDelete(request) => turn.delete_offsets(groups, token, &request),
             GroupRequest::DescribeGroups(version, request) => {
                 turn.describe(groups, token, version, request);
@@ -311,6 +350,14 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ShareHeartbeat(context, request) => {
                 turn.share_heartbeat(groups, token, &context, request);
             }
+            GroupRequest::ConsumerHeartbeat(context, request) => {
+                turn.consumer_heartbeat(groups, token, &context, request);
+            }
+            GroupRequest::StreamsHeartbeat(context, request) => {
+                turn.streams_heartbeat(groups, token, &context, &request);
+            }
+            GroupRequest::ConsumerDescribe(ids) => turn.describe_consumer_groups(groups, token, &ids),
+            GroupRequest::StreamsDescribe(ids) => turn.describe_streams_groups(groups, token, &ids),
             GroupRequest::ShareGroupDescribe(request) => turn.describe_share_groups(groups, token, request),
             GroupRequest::ShareMembers(group_id) => turn.count_share_members(groups, token, &group_id),
             GroupRequest::ShareCreate(group_id) => turn.create_share_group(groups, token, &group_id),
@@ -330,11 +377,13 @@ impl Coordinator for GroupCoordinator {
         let group_id = match &timer {
             GroupTimer::OffsetExpiry => return turn.expire_offsets(groups),
             GroupTimer::Session { group_id, .. }
+            | GroupTimer::Release { group_id, .. }
             | GroupTimer::Join { group_id }
             | GroupTimer::Sync { group_id } => group_id,
         };
         let Some(group) = groups.any_mut(group_id) else { return };
         match (group, &timer) {
+            (Group::Assigned(group), timer) => turn.assigned_timeout(group, timer),
             (Group::Classic(group), GroupTimer::Session { member_id, .. }) => {
                 turn.session_expired(group, member_id);
             }
@@ -344,7 +393,8 @@ impl Coordinator for GroupCoordinator {
                 turn.share_session_expired(group, group_id, member_id);
             }
             // The deadline of an earlier group with this id.
-            (Group::Share(_), GroupTimer::Join { .. } | GroupTimer::Sync { .. }) => {}
+            (Group::Share(_), GroupTimer::Join { .. } | GroupTimer::Sync { .. })
+            | (_, GroupTimer::Release { .. }) => {}
             (_, GroupTimer::OffsetExpiry) => unreachable!("returned above"),
         }
         turn.forget_unused(groups, group_id);
@@ -353,7 +403,7 @@ impl Coordinator for GroupCoordinator {
     fn abandon(volatile: GroupVolatile, error: ErrorCode) -> Vec<(Token, GroupReply)> {
         let waiting = volatile.groups.into_groups().filter_map(|group| match group {
             Group::Classic(group) => Some(group.into_waiting()),
-            Group::Share(_) => None,
+            Group::Share(_) | Group::Assigned(_) => None,
         });
         waiting
             .flatten()
@@ -385,17 +435,22 @@ impl Coordinator for GroupCoordinator {
                     group.assert_invariants();
                     group.assert_logged(durable.groups.get(group_id));
                 }
+                Group::Assigned(group) => group.assert_logged(durable.assigned.get(group_id)),
                 Group::Share(group) => group.assert_logged(durable.shares.get(group_id)),
             }
         }
         for group_id in durable.groups.keys().chain(durable.offsets.keys()) {
-            assert!(volatile.group(group_id).is_some(), "what is logged of {group_id} has a group");
+            assert!(
+                volatile.group(group_id).is_some()
+                    || volatile.groups.get::<AssignedGroup>(group_id).is_some(),
+                "what is logged of {group_id} has a group"
+            );
         }
     }
 }
 
-/// The group of a request that only a classic group serves, and the error if the group has another type.
-const fn needs_classic_group(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
+/// The group of a request that no share group serves, and the error if it is one.
+const fn not_for_share_groups(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
     match request {
         GroupRequest::JoinGroup(_, request) => {
             Some((&request.group_id, ErrorCode::InconsistentGroupProtocol))

@@ -3,17 +3,23 @@
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
-    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetFetchRequestGroup, OffsetFetchResponseGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupDescribeResponseDescribedGroup, ConsumerGroupHeartbeatRequest, DeleteGroupsResponse,
+    DescribeGroupsRequest, DescribeGroupsResponse, DescribedStreamsGroup, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetFetchRequestGroup, OffsetFetchResponseGroup, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatRequest, SyncGroupRequest, SyncGroupResponse,
 };
 
+use super::assigned::{ConsumerAnswer, HeartbeatContext, StreamsAnswer};
 use super::share::ShareContext;
 use super::{DeletedTopic, GroupCoordinator, JoinContext};
 use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
+
+/// Groups by their ids, or why each cannot be described.
+pub type Described<G> = Vec<(String, Result<G, ErrorCode>)>;
 
 questions! {
     GroupCoordinator: GroupRequest -> GroupReply;
@@ -52,4 +58,12 @@ questions! {
     ShareMembers(group_id: String) -> Result<usize, ErrorCode>;
     /// As [`ShareMembers`], to set what the group has read: it is created if there is none.
     ShareCreate(group_id: String) -> Result<usize, ErrorCode>;
+    /// A member of a consumer group is alive, comes or goes.
+    ConsumerHeartbeat(context: HeartbeatContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerAnswer;
+    /// Consumer groups are described.
+    ConsumerDescribe(group_ids: Vec<String>) -> Described<ConsumerGroupDescribeResponseDescribedGroup>;
+    /// A member of a streams group is alive, comes or goes.
+    StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsAnswer;
+    /// Streams groups are described.
+    StreamsDescribe(group_ids: Vec<String>) -> Described<DescribedStreamsGroup>;
 }

@@ -2,7 +2,8 @@
 //! Kafka's.
 //!
 //! A key begins with the type of its record: 0 and 1 are committed offsets, 2 is the metadata of a classic group, 10 is a
-//! member of a share group, and 11 such a group. Other types belong to the other group protocols and are skipped. We write what Kafka 4.3 writes (offsets in version
+//! member of a share group, and 11 such a group. Groups that the broker assigns have a type of their own,
+//! in `assigned::records`. Other types are skipped. We write what Kafka 4.3 writes (offsets in version
 //! 4, or 1 if they carry their own expiry; groups in version 3) and read every version.
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ const SHARE_GROUP_KEY: i16 = 11;
 
 /// Whether records of this type are ours.
 pub(super) const fn is_own(record_type: i16) -> bool {
-    matches!(record_type, 0..=GROUP_KEY | SHARE_MEMBER_KEY | SHARE_GROUP_KEY)
+    matches!(record_type, 0..=GROUP_KEY | SHARE_MEMBER_KEY | SHARE_GROUP_KEY | super::assigned::records::TYPE)
 }
 
 /// The version of both values of share groups.

@@ -7,6 +7,7 @@ use highwater_protocol::messages::{
     OffsetFetchResponseGroup, ShareGroupDescribeResponse, SyncGroupResponse,
 };
 
+use super::assigned::{ConsumerAnswer, StreamsAnswer};
 use super::offsets::commit_refusal;
 use super::share;
 use super::{GroupReply, GroupRequest};
@@ -40,6 +41,14 @@ impl GroupReply {
             Self::ShareHeartbeat(_) => share::refusal(error_code, None),
             Self::ShareGroupDescribe(answer) => {
                 describe_share_refusal(answer.groups.into_iter().map(|group| group.group_id), error_code)
+            }
+            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(ConsumerAnswer::refusal(error_code, None)),
+            Self::ConsumerDescribe(groups) => {
+                Self::ConsumerDescribe(groups.into_iter().map(|(id, _)| (id, Err(error_code))).collect())
+            }
+            Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(StreamsAnswer::refusal(error_code, None)),
+            Self::StreamsDescribe(groups) => {
+                Self::StreamsDescribe(groups.into_iter().map(|(id, _)| (id, Err(error_code))).collect())
             }
             Self::ShareMembers(_) => Self::ShareMembers(Err(error_code)),
             Self::ShareCreate(_) => Self::ShareCreate(Err(error_code)),
@@ -88,6 +97,18 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         GroupRequest::ShareHeartbeat(..) => share::refusal(error_code, None),
         GroupRequest::ShareGroupDescribe(request) => {
             describe_share_refusal(request.group_ids.into_iter(), error_code)
+        }
+        GroupRequest::ConsumerHeartbeat(..) => {
+            GroupReply::ConsumerHeartbeat(ConsumerAnswer::refusal(error_code, None))
+        }
+        GroupRequest::ConsumerDescribe(ids) => {
+            GroupReply::ConsumerDescribe(ids.into_iter().map(|id| (id, Err(error_code))).collect())
+        }
+        GroupRequest::StreamsHeartbeat(..) => {
+            GroupReply::StreamsHeartbeat(StreamsAnswer::refusal(error_code, None))
+        }
+        GroupRequest::StreamsDescribe(ids) => {
+            GroupReply::StreamsDescribe(ids.into_iter().map(|id| (id, Err(error_code))).collect())
         }
         GroupRequest::ShareMembers(_) => GroupReply::ShareMembers(Err(error_code)),
         GroupRequest::ShareCreate(_) => GroupReply::ShareCreate(Err(error_code)),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
+use super::assigned::{self, AssignedDurable};
 use super::offsets::pending::{OffsetKey, PendingOffsets};
 use super::records::{GroupRecord, parse};
 use super::share::ShareGroupDurable;
@@ -24,6 +25,8 @@ pub struct GroupDurable {
     pub pending: PendingOffsets,
     /// The share groups.
     pub shares: BTreeMap<String, ShareGroupDurable>,
+    /// The consumer and streams groups.
+    pub assigned: BTreeMap<String, AssignedDurable>,
 }
 
 impl GroupDurable {
@@ -38,6 +41,9 @@ impl GroupDurable {
                 return Ok(());
             }
         };
+        if record.key.starts_with(&assigned::records::TYPE.to_be_bytes()) {
+            return assigned::records::replay(&mut self.assigned, record);
+        }
         match parse(record)? {
             GroupRecord::Group { group_id, metadata: Some(metadata) } => {
                 self.groups.insert(group_id, metadata);

@@ -42,6 +42,7 @@ fn check_bounds(layers: &Layers<'_>, name: &str, value: i64) -> Result<(), Strin
     let bound = |which: &str| {
         let (family, setting) = match name {
             "streams.num.standby.replicas" => ("streams", "standby.replicas"),
+            "streams.num.warmup.replicas" => ("streams", "warmup.replicas"),
             _ => name.split_once('.')?,
         };
         let bound = format!("group.{family}.{which}.{setting}");

@@ -35,7 +35,7 @@ pub(crate) fn heartbeat(words: &Words<'_>) -> GroupRequest {
 }
 
 /// Metadata with these topics, at an offset of their own.
-fn image(topics: &str) -> MetadataImage {
+pub(crate) fn image(topics: &str) -> MetadataImage {
     let mut image = MetadataImage::default();
     for word in topics.split(',').filter(|word| !word.is_empty()) {
         let (name, partitions) = word.split_once(':').expect("topic:partitions");

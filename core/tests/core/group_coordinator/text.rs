@@ -128,6 +128,7 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
     Some(match command {
         "join" => {
             let context = JoinContext {
+                environment: None,
                 api_version: words.number("v", 9),
                 client_id: words.text("client").unwrap_or_else(|| "c".to_owned()),
                 client_host: "/10.0.0.1".to_owned(),
@@ -311,6 +312,10 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
             answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
         }
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
+        GroupReply::ConsumerHeartbeat(_)
+        | GroupReply::ConsumerDescribe(_)
+        | GroupReply::StreamsHeartbeat(_)
+        | GroupReply::StreamsDescribe(_) => unreachable!("no script asks for it"),
         GroupReply::ShareHeartbeat(answer) => share_text::reply(answer),
         GroupReply::ShareGroupDescribe(answer) => answer.groups.iter().map(share_text::described).collect(),
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {

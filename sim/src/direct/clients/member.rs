@@ -210,6 +210,7 @@ impl Member {
             client_id: client_id(self.contact.place),
             client_host: "/10.0.0.1".to_owned(),
             member_uuid: Uuid(uuid),
+            environment: None,
         };
         let protocol =
             wire::JoinGroupRequestProtocol { name: PROTOCOL.into(), metadata: Bytes::from_static(b"m") };

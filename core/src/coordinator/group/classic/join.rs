@@ -3,6 +3,7 @@
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupResponse};
 
+use super::super::assigned::AssignedGroup;
 use super::super::records::STRING_BYTES_MAX;
 use super::super::{GroupReply, Groups, JoinContext, Turn, records};
 use super::{ClassicGroup, ClassicGroupState, Member};
@@ -10,7 +11,7 @@ use crate::coordinator::batch_bytes;
 use crate::ids::Token;
 
 /// From this version a dynamic member must join twice, with the id of the first answer (KIP-394).
-const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
+pub(in super::super) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 /// From this version a leader that rejoins in vain can be told to assign nothing (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// Kafka's limit on `group.instance.id`.
@@ -52,13 +53,13 @@ impl Join<'_> {
             sync: None,
         }
     }
+}
 
-    /// The id of a member that has none: Kafka's form, readable in logs and unique by its last part.
-    fn member_id_new(&self) -> String {
-        let name = self.request.group_instance_id.as_deref().unwrap_or(&self.context.client_id);
-        let name: String = name.chars().take(INSTANCE_ID_BYTES_MAX).collect();
-        format!("{name}-{}", JavaUuid(self.context.member_uuid.0))
-    }
+/// The id of a member that has none: Kafka's form, readable in logs and unique by its last part.
+pub(in super::super) fn new_member_id(context: &JoinContext, request: &JoinGroupRequest) -> String {
+    let name = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
+    let name: String = name.chars().take(INSTANCE_ID_BYTES_MAX).collect();
+    format!("{name}-{}", JavaUuid(context.member_uuid.0))
 }
 
 impl Turn<'_> {
@@ -80,11 +81,23 @@ impl Turn<'_> {
         forget_repeated(&mut request);
         let group_id = request.group_id.clone();
         let is_unknown = request.member_id.is_empty();
+        match groups.get_mut::<AssignedGroup>(&group_id) {
+            Some(group) if !group.is_empty() => {
+                let answer = self
+                    .join_assigned(group, context, &request)
+                    .unwrap_or_else(|error| refusal(&request.member_id, error));
+                return self.plan.reply_committed(token, GroupReply::JoinGroup(answer));
+            }
+            Some(_) => self.downgrade(groups, &group_id),
+            None => {}
+        }
         if groups.get::<ClassicGroup>(&group_id).is_none() && !is_unknown {
             return self.refuse_join(token, &request.member_id, ErrorCode::UnknownMemberId);
         }
         let group = groups.get_or_create(&group_id, || ClassicGroup::new(&group_id));
-        let group = group.expect("a join to a group of another type is refused before it is planned");
+        let Some(group) = group else {
+            return self.refuse_join(token, &request.member_id, ErrorCode::InconsistentGroupProtocol);
+        };
         let join = Join { token, context, request };
         if !self.accepts(group, &join.request.member_id) {
             self.turn_away(group, &join);
@@ -144,7 +157,7 @@ impl Turn<'_> {
         if !group.supports(&join.request.protocol_type, &join.request.protocols) {
             return self.refuse_join(join.token, "", ErrorCode::InconsistentGroupProtocol);
         }
-        let member_id = join.member_id_new();
+        let member_id = new_member_id(join.context, &join.request);
         let instance_id = join.request.group_instance_id.as_ref();
         if let Some(holder) = instance_id.and_then(|instance_id| group.static_members.get(instance_id)) {
             let holder = holder.clone();

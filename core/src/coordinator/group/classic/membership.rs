@@ -6,6 +6,8 @@ use highwater_protocol::messages::{
     MemberResponse,
 };
 
+use super::super::assigned::AssignedGroup;
+use super::super::history::in_words;
 use super::super::{GroupReply, Groups, Turn};
 use super::join::with_reason;
 use super::{ClassicGroup, ClassicGroupState};
@@ -15,17 +17,34 @@ use crate::planted;
 /// Before this version a request names one member, and its answer has one error.
 const BATCH_VERSION: i16 = 3;
 
+/// Why a member has left. Java's consumer sends its `max.poll.interval.ms` as the rebalance time-out.
+pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms: Option<i32>) -> String {
+    match rebalance_timeout_ms.filter(|_| reason.is_some_and(|reason| reason.contains("poll timeout"))) {
+        Some(ms) => format!("did not poll for {}", in_words(ms)),
+        None => with_reason("left", reason),
+    }
+}
+
 impl Turn<'_> {
-    /// Plans a Heartbeat. It changes nothing that is logged and is answered at once.
-    pub(in super::super) fn heartbeat(&mut self, groups: &Groups, token: Token, request: &HeartbeatRequest) {
+    /// Plans a Heartbeat. It tells nothing that is logged, and is answered at once.
+    pub(in super::super) fn heartbeat(
+        &mut self,
+        groups: &mut Groups,
+        token: Token,
+        request: &HeartbeatRequest,
+    ) {
         let error_code = self.heartbeat_error(groups, request).err().unwrap_or_default();
         let answer = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
         self.plan.reply_now(token, GroupReply::Heartbeat(answer));
     }
 
-    fn heartbeat_error(&mut self, groups: &Groups, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
+    fn heartbeat_error(&mut self, groups: &mut Groups, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
         if request.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
+        }
+        self.downgrade(groups, &request.group_id);
+        if let Some(group) = groups.get_mut::<AssignedGroup>(&request.group_id) {
+            return self.heartbeat_assigned(group, request);
         }
         let group = groups.get::<ClassicGroup>(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
         group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
@@ -73,9 +92,19 @@ impl Turn<'_> {
             group_instance_id: member.group_instance_id.clone(),
             error_code,
         };
+        if let Some(group) = groups.get_mut::<AssignedGroup>(&request.group_id) {
+            return request
+                .members
+                .iter()
+                .map(|m| answer(m, self.leave_assigned(group, m).err().unwrap_or_default()))
+                .collect();
+        }
         let Some(group) = groups.get_mut::<ClassicGroup>(&request.group_id) else {
             return request.members.iter().map(|m| answer(m, ErrorCode::UnknownMemberId)).collect();
         };
+        let reason = request.members.iter().find_map(|member| member.reason.as_deref());
+        let first = request.members.first().and_then(|member| group.members.get(&member.member_id));
+        let cause = leaving_cause(reason, first.map(|member| member.rebalance_timeout_ms));
         let mut left = Vec::new();
         let mut answers = Vec::with_capacity(request.members.len());
         for member in &request.members {
@@ -84,7 +113,7 @@ impl Turn<'_> {
             left.extend(outcome.ok());
         }
         if !left.is_empty() {
-            self.rebalance_without(group, &left.join(", "), request);
+            self.rebalance_without(group, &left.join(", "), &cause);
         }
         self.forget_unused(groups, &request.group_id);
         answers
@@ -107,11 +136,10 @@ impl Turn<'_> {
         Ok(member_id)
     }
 
-    fn rebalance_without(&mut self, group: &mut ClassicGroup, left: &str, request: &LeaveGroupRequest) {
+    fn rebalance_without(&mut self, group: &mut ClassicGroup, left: &str, cause: &str) {
         match group.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                let reason = request.members.iter().find_map(|member| member.reason.as_deref());
-                self.prepare_rebalance(group, left, &with_reason("left", reason));
+                self.prepare_rebalance(group, left, cause);
             }
             // an empty first rebalance has nothing to wait for
             ClassicGroupState::PreparingRebalance { .. } if group.members.is_empty() => {

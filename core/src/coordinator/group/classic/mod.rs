@@ -17,22 +17,26 @@ mod membership;
 mod rebalance;
 mod sync;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::messages::{
-    ConsumerProtocolSubscription, DescribedRebalance, GroupMetadataValue, JoinGroupRequest,
-    JoinGroupRequestProtocol, JoinGroupResponseMember, MemberMetadata,
+    ConsumerProtocolSubscription, GroupMetadataValue, JoinGroupRequest, JoinGroupRequestProtocol,
+    JoinGroupResponseMember, MemberMetadata,
 };
 use highwater_protocol::{ErrorCode, Message, Reader};
 
+use super::history::History;
 use crate::ids::Token;
 use crate::time::Timestamp;
 use crate::{guard, planted};
 
+pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, new_member_id};
+pub(super) use membership::leaving_cause;
+
 /// The protocol type of consumers, whose subscriptions the coordinator can read.
-const CONSUMER: &str = "consumer";
+pub(super) const CONSUMER: &str = "consumer";
 
 /// Where a classic group's rebalance stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,7 +117,7 @@ impl Member {
 }
 
 /// A time-out from the wire; a negative one has passed already.
-fn millis(ms: i32) -> Duration {
+pub(super) fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
@@ -139,7 +143,7 @@ pub struct ClassicGroup {
     /// How many members wait for an answer to their join.
     joined: usize,
     /// The last rebalances, the oldest first, for operators.
-    pub(super) rebalances: VecDeque<DescribedRebalance>,
+    pub(super) rebalances: History,
 }
 
 impl ClassicGroup {
@@ -160,7 +164,7 @@ impl ClassicGroup {
             subscribed_topics: None,
             offers: BTreeMap::new(),
             joined: 0,
-            rebalances: VecDeque::new(),
+            rebalances: History::default(),
         }
     }
 

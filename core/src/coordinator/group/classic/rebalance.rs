@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{DescribedRebalance, JoinGroupResponse, SyncGroupResponse};
+use highwater_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 
 use super::super::{GroupEvent, GroupReply, GroupTimer, Turn, records};
 use super::{ClassicGroup, ClassicGroupState, InitialDelay, millis};
 use crate::ids::Token;
 
-/// How many rebalances of a group are remembered.
-const REBALANCES_MAX: usize = 10;
-
-/// How much is remembered of what a client said of its reasons.
-const CAUSE_CHARS_MAX: usize = 300;
+/// With these assignors members give up all their partitions in each rebalance.
+const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
 /// How long to wait at least for the first of a group's silent members; they may have allowed no time at all.
 const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
@@ -39,7 +36,12 @@ impl Turn<'_> {
     }
 
     /// Begins a rebalance. `member_id` and `cause` say who made it necessary, and why.
-    pub(super) fn prepare_rebalance(&mut self, group: &mut ClassicGroup, member_id: &str, cause: &str) {
+    pub(in super::super) fn prepare_rebalance(
+        &mut self,
+        group: &mut ClassicGroup,
+        member_id: &str,
+        cause: &str,
+    ) {
         if group.state == ClassicGroupState::CompletingRebalance {
             self.refuse_assignment(group, ErrorCode::RebalanceInProgress);
         }
@@ -53,15 +55,8 @@ impl Turn<'_> {
             member_id: member_id.to_owned(),
             cause: cause.to_owned(),
         });
-        if group.rebalances.len() == REBALANCES_MAX {
-            group.rebalances.pop_front();
-        }
-        group.rebalances.push_back(DescribedRebalance {
-            timestamp_ms: self.now.wall.0,
-            generation: group.generation,
-            member_id: member_id.to_owned(),
-            cause: cause.chars().take(CAUSE_CHARS_MAX).collect(),
-        });
+        group.rebalances.begin(self.now.wall, group.generation, member_id, cause).is_pause =
+            group.protocol.as_deref().is_some_and(|name| EAGER_ASSIGNORS.contains(&name));
         let initial = group.is_empty().then(|| {
             // the group is new: give more members time to join, so that the first generation is not the
             // first of many (KIP-134)
@@ -263,6 +258,9 @@ impl Turn<'_> {
     }
 
     pub(super) fn transition(&self, group: &mut ClassicGroup, state: ClassicGroupState) {
+        if matches!(state, ClassicGroupState::Stable | ClassicGroupState::Empty) {
+            group.rebalances.settle(self.now.wall);
+        }
         group.state = state;
         group.state_timestamp = self.now.wall;
     }

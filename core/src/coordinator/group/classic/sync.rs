@@ -6,6 +6,7 @@ use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 
+use super::super::assigned::AssignedGroup;
 use super::super::{GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
 use super::{ClassicGroup, ClassicGroupState};
 use crate::coordinator::batch_bytes;
@@ -29,6 +30,12 @@ impl Turn<'_> {
         }
         if api_version >= PROTOCOL_NAMED_VERSION && names_missing {
             return self.refuse_sync(token, ErrorCode::InconsistentGroupProtocol);
+        }
+        if let Some(group) = groups.get::<AssignedGroup>(&request.group_id) {
+            return match self.sync_assigned(group, request) {
+                Ok(answer) => self.plan.reply_committed(token, GroupReply::SyncGroup(answer)),
+                Err(error) => self.refuse_sync(token, error),
+            };
         }
         let Some(group) = groups.get_mut::<ClassicGroup>(&request.group_id) else {
             return self.refuse_sync(token, ErrorCode::UnknownMemberId);

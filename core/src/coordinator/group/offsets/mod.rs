@@ -15,6 +15,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
+use super::assigned::AssignedGroup;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::records::STRING_BYTES_MAX;
 use super::{GroupReply, Groups, Turn, records};
@@ -95,6 +96,9 @@ impl Turn<'_> {
     ) -> Result<(), ErrorCode> {
         if request.group_id.len() > STRING_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
+        }
+        if let Some(group) = groups.get::<AssignedGroup>(&request.group_id) {
+            return group.check_commit(request);
         }
         let generation = request.generation_id_or_member_epoch;
         let Some(group) = groups.get::<ClassicGroup>(&request.group_id) else {
@@ -179,14 +183,19 @@ impl Turn<'_> {
     }
 
     /// Plans an OffsetFetch of one group.
-    pub(super) fn fetch_offsets(&mut self, token: Token, request: OffsetFetchRequestGroup) {
-        let answer = self.committed_offsets(request);
+    pub(super) fn fetch_offsets(&mut self, groups: &Groups, token: Token, request: OffsetFetchRequestGroup) {
+        let answer = self.committed_offsets(groups, request);
         self.plan.reply_committed(token, GroupReply::OffsetFetch(answer));
     }
 
     /// Plans an OffsetFetch that withholds each offset which an open transaction may still replace.
-    pub(super) fn fetch_stable_offsets(&mut self, token: Token, request: OffsetFetchRequestGroup) {
-        let mut answer = self.committed_offsets(request);
+    pub(super) fn fetch_stable_offsets(
+        &mut self,
+        groups: &Groups,
+        token: Token,
+        request: OffsetFetchRequestGroup,
+    ) {
+        let mut answer = self.committed_offsets(groups, request);
         for topic in &mut answer.topics {
             for partition in &mut topic.partitions {
                 let index = PartitionIndex(partition.partition_index);
@@ -201,7 +210,16 @@ impl Turn<'_> {
         self.plan.reply_committed(token, GroupReply::StableOffsetFetch(answer));
     }
 
-    fn committed_offsets(&self, request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+    fn committed_offsets(
+        &self,
+        groups: &Groups,
+        request: OffsetFetchRequestGroup,
+    ) -> OffsetFetchResponseGroup {
+        if let Some(Err(error_code)) =
+            groups.get::<AssignedGroup>(&request.group_id).map(|group| group.check_fetch(&request))
+        {
+            return OffsetFetchResponseGroup { group_id: request.group_id, topics: Vec::new(), error_code };
+        }
         let topics = match request.topics {
             Some(topics) => {
                 topics.into_iter().map(|topic| self.fetch_topic(&request.group_id, topic)).collect()
@@ -254,6 +272,16 @@ fn check_transactional(
     let (generation, instance_id) =
         (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
     let names_nobody = request.member_id.is_empty() && instance_id.is_none();
+    if let Some(group) =
+        groups.get::<AssignedGroup>(&request.group_id).filter(|_| generation >= 0 || !names_nobody)
+    {
+        return group.check_commit(request).map_err(|code| match code {
+            ErrorCode::StaleMemberEpoch if api_version < TXN_GROUP_ID_NOT_FOUND_VERSION => {
+                ErrorCode::IllegalGeneration
+            }
+            code => code,
+        });
+    }
     match groups.get::<ClassicGroup>(&request.group_id) {
         group if generation < 0 && (names_nobody || group.is_none_or(ClassicGroup::is_empty)) => Ok(()),
         None if api_version >= TXN_GROUP_ID_NOT_FOUND_VERSION => Err(ErrorCode::GroupIdNotFound),

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::classic::{ClassicGroup, ClassicGroupState};
-use super::super::{DeletedTopic, GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
+use super::super::{DeletedTopic, Group, GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
 use crate::ids::{PartitionIndex, Token};
 use crate::share::REDRIVES_GROUP;
 use crate::time::Timestamp;
@@ -19,6 +19,8 @@ enum AgeFrom {
     Commit,
     /// The time the group became empty; the commit's if that is not known.
     Emptied(Timestamp),
+    /// The commit, or this time if it is later.
+    AtLeast(Timestamp),
 }
 
 impl Turn<'_> {
@@ -31,8 +33,11 @@ impl Turn<'_> {
     ) {
         let answer = match deletable(groups, &request.group_id) {
             Ok(group) => {
-                let topics =
-                    request.topics.iter().map(|topic| self.delete_topic_offsets(group, topic)).collect();
+                let topics = request
+                    .topics
+                    .iter()
+                    .map(|topic| self.delete_topic_offsets(&request.group_id, group, topic))
+                    .collect();
                 OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() }
             }
             Err(error_code) => OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() },
@@ -42,7 +47,8 @@ impl Turn<'_> {
 
     fn delete_topic_offsets(
         &mut self,
-        group: &ClassicGroup,
+        group_id: &str,
+        group: &Group,
         topic: &OffsetDeleteRequestTopic,
     ) -> OffsetDeleteResponseTopic {
         let subscribed = group.is_subscribed_to(&topic.name);
@@ -50,10 +56,10 @@ impl Turn<'_> {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let partition = PartitionIndex(partition.partition_index);
-            let is_there = self.durable.offset(&group.group_id, &topic.name, partition).is_some()
-                || self.durable.pending.holds(&group.group_id, &topic.name, partition);
+            let is_there = self.durable.offset(group_id, &topic.name, partition).is_some()
+                || self.durable.pending.holds(group_id, &topic.name, partition);
             if !subscribed && is_there {
-                self.plan.append(records::offset_tombstone(&group.group_id, &topic.name, partition));
+                self.plan.append(records::offset_tombstone(group_id, &topic.name, partition));
             }
             partitions.push(OffsetDeleteResponsePartition { partition_index: partition.0, error_code });
         }
@@ -100,14 +106,24 @@ impl Turn<'_> {
     pub(in super::super) fn expire_offsets(&mut self, groups: &mut Groups) {
         self.arm_expiry();
         let mut emptied = Vec::new();
-        for (_, group) in groups.of_type::<ClassicGroup>() {
-            if self.expire_group_offsets(group) && group.is_unused() {
-                emptied.push(group.group_id.clone());
+        for (group_id, group) in groups.iter() {
+            let (age_from, is_unused) = match group {
+                Group::Classic(group) => (age_from(group), group.is_unused()),
+                Group::Assigned(group) => {
+                    (Some(group.empty_since().map_or(AgeFrom::Commit, AgeFrom::AtLeast)), group.is_empty())
+                }
+                Group::Share(_) => continue,
+            };
+            if self.expire_group_offsets(group_id, group, age_from) && is_unused {
+                emptied.push(group_id.to_owned());
             }
         }
         for group_id in emptied {
             if self.durable.groups.contains_key(&group_id) {
                 self.plan.append(records::group_tombstone(&group_id));
+            }
+            if self.durable.assigned.contains_key(&group_id) {
+                self.erase(&group_id, []);
             }
             groups.remove(&group_id);
             self.plan.event(GroupEvent::Expired { group_id });
@@ -120,10 +136,10 @@ impl Turn<'_> {
     }
 
     /// Whether nothing of the group's offsets is left.
-    fn expire_group_offsets(&mut self, group: &ClassicGroup) -> bool {
-        let is_idle = self.durable.pending.of_group(&group.group_id).next().is_none();
-        let Some(topics) = self.durable.offsets.get(&group.group_id) else { return is_idle };
-        let Some(age_from) = age_from(group).filter(|_| group.group_id != REDRIVES_GROUP) else {
+    fn expire_group_offsets(&mut self, group_id: &str, group: &Group, age_from: Option<AgeFrom>) -> bool {
+        let is_idle = self.durable.pending.of_group(group_id).next().is_none();
+        let Some(topics) = self.durable.offsets.get(group_id) else { return is_idle };
+        let Some(age_from) = age_from.filter(|_| group_id != REDRIVES_GROUP) else {
             return false;
         };
         let mut all_expired = is_idle;
@@ -132,9 +148,9 @@ impl Turn<'_> {
             for (partition, offset) in partitions {
                 if !subscribed
                     && self.is_expired(offset, age_from)
-                    && !self.durable.pending.holds(&group.group_id, topic, *partition)
+                    && !self.durable.pending.holds(group_id, topic, *partition)
                 {
-                    self.plan.append(records::offset_tombstone(&group.group_id, topic, *partition));
+                    self.plan.append(records::offset_tombstone(group_id, topic, *partition));
                 } else {
                     all_expired = false;
                 }
@@ -150,6 +166,7 @@ impl Turn<'_> {
         }
         let from = match age_from {
             AgeFrom::Emptied(at) if at != Timestamp::NONE => at,
+            AgeFrom::AtLeast(at) => Timestamp(at.0.max(offset.commit_timestamp)),
             _ => Timestamp(offset.commit_timestamp),
         };
         let retention_ms = i64::try_from(self.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
@@ -157,10 +174,10 @@ impl Turn<'_> {
     }
 }
 
-fn deletable<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a ClassicGroup, ErrorCode> {
-    let group = groups.get::<ClassicGroup>(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+fn deletable<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, ErrorCode> {
+    let group = groups.any(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
     // only of consumers is it known which topics they still read
-    if !group.is_empty() && !group.uses_consumer_protocol() {
+    if matches!(group, Group::Classic(group) if !group.is_empty() && !group.uses_consumer_protocol()) {
         return Err(ErrorCode::NonEmptyGroup);
     }
     Ok(group)

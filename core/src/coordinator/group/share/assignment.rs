@@ -70,6 +70,7 @@ mod tests {
         };
         let known = (0..).zip(topics).map(topic).collect();
         let mut group = ShareGroup {
+            history: Default::default(),
             epoch: 1,
             members: members.collect(),
             topics: Topics { known, ..Topics::default() },

@@ -6,7 +6,7 @@ use super::{ShareGroup, ShareMember, Topics};
 impl ShareGroup {
     /// Topics, assignments and the epochs of members come back with the next heartbeats.
     pub(in super::super) fn compare(&self, reloaded: &Self) -> Result<(), String> {
-        let Self { epoch, members, topics: Topics { hash, known: _, of: _ } } = self;
+        let Self { epoch, members, history: _, topics: Topics { hash, known: _, of: _ } } = self;
         same("epoch", epoch, &reloaded.epoch)?;
         same("the hash of the topics", hash, &reloaded.topics.hash)?;
         same("the number of members", &members.len(), &reloaded.members.len())?;

@@ -141,6 +141,8 @@ impl Turn<'_> {
     }
 
     fn begin_share_epoch(&mut self, group_id: &str, group: &mut ShareGroup, member_id: &str, cause: &str) {
+        group.history.begin(self.now.wall, group.epoch, member_id, cause);
+        group.history.settle(self.now.wall);
         group.epoch += 1;
         group.assign();
         self.plan.append(records::share_group_record(group_id, &group.metadata()));

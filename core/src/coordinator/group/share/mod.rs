@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use highwater_protocol::messages::{ShareGroupMemberMetadataValue, ShareGroupMetadataValue};
 
+use super::history::History;
 use crate::batch::crc32c;
 use crate::ids::{Offset, TopicId};
 use crate::metadata::MetadataImage;
@@ -65,6 +66,7 @@ pub struct ShareGroup {
     epoch: i32,
     members: BTreeMap<String, ShareMember>,
     topics: Topics,
+    pub(super) history: History,
 }
 
 /// A member of a share group.
@@ -102,6 +104,7 @@ impl ShareGroup {
             epoch: metadata.epoch,
             members: members.collect(),
             topics: Topics { hash: metadata.metadata_hash, ..Topics::default() },
+            history: History::default(),
         }
     }
 

@@ -1,0 +1,194 @@
+//! Classic members of a consumer group. None of them leads, and none waits for another: a JoinGroup is one step towards the
+//! member's target, SyncGroup tells the outcome, and Heartbeat calls it back when there is a next step.
+
+use bytes::Bytes;
+use highwater_protocol::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopicPartition,
+    HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, MemberIdentity,
+    SyncGroupRequest, SyncGroupResponse,
+};
+use highwater_protocol::{ErrorCode, Message, Reader};
+
+use super::super::classic::{CONSUMER, MEMBER_ID_REQUIRED_VERSION, leaving_cause, new_member_id};
+use super::super::{JoinContext, Turn};
+use super::membership::JOINS;
+use super::records::{Kind, Profile, Unit};
+use super::{AssignedGroup, Member, Units};
+use crate::guard;
+use crate::metadata::MetadataImage;
+
+/// A message of the classic consumer protocol. A newer version begins as the newest that we know.
+pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
+    let mut reader = Reader::new(bytes);
+    let version = reader.i16().ok().filter(|version| *version >= 0)?;
+    // Some clients name a version whose fields they do not write.
+    (0..=version.min(M::VERSIONS.max))
+        .rev()
+        .find_map(|version| M::decode(&mut Reader::new(&bytes.slice(2..)), version).ok())
+}
+
+pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPartition]) -> Units {
+    let known = topics.iter().filter_map(|named| Some((image.topic(&named.topic)?.id, &named.partitions)));
+    known
+        .flat_map(|(id, partitions)| partitions.iter().map(move |index| Unit::of_topic(id.0, *index)))
+        .collect()
+}
+
+pub(super) fn classic_profile(
+    subscription: &ConsumerProtocolSubscription,
+    protocols: &[JoinGroupRequestProtocol],
+) -> Profile {
+    Profile {
+        topics: subscription.topics.iter().cloned().collect(),
+        rack: subscription.rack_id.clone().filter(|rack| !rack.is_empty()),
+        protocols: Some(protocols.iter().map(|it| (it.name.clone(), it.metadata.to_vec())).collect()),
+        ..Profile::default()
+    }
+}
+
+impl AssignedGroup {
+    /// The way back needs a protocol that all classic members have.
+    pub(super) fn all_offer(&self, protocol: &str) -> bool {
+        let mut offers = self.members.values().filter_map(|member| member.profile.protocols.as_ref());
+        offers.all(|offers| offers.iter().any(|(name, _)| name == protocol))
+    }
+
+    pub(super) fn classic_assignment<'a>(&self, units: impl IntoIterator<Item = &'a Unit>) -> Bytes {
+        let topics = self
+            .named(units)
+            .into_iter()
+            .map(|it| ConsumerProtocolTopicPartition { topic: it.topic_name, partitions: it.partitions });
+        let assignment = ConsumerProtocolAssignment {
+            assigned_partitions: topics.collect(),
+            user_data: Some(Bytes::new()),
+        };
+        assignment.to_versioned_bytes(0).expect("the names of topics are short")
+    }
+
+    fn classic_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        generation: i32,
+    ) -> Result<&Member, ErrorCode> {
+        let member = self.identify(member_id, instance_id).map_err(|(code, _)| code)?;
+        if !member.is_classic() {
+            return Err(ErrorCode::UnknownMemberId);
+        }
+        guard!(GroupGeneration, generation == member.holdings.epoch)
+            .then_some(member)
+            .ok_or(ErrorCode::IllegalGeneration)
+    }
+}
+
+impl Turn<'_> {
+    pub(in super::super) fn join_assigned(
+        &mut self,
+        group: &mut AssignedGroup,
+        context: &JoinContext,
+        request: &JoinGroupRequest,
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let Some(environment) = &context.environment else {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        };
+        let may_mix = environment.config.may_upgrade || environment.config.may_downgrade;
+        let fits = may_mix && group.header.kind == Kind::Consumer && request.protocol_type == CONSUMER;
+        let protocol = request.protocols.iter().find(|protocol| fits && group.all_offer(&protocol.name));
+        let read =
+            protocol.and_then(|it| Some((&it.name, embedded::<ConsumerProtocolSubscription>(&it.metadata)?)));
+        let (protocol, subscription) = read.ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let (mut member_id, instance_id) = (request.member_id.clone(), request.group_instance_id.clone());
+        if member_id.is_empty() {
+            member_id = new_member_id(context, request);
+            if instance_id.is_none() && context.api_version >= MEMBER_ID_REQUIRED_VERSION {
+                return Ok(JoinGroupResponse {
+                    error_code: ErrorCode::MemberIdRequired,
+                    member_id,
+                    ..Default::default()
+                });
+            }
+        } else if instance_id.is_some()
+            || !subscription.owned_partitions.is_empty()
+            || member_id.len() > super::super::records::STRING_BYTES_MAX
+        {
+            // One that was removed must learn that its partitions are lost (GC-03).
+            group.identify(&member_id, instance_id.as_deref()).map_err(|(code, _)| code)?;
+        }
+        let profile = Profile {
+            instance_id,
+            client_id: context.client_id.clone(),
+            client_host: context.client_host.clone(),
+            session_timeout_ms: request.session_timeout_ms,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            ..classic_profile(&subscription, &request.protocols)
+        };
+        group.learn(environment);
+        self.enrol(group, &member_id, profile).map_err(|(code, _)| code)?;
+        // Each further step costs a classic member a pause.
+        group.target.hurry();
+        self.reconcile(
+            group,
+            &member_id,
+            JOINS,
+            Some(&units_of(&environment.image, &subscription.owned_partitions)),
+        );
+        Ok(JoinGroupResponse {
+            generation_id: group.members[&member_id].holdings.epoch,
+            protocol_type: Some(CONSUMER.to_owned()),
+            protocol_name: Some(protocol.clone()),
+            member_id,
+            ..Default::default()
+        })
+    }
+
+    pub(in super::super) fn sync_assigned(
+        &mut self,
+        group: &AssignedGroup,
+        request: SyncGroupRequest,
+    ) -> Result<SyncGroupResponse, ErrorCode> {
+        let member = group.classic_member(
+            &request.member_id,
+            request.group_instance_id.as_deref(),
+            request.generation_id,
+        )?;
+        // A new coordinator gets the names of topics with the next join.
+        group.environment.as_ref().ok_or(ErrorCode::RebalanceInProgress)?;
+        self.keep_alive(group, &request.member_id);
+        Ok(SyncGroupResponse {
+            protocol_type: request.protocol_type,
+            protocol_name: request.protocol_name,
+            assignment: group.classic_assignment(member.holdings.assigned.keys()),
+            ..Default::default()
+        })
+    }
+
+    pub(in super::super) fn heartbeat_assigned(
+        &mut self,
+        group: &mut AssignedGroup,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
+        let member_id = &request.member_id;
+        group.classic_member(member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+        self.keep_alive(group, member_id);
+        self.refresh_target(group);
+        let is_blind = group.environment.is_none() && group.members.values().all(Member::is_classic);
+        let must_join = is_blind || group.next_holdings(member_id, Some(&Units::new())).is_some();
+        self.await_member(group, member_id, must_join);
+        if must_join { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
+    }
+
+    /// Administrators remove members of any protocol in this way, and name static ones by their instance id alone.
+    pub(in super::super) fn leave_assigned(
+        &mut self,
+        group: &mut AssignedGroup,
+        who: &MemberIdentity,
+    ) -> Result<(), ErrorCode> {
+        let instance_id = who.group_instance_id.as_deref();
+        let holder = instance_id.and_then(|id| group.instances.get(id)).filter(|_| who.member_id.is_empty());
+        let member_id = holder.unwrap_or(&who.member_id).clone();
+        let member = group.identify(&member_id, instance_id).map_err(|(code, _)| code)?;
+        let cause = leaving_cause(who.reason.as_deref(), Some(member.profile.rebalance_timeout_ms));
+        self.dismiss(group, &member_id, &cause);
+        Ok(())
+    }
+}

@@ -1,0 +1,233 @@
+//! ConsumerGroupHeartbeat (KIP-848).
+
+use std::collections::BTreeSet;
+
+use highwater_protocol::messages::{
+    Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
+};
+use highwater_protocol::{ErrorCode, Uuid};
+use regex::RegexBuilder;
+
+use super::super::{GroupReply, Groups, Turn};
+use super::membership::{Beat, JOINS};
+use super::records::{Kind, Profile, Role, Unit};
+use super::{AssignedGroup, HeartbeatContext, Refusal, Units, by_source, invalid};
+use crate::ids::{Offset, Token};
+use crate::metadata::MetadataImage;
+
+/// The longest pattern, and the most memory for its automaton.
+const PATTERN_BYTES_MAX: usize = 32 << 10;
+const AUTOMATON_BYTES_MAX: usize = 2 << 20;
+
+/// What the coordinator makes of a heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ConsumerAnswer {
+    /// This is for the member.
+    Response(ConsumerGroupHeartbeatResponse),
+    /// Nothing has happened: ask again with the [`Matches`] of this pattern. So no pattern runs under the coordinator's lock.
+    Match(String),
+}
+
+impl ConsumerAnswer {
+    pub(in super::super) fn refusal(error_code: ErrorCode, error_message: Option<String>) -> Self {
+        Self::Response(ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() })
+    }
+}
+
+/// The topics whose whole names fit a pattern.
+#[derive(Clone, Debug)]
+pub struct Matches {
+    pattern: String,
+    seen: Offset,
+    pub(super) topics: BTreeSet<String>,
+}
+
+impl Matches {
+    /// Looks among the topics that the member may see. The error says what is wrong with the pattern.
+    pub fn find(
+        pattern: String,
+        image: &MetadataImage,
+        shows: impl Fn(&str) -> bool,
+    ) -> Result<Self, String> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!("The pattern is longer than {PATTERN_BYTES_MAX} bytes."));
+        }
+        let compile = |text: &str| {
+            RegexBuilder::new(text).size_limit(AUTOMATON_BYTES_MAX).build().map_err(|error| {
+                let error = error.to_string();
+                let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                format!("The pattern {pattern} is not valid in the syntax of RE2: {why}")
+            })
+        };
+        // By itself first: `a)(b` would be valid between brackets.
+        let plain = from_re2(&pattern);
+        let whole = compile(&plain).and_then(|_| compile(&format!("^(?:{plain})$")))?;
+        let names =
+            image.topics().map(|topic| &*topic.name).filter(|name| whole.is_match(name) && shows(name));
+        Ok(Self { topics: names.map(str::to_owned).collect(), seen: image.offset(), pattern })
+    }
+}
+
+/// RE2 has `\Q...\E`, which Java's `Pattern.quote` writes, and its `\w` and `\d` are ASCII.
+fn from_re2(mut pattern: &str) -> String {
+    let mut plain = String::new();
+    while let Some((before, escaped)) = pattern.split_once('\\') {
+        let (letter, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
+        plain.push_str(before);
+        match letter {
+            "Q" => {
+                let quoted;
+                (quoted, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
+                plain.push_str(&regex::escape(quoted));
+            }
+            "w" => plain.push_str("[0-9A-Za-z_]"),
+            "d" => plain.push_str("[0-9]"),
+            _ => plain.extend(["\\", letter]),
+        }
+        pattern = rest;
+    }
+    plain + pattern
+}
+
+impl Turn<'_> {
+    /// Plans a ConsumerGroupHeartbeat.
+    pub(in super::super) fn consumer_heartbeat(
+        &mut self,
+        groups: &mut Groups,
+        token: Token,
+        context: &HeartbeatContext,
+        mut request: ConsumerGroupHeartbeatRequest,
+    ) {
+        if let Some(uuid) =
+            context.member_uuid.filter(|_| request.member_id.is_empty() && request.member_epoch == JOINS)
+        {
+            request.member_id = uuid.to_string();
+        }
+        let beat = Beat {
+            context,
+            group_id: &request.group_id,
+            member_id: &request.member_id,
+            epoch: request.member_epoch,
+            instance_id: request.instance_id.as_deref(),
+            rack: request.rack_id.as_deref(),
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+        };
+        let answered = check(&beat, &request).and_then(|()| {
+            match unmatched(groups.get(beat.group_id), &beat, &request) {
+                Some(pattern) => Ok(ConsumerAnswer::Match(pattern)),
+                None => self.consumer_beat(groups, &beat, &request).map(ConsumerAnswer::Response),
+            }
+        });
+        let answer = answered.unwrap_or_else(|(code, why)| ConsumerAnswer::refusal(code, Some(why)));
+        self.plan.reply_committed(token, GroupReply::ConsumerHeartbeat(answer));
+    }
+
+    fn consumer_beat(
+        &mut self,
+        groups: &mut Groups,
+        beat: &Beat<'_>,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+        let group = self.group_for(groups, Kind::Consumer, beat)?;
+        let member_id = Some(beat.member_id.to_owned());
+        if beat.epoch < JOINS {
+            self.depart(group, beat)?;
+            return Ok(ConsumerGroupHeartbeatResponse {
+                member_id,
+                member_epoch: beat.epoch,
+                ..Default::default()
+            });
+        }
+        let owned: Option<Units> = request.topic_partitions.as_ref().map(|topics| {
+            topics
+                .iter()
+                .flat_map(|topic| {
+                    topic.partitions.iter().map(|index| Unit::of_topic(topic.topic_id.0, *index))
+                })
+                .collect()
+        });
+        self.receive(group, beat, subscribed(beat.profile(group), request), owned.as_ref())?;
+        if let Some(matches) = &beat.context.matches {
+            self.take_matches(group, matches);
+        }
+        let is_news = self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref());
+        // A client says everything again when it has missed an answer.
+        let is_full = owned.is_some() && beat.rebalance_timeout_ms >= 0;
+        let holdings = &group.members[beat.member_id].holdings;
+        let topic =
+            |(id, partitions): (u128, _)| TopicPartitions { topic_id: Uuid(id.to_be_bytes()), partitions };
+        let topics = || by_source(holdings.assigned.keys(), Role::Active).into_iter().map(topic).collect();
+        Ok(ConsumerGroupHeartbeatResponse {
+            member_id,
+            member_epoch: holdings.epoch,
+            heartbeat_interval_ms: group.heartbeat_interval_ms(beat),
+            assignment: (is_news || is_full).then(|| Assignment { topic_partitions: topics() }),
+            ..Default::default()
+        })
+    }
+
+    fn take_matches(&mut self, group: &mut AssignedGroup, matches: &Matches) {
+        if group.patterns.get(&matches.pattern).is_some_and(|known| known.seen >= matches.seen) {
+            return;
+        }
+        let known = group.patterns.insert(matches.pattern.clone(), matches.clone());
+        if known.is_some_and(|known| known.topics != matches.topics) {
+            self.change(group, "", &format!("other topics fit the pattern {}", matches.pattern));
+            group.target.hurry();
+        }
+    }
+}
+
+/// The member's pattern, if nobody has matched it against these metadata.
+fn unmatched(
+    group: Option<&AssignedGroup>,
+    beat: &Beat<'_>,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Option<String> {
+    let known =
+        || group.filter(|_| beat.epoch != JOINS)?.members.get(beat.member_id)?.profile.pattern.as_ref();
+    let pattern =
+        request.subscribed_topic_regex.as_ref().or_else(known).filter(|pattern| !pattern.is_empty())?;
+    let mut matches = beat.context.matches.iter().chain(group.and_then(|group| group.patterns.get(pattern)));
+    let is_matched =
+        matches.any(|it| it.pattern == *pattern && it.seen >= beat.context.environment.image.offset());
+    (beat.epoch >= JOINS && !is_matched).then(|| pattern.clone())
+}
+
+fn subscribed(known: Profile, request: &ConsumerGroupHeartbeatRequest) -> Profile {
+    Profile {
+        topics: request
+            .subscribed_topic_names
+            .as_ref()
+            .map_or(known.topics, |names| names.iter().cloned().collect()),
+        pattern: request
+            .subscribed_topic_regex
+            .clone()
+            .or(known.pattern)
+            .filter(|pattern| !pattern.is_empty()),
+        assignor: request.server_assignor.clone().or(known.assignor),
+        protocols: None,
+        ..known
+    }
+}
+
+fn check(beat: &Beat<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+    beat.check()?;
+    if beat.epoch == JOINS && request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
+        return invalid("A member that joins needs an empty list of partitions.");
+    }
+    if beat.epoch == JOINS
+        && request.subscribed_topic_names.is_none()
+        && request.subscribed_topic_regex.is_none()
+    {
+        return invalid("A member that joins needs topics or a pattern.");
+    }
+    let offered = &beat.context.environment.config.assignors;
+    match request.server_assignor.as_deref().filter(|name| !offered.contains(name)) {
+        Some(name) => Err((
+            ErrorCode::UnsupportedAssignor,
+            format!("There is no assignor {name}. This broker has: {}.", offered.join(", ")),
+        )),
+        None => Ok(()),
+    }
+}

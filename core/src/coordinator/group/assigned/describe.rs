@@ -1,0 +1,143 @@
+//! Groups that the broker assigns, as operators see them.
+
+use highwater_protocol::messages::{
+    ConsumerGroupDescribeResponseAssignment as Assignment,
+    ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup,
+    ConsumerGroupDescribeResponseMember as ConsumerMember,
+    ConsumerGroupDescribeResponseTopicPartitions as TopicPartitions, DescribedGroup, DescribedGroupMember,
+    ListedGroup,
+};
+use highwater_protocol::{ErrorCode, Uuid};
+
+use super::super::describe::GROUP_OPERATIONS;
+use super::membership::BACK_SOON;
+use super::records::{Kind, Role, Unit};
+use super::{AssignedGroup, Member, by_source};
+use crate::ids::TopicId;
+use crate::time::Instant;
+
+impl Member {
+    pub(super) const fn shown_epoch(&self) -> i32 {
+        if self.holdings.is_away { BACK_SOON } else { self.holdings.epoch }
+    }
+}
+
+impl AssignedGroup {
+    /// Kafka's name of the group's state.
+    pub(super) fn state(&self) -> &'static str {
+        let states = [
+            (self.is_empty(), "Empty"),
+            (self.application.obstacle().is_some(), "NotReady"),
+            (!self.target.is_current, "Assigning"),
+            (!self.is_settled(), "Reconciling"),
+        ];
+        states.into_iter().find_map(|(holds, state)| holds.then_some(state)).unwrap_or("Stable")
+    }
+
+    pub(super) fn assignment_epoch(&self) -> i32 {
+        self.header.epoch - i32::from(!self.target.is_current && !self.is_empty())
+    }
+
+    /// The partitions that are read for these units.
+    pub(super) fn named<'a>(&self, units: impl IntoIterator<Item = &'a Unit>) -> Vec<TopicPartitions> {
+        let Some(image) = self.environment.as_ref().map(|environment| &environment.image) else {
+            return Vec::new();
+        };
+        let mut named = Vec::new();
+        for (source, partitions) in by_source(units, Role::Active) {
+            let own = image
+                .topic_by_id(TopicId(source.to_be_bytes()))
+                .filter(|_| self.header.kind == Kind::Consumer);
+            for topic in self.application.inputs(source).filter_map(|name| image.topic(name)).chain(own) {
+                let partitions = partitions
+                    .iter()
+                    .copied()
+                    .filter(|index| own.is_some() || *index < topic.partition_count())
+                    .collect();
+                named.push(TopicPartitions {
+                    topic_id: Uuid(topic.id.0),
+                    topic_name: topic.name.to_string(),
+                    partitions,
+                });
+            }
+        }
+        named
+    }
+
+    pub(in super::super) fn listed(&self) -> ListedGroup {
+        ListedGroup {
+            group_id: self.id.clone(),
+            protocol_type: self.type_name().to_owned(),
+            group_state: self.state().to_owned(),
+            group_type: self.type_name().to_owned(),
+        }
+    }
+
+    /// For ConsumerGroupDescribe.
+    pub(in super::super) fn as_consumer_group(&self) -> Result<ConsumerGroup, ErrorCode> {
+        if self.header.kind != Kind::Consumer {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        let member = |(id, member): (&String, &Member)| ConsumerMember {
+            member_id: id.clone(),
+            instance_id: member.profile.instance_id.clone(),
+            rack_id: member.profile.rack.clone(),
+            member_epoch: member.shown_epoch(),
+            client_id: member.profile.client_id.clone(),
+            client_host: member.profile.client_host.clone(),
+            subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
+            subscribed_topic_regex: member.profile.pattern.clone(),
+            assignment: Assignment { topic_partitions: self.named(member.holdings.assigned.keys()) },
+            target_assignment: Assignment { topic_partitions: self.named(&member.target) },
+            member_type: i8::from(!member.is_classic()),
+        };
+        Ok(ConsumerGroup {
+            group_id: self.id.clone(),
+            group_state: self.state().to_owned(),
+            group_epoch: self.header.epoch,
+            assignment_epoch: self.assignment_epoch(),
+            assignor_name: self.assignor().to_owned(),
+            members: self.members.iter().map(member).collect(),
+            authorized_operations: GROUP_OPERATIONS,
+            ..Default::default()
+        })
+    }
+
+    /// For our own commands, which ask for groups of all types with DescribeGroups.
+    pub(in super::super) fn described(&self, now: Instant) -> DescribedGroup {
+        let member = |(id, member): (&String, &Member)| DescribedGroupMember {
+            member_id: id.clone(),
+            group_instance_id: member.profile.instance_id.clone(),
+            client_id: member.profile.client_id.clone(),
+            client_host: member.profile.client_host.clone(),
+            member_assignment: self.classic_assignment(&member.holdings.units().collect::<super::Units>()),
+            target_assignment: self.classic_assignment(&member.target),
+            awaited_ms: member
+                .awaited_since
+                .map_or(-1, |since| i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX)),
+            is_away: member.holdings.is_away,
+            ..Default::default()
+        };
+        DescribedGroup {
+            group_id: self.id.clone(),
+            group_state: self.state().to_owned(),
+            group_type: self.type_name().to_owned(),
+            obstacle: self
+                .application
+                .obstacle()
+                .filter(|_| !self.is_empty())
+                .map(|it| it.status_detail.clone())
+                .unwrap_or_default(),
+            protocol_type: self.type_name().to_owned(),
+            protocol_data: if self.header.kind == Kind::Streams {
+                super::streams::ASSIGNOR
+            } else {
+                self.assignor()
+            }
+            .to_owned(),
+            members: self.members.iter().map(member).collect(),
+            rebalances: self.history.described(),
+            ..Default::default()
+        }
+    }
+}

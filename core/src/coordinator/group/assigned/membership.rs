@@ -1,0 +1,269 @@
+//! How a member comes, stays and goes, whichever protocol it speaks.
+
+use highwater_protocol::ErrorCode;
+
+use super::super::audit::session;
+use super::super::classic::millis;
+use super::super::history::in_words;
+use super::super::records::STRING_BYTES_MAX;
+use super::super::{GroupTimer, Turn};
+use super::records::{Holdings, Part, Profile, Role};
+use super::{AssignedGroup, HeartbeatContext, Member, Refusal, Units, invalid};
+use crate::coordinator::{Record, batch_bytes};
+use crate::guard;
+
+/// The epoch with which a member joins.
+pub(super) const JOINS: i32 = 0;
+/// The epoch with which a static member stops for a moment. With -1 any member leaves.
+pub(super) const BACK_SOON: i32 = -2;
+/// How often a member asks while it waits for partitions.
+const WAITING_INTERVAL_MS: i32 = 500;
+
+/// What the heartbeats of both protocols have.
+pub(super) struct Beat<'a> {
+    pub(super) context: &'a HeartbeatContext,
+    pub(super) group_id: &'a str,
+    pub(super) member_id: &'a str,
+    pub(super) epoch: i32,
+    pub(super) instance_id: Option<&'a str>,
+    pub(super) rack: Option<&'a str>,
+    pub(super) rebalance_timeout_ms: i32,
+}
+
+impl Beat<'_> {
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        let ids = [
+            ("group", Some(self.group_id)),
+            ("member", Some(self.member_id)),
+            ("instance", self.instance_id),
+            ("rack", self.rack),
+        ];
+        let is_bad = |id: &str| id.trim().is_empty() || id.len() > STRING_BYTES_MAX;
+        if let Some((what, _)) = ids.iter().find(|(_, id)| id.is_some_and(is_bad)) {
+            return invalid(&format!("The id of the {what} is empty or too long."));
+        }
+        match self.epoch {
+            ..BACK_SOON => invalid("There are no epochs below -2."),
+            BACK_SOON if self.instance_id.is_none() => invalid("Epoch -2 needs an instance id."),
+            JOINS if self.rebalance_timeout_ms < 0 => {
+                invalid("A member that joins needs a rebalance time-out.")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What is known of the member, with what this heartbeat adds. One that joins says everything anew.
+    pub(super) fn profile(&self, group: &AssignedGroup) -> Profile {
+        let known = group.members.get(self.member_id).filter(|_| self.epoch != JOINS);
+        let known = known.map(|member| member.profile.clone()).unwrap_or_default();
+        Profile {
+            instance_id: self.instance_id.map(str::to_owned).or(known.instance_id),
+            rack: self.rack.map(str::to_owned).or(known.rack),
+            client_id: self.context.client_id.clone(),
+            client_host: self.context.client_host.clone(),
+            session_timeout_ms: self.context.environment.config.session_timeout_ms,
+            rebalance_timeout_ms: Some(self.rebalance_timeout_ms)
+                .filter(|ms| *ms >= 0)
+                .unwrap_or(known.rebalance_timeout_ms),
+            ..known
+        }
+    }
+}
+
+pub(super) fn unknown(group_id: &str, member_id: &str) -> Refusal {
+    (ErrorCode::UnknownMemberId, format!("Group {group_id} has no member {member_id}."))
+}
+
+impl AssignedGroup {
+    /// The member for which a request speaks: by its id, and if it names an instance id, as its present holder.
+    pub(super) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, Refusal> {
+        if let Some(instance_id) = instance_id {
+            let holder = self.instances.get(instance_id).ok_or_else(|| unknown(&self.id, member_id))?;
+            if !guard!(GroupInstanceId, holder == member_id) {
+                return Err((
+                    ErrorCode::FencedInstanceId,
+                    format!("Member {holder} has instance id {instance_id} now."),
+                ));
+            }
+        }
+        self.members.get(member_id).ok_or_else(|| unknown(&self.id, member_id))
+    }
+
+    /// A member names its epoch. After lost answers it names an older one, and must not claim what it has lost since.
+    fn check_epoch(&self, beat: &Beat<'_>, owned: Option<&Units>) -> Result<(), Refusal> {
+        let holdings = &self.identify(beat.member_id, beat.instance_id)?.holdings;
+        let is_modest = |owned: &Units| {
+            owned.iter().all(|unit| unit.role != Role::Active || holdings.since(*unit).is_some())
+        };
+        let has_missed =
+            (holdings.previous_epoch..holdings.epoch).contains(&beat.epoch) && owned.is_some_and(is_modest);
+        if guard!(MemberEpoch, !holdings.is_away && (beat.epoch == holdings.epoch || has_missed)) {
+            return Ok(());
+        }
+        let why = format!(
+            "Epoch {} is not the member's epoch. It has lost its partitions, and may join again.",
+            beat.epoch
+        );
+        Err((ErrorCode::FencedMemberEpoch, why))
+    }
+
+    /// When the member shall ask next.
+    pub(super) fn heartbeat_interval_ms(&self, beat: &Beat<'_>) -> i32 {
+        let member = &self.members[beat.member_id];
+        let waits = !member.has_its_target() || (!self.target.is_current && member.target.is_empty());
+        let usual = beat.context.environment.config.heartbeat_interval_ms;
+        if waits || self.application.awaits_topics() { usual.min(WAITING_INTERVAL_MS) } else { usual }
+    }
+}
+
+impl Turn<'_> {
+    /// Lets a member in, or checks one that is in, and takes its profile.
+    pub(super) fn receive(
+        &mut self,
+        group: &mut AssignedGroup,
+        beat: &Beat<'_>,
+        profile: Profile,
+        owned: Option<&Units>,
+    ) -> Result<(), Refusal> {
+        if beat.epoch != JOINS {
+            group.check_epoch(beat, owned)?;
+        }
+        group.learn(&beat.context.environment);
+        self.enrol(group, beat.member_id, profile)
+    }
+
+    /// Adds a member, or changes its profile.
+    pub(super) fn enrol(
+        &mut self,
+        group: &mut AssignedGroup,
+        member_id: &str,
+        profile: Profile,
+    ) -> Result<(), Refusal> {
+        if group.members.get(member_id).is_none_or(|member| member.profile != profile) {
+            let record = self.fitting(Part::Profile(member_id.to_owned()).record(&group.id, &profile))?;
+            let known = self.vacate(group, member_id, &profile)?;
+            let cause = known.as_ref().map_or(Some("joined"), |known| difference(&known.profile, &profile));
+            if known.is_some() && cause.is_some() {
+                group.target.hurry();
+            }
+            let member = Member { profile, ..known.unwrap_or_default() };
+            self.plan.append(record);
+            self.plan.append(Part::Holdings(member_id.to_owned()).record(&group.id, &member.holdings));
+            group.insert(member_id, member);
+            group.application.touch();
+            if let Some(cause) = cause {
+                self.change(group, member_id, cause);
+            }
+        }
+        self.keep_alive(group, member_id);
+        Ok(())
+    }
+
+    pub(super) fn fitting(&self, record: Record) -> Result<Record, Refusal> {
+        if batch_bytes([&record]) > self.config.append_bytes_max {
+            return invalid(
+                "The subscription or topology is larger than max.message.bytes of __consumer_offsets.",
+            );
+        }
+        Ok(record)
+    }
+
+    /// Takes out the member whose place this one gets: itself, or the last holder of its instance id.
+    fn vacate(
+        &mut self,
+        group: &mut AssignedGroup,
+        member_id: &str,
+        profile: &Profile,
+    ) -> Result<Option<Member>, Refusal> {
+        if let Some(known) = group.members.get(member_id) {
+            if known.profile.instance_id != profile.instance_id {
+                return invalid("A member cannot change its instance id.");
+            }
+            return Ok(Some(group.take(member_id)));
+        }
+        let Some(holder) = profile.instance_id.as_ref().and_then(|id| group.instances.get(id)).cloned()
+        else {
+            if group.environment.as_ref().is_some_and(|it| group.members.len() >= it.config.members_max) {
+                let why = format!("The group is full: group.{}.max.size is reached.", group.type_name());
+                return Err((ErrorCode::GroupMaxSizeReached, why));
+            }
+            return Ok(None);
+        };
+        // The classic protocol has no word for "back soon": there the newer process wins.
+        let old = &group.members[&holder];
+        if !(old.holdings.is_away || old.is_classic() || profile.protocols.is_some()) {
+            let why = format!("Member {holder} at {} still has this instance id.", old.profile.client_host);
+            return Err((ErrorCode::UnreleasedInstanceId, why));
+        }
+        self.erase_member(&group.id, &holder);
+        Ok(Some(Member { awaited_since: None, ..group.take(&holder) }))
+    }
+
+    /// A member leaves, for good or for a moment.
+    pub(super) fn depart(&mut self, group: &mut AssignedGroup, beat: &Beat<'_>) -> Result<(), Refusal> {
+        let member = group.identify(beat.member_id, beat.instance_id)?;
+        if beat.epoch == BACK_SOON {
+            let holdings = Holdings { is_away: true, ..member.holdings.clone() };
+            self.hold(group, beat.member_id, holdings);
+            self.release_for_absent(group, beat.member_id);
+            self.keep_alive(group, beat.member_id);
+        } else {
+            self.dismiss(group, beat.member_id, "left");
+        }
+        Ok(())
+    }
+
+    pub(in super::super) fn assigned_timeout(&mut self, group: &mut AssignedGroup, timer: &GroupTimer) {
+        let (GroupTimer::Session { member_id, .. } | GroupTimer::Release { member_id, .. }) = timer else {
+            return;
+        };
+        let Some(Member { profile, holdings, .. }) = group.members.get(member_id) else { return };
+        let (what, ms) = match timer {
+            GroupTimer::Release { .. } if holdings.revoking.is_empty() => {
+                ("did not join again for", profile.rebalance_timeout_ms)
+            }
+            GroupTimer::Release { .. } => {
+                ("did not let go of its partitions for", profile.rebalance_timeout_ms)
+            }
+            _ if holdings.is_away => ("stopped, and did not come back for", profile.session_timeout_ms),
+            _ => ("sent no heartbeat for", profile.session_timeout_ms),
+        };
+        self.dismiss(group, member_id, &format!("{what} {}", in_words(ms)));
+    }
+
+    pub(super) fn dismiss(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
+        group.take(member_id);
+        // The epoch first: no other member may get these partitions in the old one.
+        self.change(group, member_id, cause);
+        self.erase_member(&group.id, member_id);
+        group.application.touch();
+        if group.is_empty() {
+            group.history.settle(self.now.wall);
+            (group.environment, group.patterns, group.target) = Default::default();
+        }
+    }
+
+    pub(super) fn erase_member(&mut self, group_id: &str, member_id: &str) {
+        self.plan.append(Part::Holdings(member_id.to_owned()).tombstone(group_id));
+        self.plan.append(Part::Profile(member_id.to_owned()).tombstone(group_id));
+        self.plan.cancel(session(group_id, member_id));
+        self.plan
+            .cancel(GroupTimer::Release { group_id: group_id.to_owned(), member_id: member_id.to_owned() });
+    }
+
+    pub(super) fn keep_alive(&mut self, group: &AssignedGroup, member_id: &str) {
+        let timeout = millis(group.members[member_id].profile.session_timeout_ms);
+        self.plan.arm(session(&group.id, member_id), self.now.mono + timeout);
+    }
+}
+
+/// Why a new profile needs a new assignment, if it does.
+fn difference(old: &Profile, new: &Profile) -> Option<&'static str> {
+    let causes = [
+        (old.topics != new.topics || old.pattern != new.pattern, "changed its subscription"),
+        (old.assignor != new.assignor, "asked for another assignor"),
+        (old.rack != new.rack, "moved to another rack"),
+        (old.process_id != new.process_id, "moved to another process"),
+    ];
+    causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
+}

@@ -1,0 +1,213 @@
+//! A group changes its type: any type while it is empty, and between classic and consumer while its members go on reading.
+//! Epochs and generations continue each other, and offsets stay.
+
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataValue, MemberMetadata,
+};
+
+use super::super::classic::{self, CONSUMER, ClassicGroup, ClassicGroupState};
+use super::super::{Group, Groups, Turn, records};
+use super::classic_members::{classic_profile, embedded, units_of};
+use super::membership::{Beat, JOINS, unknown};
+use super::records::{Header, Holdings, Kind, Part, Profile};
+use super::{AssignedGroup, Environment, Member, Refusal};
+use crate::coordinator::batch_bytes;
+
+/// Assignors whose members need nothing but partitions from their leader.
+const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+impl Turn<'_> {
+    /// The group of a heartbeat. For a member that joins it is created, or made of another type.
+    pub(super) fn group_for<'g>(
+        &mut self,
+        groups: &'g mut Groups,
+        kind: Kind,
+        beat: &Beat<'_>,
+    ) -> Result<&'g mut AssignedGroup, Refusal> {
+        let id = beat.group_id;
+        if groups.get::<AssignedGroup>(id).is_none_or(|group| group.header.kind != kind) {
+            if beat.epoch != JOINS {
+                return Err(unknown(id, beat.member_id));
+            }
+            let mut group = AssignedGroup {
+                id: id.to_owned(),
+                header: Header { kind, ..Header::default() },
+                ..Default::default()
+            };
+            let taken =
+                |by: &str| Err((ErrorCode::GroupIdNotFound, format!("The id {id} belongs to a {by} group.")));
+            match groups.any_mut(id) {
+                None => {}
+                Some(Group::Share(_)) => return taken("share"),
+                Some(Group::Assigned(old)) if !old.is_empty() => return taken(old.type_name()),
+                Some(Group::Assigned(old)) => {
+                    self.plan.append(Part::Topology.tombstone(id));
+                    group.header.epoch = old.header.epoch;
+                }
+                Some(Group::Classic(old)) => {
+                    group.adopt(old, &beat.context.environment)?;
+                    group.history = std::mem::take(&mut old.rebalances);
+                }
+            }
+            self.found(&mut group);
+            groups.replace(id, group);
+        }
+        Ok(groups.get_mut(id).expect("it was there, or was made"))
+    }
+
+    /// Logs a new group. Its header comes behind its members, and makes them count.
+    fn found(&mut self, group: &mut AssignedGroup) {
+        for (id, member) in &group.members {
+            self.plan.append(Part::Profile(id.clone()).record(&group.id, &member.profile));
+            self.plan.append(Part::Holdings(id.clone()).record(&group.id, &member.holdings));
+        }
+        for id in group.members.keys().cloned().collect::<Vec<_>>() {
+            self.keep_alive(group, &id);
+            self.await_member(group, &id, !group.members[&id].holdings.revoking.is_empty());
+        }
+        match group.is_empty() {
+            true => self.next_epoch(group),
+            false => self.change(group, "", "it changed from the classic protocol to the consumer protocol"),
+        }
+        if self.durable.groups.contains_key(&group.id) {
+            self.plan.append(records::group_tombstone(&group.id));
+        }
+    }
+
+    /// Makes a classic group of one that has classic members only. It waits until all have the same epoch, which is then their
+    /// generation: so nobody loses a commit.
+    pub(in super::super) fn downgrade(&mut self, groups: &mut Groups, group_id: &str) {
+        let Some(group) = groups.get_mut::<AssignedGroup>(group_id) else { return };
+        let may = group.is_empty() || group.environment.as_ref().is_some_and(|it| it.config.may_downgrade);
+        if !(may && group.members.values().all(Member::is_classic) && group.is_settled()) {
+            return;
+        }
+        let value = group.as_classic();
+        let record = records::group_record(group_id, &value);
+        if batch_bytes([&record]) > self.config.append_bytes_max {
+            return;
+        }
+        self.plan.append(record);
+        self.erase(group_id, group.members.keys());
+        let mut classic = ClassicGroup::from_record(group_id, &value);
+        classic.rebalances = std::mem::take(&mut group.history);
+        self.resume(&mut classic);
+        if classic.state == ClassicGroupState::Stable {
+            // Its leader must learn that it leads, or nobody would watch for new partitions.
+            self.prepare_rebalance(&mut classic, "", "it changed back to the classic protocol");
+        }
+        groups.replace(group_id, classic);
+    }
+}
+
+impl AssignedGroup {
+    /// Takes over the members of a classic group with what they own.
+    fn adopt(&mut self, old: &ClassicGroup, environment: &Environment) -> Result<(), Refusal> {
+        self.header.epoch = old.generation.max(0);
+        let refusal = |why: &str| {
+            (
+                ErrorCode::GroupIdNotFound,
+                format!("Group {} has classic members, and {why}. Stop them first.", old.group_id),
+            )
+        };
+        match old.state {
+            ClassicGroupState::Empty => return Ok(()),
+            _ if self.header.kind == Kind::Streams => return Err(refusal("a streams group can have none")),
+            _ if !environment.config.may_upgrade => {
+                return Err(refusal("group.consumer.migration.policy forbids the change"));
+            }
+            _ if !old.uses_consumer_protocol() => return Err(refusal("they are no consumers")),
+            ClassicGroupState::Stable => {}
+            // Only between two rebalances is it known who owns what. Clients ask again after this error.
+            _ => {
+                return Err((
+                    ErrorCode::CoordinatorLoadInProgress,
+                    "The classic group rebalances.".to_owned(),
+                ));
+            }
+        }
+        let read =
+            old.members.values().map(|member| Some((member, read_member(member, old.protocol.as_deref()?)?)));
+        let read: Vec<_> =
+            read.collect::<Option<_>>().ok_or_else(|| refusal("their assignor sends data of its own"))?;
+        let free = |group: &Self, topics| {
+            let units = units_of(&environment.image, topics).into_iter();
+            units
+                .filter(|unit| group.holders_of(*unit).next().is_none())
+                .map(|unit| (unit, old.generation))
+                .collect()
+        };
+        for (member, (profile, _, assignment)) in &read {
+            let (epoch, assigned) = (old.generation, free(self, &assignment.assigned_partitions));
+            let holdings = Holdings { epoch, previous_epoch: epoch, assigned, ..Holdings::default() };
+            let target = holdings.units().collect();
+            self.insert(
+                &member.member_id,
+                Member { profile: profile.clone(), holdings, target, ..Member::default() },
+            );
+        }
+        // Between the two rounds of a cooperative rebalance, members still own what is assigned to nobody.
+        for (member, (_, subscription, _)) in &read {
+            let revoking = free(self, &subscription.owned_partitions);
+            let mut adopted = self.take(&member.member_id);
+            adopted.holdings.revoking = revoking;
+            self.insert(&member.member_id, adopted);
+        }
+        Ok(())
+    }
+
+    fn as_classic(&self) -> GroupMetadataValue {
+        let offers = self
+            .members
+            .values()
+            .next()
+            .into_iter()
+            .flat_map(|member| member.profile.protocols.iter().flatten());
+        let protocol = offers.map(|(name, _)| name).find(|name| self.all_offer(name));
+        let member = |(id, Member { profile, holdings, .. }): (&String, &Member)| MemberMetadata {
+            member_id: id.clone(),
+            group_instance_id: profile.instance_id.clone(),
+            client_id: profile.client_id.clone(),
+            client_host: profile.client_host.clone(),
+            rebalance_timeout: profile.rebalance_timeout_ms,
+            session_timeout: profile.session_timeout_ms,
+            subscription: profile
+                .protocols
+                .iter()
+                .flatten()
+                .find(|(name, _)| Some(name) == protocol)
+                .map(|(_, it)| it.clone().into())
+                .unwrap_or_default(),
+            assignment: self.classic_assignment(holdings.assigned.keys()),
+        };
+        GroupMetadataValue {
+            protocol_type: CONSUMER.to_owned(),
+            generation: self.header.epoch,
+            protocol: protocol.cloned(),
+            leader: self.members.keys().next().cloned(),
+            current_state_timestamp: self.header.since_ms,
+            members: self.members.iter().map(member).collect(),
+        }
+    }
+}
+
+fn read_member(
+    member: &classic::Member,
+    protocol: &str,
+) -> Option<(Profile, ConsumerProtocolSubscription, ConsumerProtocolAssignment)> {
+    let subscription = embedded(&member.metadata_of(Some(protocol)))?;
+    let assignment: ConsumerProtocolAssignment =
+        if member.assignment.is_empty() { Default::default() } else { embedded(&member.assignment)? };
+    let profile = Profile {
+        instance_id: member.group_instance_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        session_timeout_ms: member.session_timeout_ms,
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        ..classic_profile(&subscription, &member.protocols)
+    };
+    let is_plain = PLAIN_ASSIGNORS.contains(&protocol)
+        || assignment.user_data.as_ref().is_none_or(bytes::Bytes::is_empty);
+    is_plain.then_some((profile, subscription, assignment))
+}

@@ -1,0 +1,64 @@
+//! Who may commit and read the offsets of a group that the broker assigns, and which of them are in use.
+
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetFetchRequestGroup};
+
+use super::records::{Kind, Unit};
+use super::{AssignedGroup, Member, Source};
+use crate::guard;
+use crate::time::Timestamp;
+
+impl AssignedGroup {
+    /// A commit may cross the heartbeat that brings a new epoch. It is good for the partitions that the member has had since (KIP-1251).
+    pub(in super::super) fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
+        let epoch = request.generation_id_or_member_epoch;
+        if epoch < 0 && self.is_empty() {
+            return Ok(());
+        }
+        let member = self.members.get(&request.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let holdings = &member.holdings;
+        let has_kept = |topic: &OffsetCommitRequestTopic| {
+            let source = match self.header.kind {
+                Kind::Consumer => Some(Source::from_be_bytes(topic.topic_id.0)),
+                Kind::Streams => self.application.reader_of(&topic.name),
+            };
+            let since = |index| holdings.since(Unit::active(source?, index));
+            topic.partitions.iter().all(|it| since(it.partition_index).is_some_and(|since| since <= epoch))
+        };
+        let is_owner =
+            epoch == holdings.epoch || (epoch < holdings.epoch && request.topics.iter().all(has_kept));
+        if guard!(AssignmentEpoch, is_owner && !holdings.is_away) { Ok(()) } else { Err(member.stale()) }
+    }
+
+    /// To read harms nobody, and some clients take a refusal for "nothing is committed". So the epoch before counts, too.
+    pub(in super::super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        let Some(member_id) = request.member_id.as_ref().filter(|_| request.member_epoch >= 0) else {
+            return Ok(());
+        };
+        let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let known = member.holdings.previous_epoch..=member.holdings.epoch;
+        if guard!(MemberEpoch, known.contains(&request.member_epoch)) { Ok(()) } else { Err(member.stale()) }
+    }
+
+    /// A pattern that is not matched yet may fit any topic.
+    pub(in super::super) fn is_subscribed_to(&self, topic: &str) -> bool {
+        let fits = |pattern: &String| {
+            self.patterns.get(pattern).is_none_or(|matches| matches.topics.contains(topic))
+        };
+        let reads = |member: &Member| {
+            member.profile.topics.contains(topic) || member.profile.pattern.as_ref().is_some_and(fits)
+        };
+        self.members.values().any(reads) || (!self.is_empty() && self.application.reader_of(topic).is_some())
+    }
+
+    /// When the last member went, if there is none.
+    pub(in super::super) fn empty_since(&self) -> Option<Timestamp> {
+        self.is_empty().then_some(Timestamp(self.header.since_ms))
+    }
+}
+
+impl Member {
+    const fn stale(&self) -> ErrorCode {
+        if self.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+    }
+}

@@ -1,0 +1,132 @@
+//! The way of one member from what it holds to its target: it lets go, gets the group's epoch, and gets what is free.
+
+use super::super::classic::millis;
+use super::super::{GroupEvent, GroupTimer, Turn};
+use super::records::{Holdings, Part, Role, Unit};
+use super::{AssignedGroup, Member, Units};
+use crate::guard;
+
+impl Member {
+    /// A copy of a task's state stays until the task itself arrives, so that the state is not built twice.
+    fn keeps(&self, unit: Unit) -> bool {
+        self.target.contains(&unit) || self.target.contains(&unit.with(Role::Active))
+    }
+}
+
+impl AssignedGroup {
+    /// A unit has one active holder. Threads of one process share their state's directory, so only one of them has a task.
+    fn is_free_for(&self, member_id: &str, unit: Unit) -> bool {
+        let process = |id: &str| &self.members[id].profile.process_id;
+        let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
+        let is_taken = others.any(|(role, holder)| {
+            (role, unit.role) == (Role::Active, Role::Active) || process(holder) == process(member_id)
+        });
+        guard!(PartitionReleased, !is_taken)
+    }
+
+    /// What a member holds after its next step, if it can take one. `owned` is what it says that it has.
+    pub(super) fn next_holdings(&self, member_id: &str, owned: Option<&Units>) -> Option<Holdings> {
+        let (member, epoch) = (&self.members[member_id], self.header.epoch);
+        let owns_any = |holdings: &Holdings| {
+            holdings.revoking.keys().any(|unit| owned.is_none_or(|owned| owned.contains(unit)))
+        };
+        let is_done = member.holdings.epoch == epoch && !member.holdings.is_away && member.has_its_target();
+        if is_done || owns_any(&member.holdings) {
+            return None;
+        }
+        let (assigned, revoking) = member
+            .holdings
+            .assigned
+            .iter()
+            .map(|(unit, since)| (*unit, *since))
+            .partition(|(unit, _)| member.keeps(*unit));
+        let mut next = Holdings { assigned, revoking, is_away: false, ..member.holdings };
+        if owns_any(&next) {
+            // A commit in the member's epoch is good for any partition, so all are freed together, when that epoch ends.
+            next.revoking.extend(&member.holdings.revoking);
+            return Some(next);
+        }
+        next.revoking.clear();
+        next.epoch = epoch;
+        for unit in &member.target {
+            if !next.assigned.contains_key(unit) && self.is_free_for(member_id, *unit) {
+                next.assigned.remove(&unit.with(Role::Standby));
+                next.assigned.remove(&unit.with(Role::Warmup));
+                next.assigned.insert(*unit, epoch);
+            }
+        }
+        Some(next).filter(|next| *next != member.holdings)
+    }
+}
+
+impl Turn<'_> {
+    /// Takes the next step of a member that has named this epoch. Returns whether it needs to hear its assignment.
+    pub(super) fn reconcile(
+        &mut self,
+        group: &mut AssignedGroup,
+        member_id: &str,
+        named_epoch: i32,
+        owned: Option<&Units>,
+    ) -> bool {
+        self.refresh_target(group);
+        let held = &group.members[member_id].holdings;
+        let mut is_news =
+            named_epoch != held.epoch || owned.is_some_and(|owned| !held.assigned.keys().eq(owned));
+        if let Some(mut next) = group.next_holdings(member_id, owned) {
+            is_news |= next.assigned != held.assigned;
+            if next.epoch != held.epoch {
+                next.previous_epoch = if named_epoch > 0 { named_epoch } else { held.epoch };
+            }
+            self.hold(group, member_id, next);
+            // It has done its part: the time for a further revocation begins anew.
+            self.await_member(group, member_id, false);
+        }
+        self.await_member(group, member_id, !group.members[member_id].holdings.revoking.is_empty());
+        if group.history.is_open() && group.is_settled() {
+            group.history.settle(self.now.wall);
+            let (epoch, members) = (group.header.epoch, group.members.len());
+            self.plan.event(GroupEvent::Settled { group_id: group.id.clone(), epoch, members });
+        }
+        is_news
+    }
+
+    /// A member that is away reads nothing, so nobody waits for it to let go.
+    pub(super) fn release_for_absent(&mut self, group: &mut AssignedGroup, member_id: &str) {
+        let member = &group.members[member_id];
+        let mut holdings = member.holdings.clone();
+        holdings.revoking.clear();
+        holdings.assigned.retain(|unit, _| member.keeps(*unit));
+        self.hold(group, member_id, holdings);
+        self.await_member(group, member_id, false);
+    }
+
+    /// Sets and logs what a member holds.
+    pub(super) fn hold(&mut self, group: &mut AssignedGroup, member_id: &str, holdings: Holdings) {
+        let old = &group.members[member_id].holdings;
+        if *old == holdings {
+            return;
+        }
+        self.plan.append(Part::Holdings(member_id.to_owned()).record(&group.id, &holdings));
+        if (&old.assigned, &old.revoking) == (&holdings.assigned, &holdings.revoking) {
+            group.member_mut(member_id).holdings = holdings;
+        } else {
+            let member = group.take(member_id);
+            group.insert(member_id, Member { holdings, ..member });
+            group.application.touch();
+        }
+    }
+
+    /// Begins or ends the wait for a member. It has its rebalance time-out.
+    pub(super) fn await_member(&mut self, group: &mut AssignedGroup, member_id: &str, is_awaited: bool) {
+        if group.members[member_id].awaited_since.is_some() == is_awaited {
+            return;
+        }
+        let timer = GroupTimer::Release { group_id: group.id.clone(), member_id: member_id.to_owned() };
+        let member = group.member_mut(member_id);
+        member.awaited_since = is_awaited.then_some(self.now.mono);
+        match is_awaited {
+            true => self.plan.arm(timer, self.now.mono + millis(member.profile.rebalance_timeout_ms)),
+            false => self.plan.cancel(timer),
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! What the log has of groups that the broker assigns. The format is ours, so both kinds of groups have the same one.
+//!
+//! A key is the type as 16 bits, then the group and a [`Part`] in postcard. A value is its version as 16 bits, then postcard.
+//! A new field needs a new version.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Source;
+use crate::coordinator::{Record, ReplayError};
+
+/// Far from Kafka's types, which count up from 0.
+pub(in super::super) const TYPE: i16 = 10_000;
+const VERSION: i16 = 0;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Part {
+    Header,
+    Topology,
+    Profile(String),
+    Holdings(String),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    #[default]
+    Consumer,
+    Streams,
+}
+
+/// A group exists while it has this record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) kind: Kind,
+    pub(super) epoch: i32,
+    /// When the epoch began.
+    pub(super) since_ms: i64,
+}
+
+/// What a member says of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Profile {
+    pub(super) instance_id: Option<String>,
+    pub(super) rack: Option<String>,
+    pub(super) client_id: String,
+    pub(super) client_host: String,
+    pub(super) session_timeout_ms: i32,
+    pub(super) rebalance_timeout_ms: i32,
+    pub(super) topics: BTreeSet<String>,
+    pub(super) pattern: Option<String>,
+    pub(super) assignor: Option<String>,
+    /// Of a classic member: its protocols, each with its metadata.
+    pub(super) protocols: Option<Vec<(String, Vec<u8>)>>,
+    /// This and the rest are of members of streams groups.
+    pub(super) process_id: Option<String>,
+    pub(super) endpoint: Option<(String, u16)>,
+    pub(super) tags: BTreeMap<String, String>,
+}
+
+/// Consumers have the first role only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Role {
+    Active,
+    Standby,
+    Warmup,
+}
+
+/// What is assigned: a partition of a topic, or a task of a subtopology.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Unit {
+    pub(super) source: Source,
+    pub(super) partition: i32,
+    pub(super) role: Role,
+}
+
+impl Unit {
+    pub(super) const fn active(source: Source, partition: i32) -> Self {
+        Self { source, partition, role: Role::Active }
+    }
+
+    pub(super) const fn of_topic(id: [u8; 16], partition: i32) -> Self {
+        Self::active(Source::from_be_bytes(id), partition)
+    }
+
+    pub(super) const fn with(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+}
+
+/// Units, each with the epoch in which the member got it (KIP-1251).
+pub(super) type Held = BTreeMap<Unit, i32>;
+
+/// What a member was told.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Holdings {
+    pub(super) epoch: i32,
+    /// The epoch that it named last. It names that one again if answers were lost.
+    pub(super) previous_epoch: i32,
+    /// A static member has stopped, and will be back soon.
+    pub(super) is_away: bool,
+    #[serde(with = "each_source_once")]
+    pub(super) assigned: Held,
+    #[serde(with = "each_source_once")]
+    pub(super) revoking: Held,
+}
+
+impl Holdings {
+    pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
+        self.assigned.keys().chain(self.revoking.keys()).copied()
+    }
+
+    pub(super) fn since(&self, unit: Unit) -> Option<i32> {
+        self.assigned.get(&unit).or_else(|| self.revoking.get(&unit)).copied()
+    }
+}
+
+mod each_source_once {
+    use super::{BTreeMap, Deserialize, Held, Role, Serialize, Source, Unit};
+
+    type Sources = BTreeMap<Source, Vec<(i32, Role, i32)>>;
+
+    pub(super) fn serialize<S: serde::Serializer>(held: &Held, to: S) -> Result<S::Ok, S::Error> {
+        let mut sources = Sources::new();
+        for (unit, since) in held {
+            sources.entry(unit.source).or_default().push((unit.partition, unit.role, *since));
+        }
+        sources.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Held, D::Error> {
+        let units = Sources::deserialize(from)?.into_iter().flat_map(|(source, units)| {
+            units.into_iter().map(move |(partition, role, since)| (Unit { source, partition, role }, since))
+        });
+        Ok(units.collect())
+    }
+}
+
+/// The records of one group. Compaction may leave them in any order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AssignedDurable {
+    pub(super) header: Option<Header>,
+    /// As on the wire, after its version.
+    pub(super) topology: Option<Vec<u8>>,
+    pub(super) profiles: BTreeMap<String, Profile>,
+    pub(super) holdings: BTreeMap<String, Holdings>,
+}
+
+pub(in super::super) fn replay(
+    groups: &mut BTreeMap<String, AssignedDurable>,
+    record: &Record,
+) -> Result<(), ReplayError> {
+    fn value<T: DeserializeOwned>(record: &Record) -> Result<Option<T>, ReplayError> {
+        record.value.as_ref().map(|bytes| decode(VERSION, bytes)).transpose()
+    }
+    fn set<T>(members: &mut BTreeMap<String, T>, id: String, value: Option<T>) {
+        match value {
+            Some(value) => members.insert(id, value),
+            None => members.remove(&id),
+        };
+    }
+    let (group_id, part): (String, Part) = decode(TYPE, &record.key)?;
+    let group = groups.entry(group_id.clone()).or_default();
+    match part {
+        Part::Header => group.header = value(record)?,
+        Part::Topology => group.topology = value(record)?,
+        Part::Profile(id) => set(&mut group.profiles, id, value(record)?),
+        Part::Holdings(id) => set(&mut group.holdings, id, value(record)?),
+    }
+    if *group == AssignedDurable::default() {
+        groups.remove(&group_id);
+    }
+    Ok(())
+}
+
+impl Part {
+    pub(super) fn record(self, group_id: &str, value: &impl Serialize) -> Record {
+        Record { value: Some(encode(VERSION, value)), ..self.tombstone(group_id) }
+    }
+
+    pub(super) fn tombstone(self, group_id: &str) -> Record {
+        Record { key: encode(TYPE, &(group_id, self)), value: None }
+    }
+}
+
+fn encode(prefix: i16, value: &impl Serialize) -> Bytes {
+    postcard::to_extend(value, prefix.to_be_bytes().to_vec()).expect("plain data can be encoded").into()
+}
+
+fn decode<T: DeserializeOwned>(prefix: i16, bytes: &[u8]) -> Result<T, ReplayError> {
+    let value = bytes.strip_prefix(&prefix.to_be_bytes()).and_then(|rest| postcard::from_bytes(rest).ok());
+    value.ok_or(ReplayError::Malformed("bytes that are not what their type and version say"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_stays() {
+        let assigned = Held::from([(Unit::active(9, 1), 2), (Unit::active(9, 3).with(Role::Warmup), 4)]);
+        let holdings = Holdings { epoch: 4, previous_epoch: 3, assigned, ..Holdings::default() };
+        let record = Part::Holdings("m".into()).record("g", &holdings);
+        assert_eq!(record.key, b"\x27\x10\x01g\x03\x01m"[..]);
+        assert_eq!(record.value.unwrap(), [0, 0, 8, 6, 0, 1, 9, 2, 2, 0, 4, 6, 2, 8, 0][..]);
+        assert_eq!(
+            encode(VERSION, &Header { kind: Kind::Streams, epoch: 2, since_ms: 3 }),
+            [0, 0, 1, 4, 6][..]
+        );
+        assert_eq!(encode(VERSION, &Profile::default()).len(), 15);
+    }
+}

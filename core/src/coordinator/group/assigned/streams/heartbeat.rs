@@ -1,0 +1,255 @@
+//! StreamsGroupHeartbeat.
+
+use std::collections::BTreeMap;
+
+use highwater_protocol::messages::{
+    CreatableTopic, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, StreamsStatus, StreamsTaskOffset, StreamsTopicPartitions, StreamsTopology,
+};
+use highwater_protocol::{ErrorCode, Message};
+
+use super::super::membership::{Beat, JOINS};
+use super::super::records::{Kind, Part, Profile, Role, Unit};
+use super::super::{AssignedGroup, HeartbeatContext, Member, Refusal, Units, invalid};
+use super::{Application, topology};
+use crate::coordinator::group::{GroupReply, Groups, Turn};
+use crate::ids::Token;
+
+/// What the coordinator makes of a heartbeat.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StreamsAnswer {
+    /// This is for the member.
+    pub response: StreamsGroupHeartbeatResponse,
+    /// Internal topics that the node shall create, with the member's rights.
+    pub missing: Vec<CreatableTopic>,
+}
+
+impl StreamsAnswer {
+    pub(in crate::coordinator::group) fn refusal(
+        error_code: ErrorCode,
+        error_message: Option<String>,
+    ) -> Self {
+        Self {
+            response: StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() },
+            missing: Vec::new(),
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Plans a StreamsGroupHeartbeat.
+    pub(in crate::coordinator::group) fn streams_heartbeat(
+        &mut self,
+        groups: &mut Groups,
+        token: Token,
+        context: &HeartbeatContext,
+        request: &StreamsGroupHeartbeatRequest,
+    ) {
+        let beat = Beat {
+            context,
+            group_id: &request.group_id,
+            member_id: &request.member_id,
+            epoch: request.member_epoch,
+            instance_id: request.instance_id.as_deref(),
+            rack: request.rack_id.as_deref(),
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+        };
+        let answer = self
+            .streams_beat(groups, &beat, request)
+            .unwrap_or_else(|(code, why)| StreamsAnswer::refusal(code, Some(why)));
+        self.plan.reply_committed(token, GroupReply::StreamsHeartbeat(answer));
+    }
+
+    fn streams_beat(
+        &mut self,
+        groups: &mut Groups,
+        beat: &Beat<'_>,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> Result<StreamsAnswer, Refusal> {
+        let topology = check(beat, request)?;
+        let group = self.group_for(groups, Kind::Streams, beat)?;
+        if let Some(topology) = topology {
+            self.take_topology(group, beat, topology)?;
+        }
+        let owned = group.application.owned(request);
+        match beat.epoch {
+            ..JOINS => self.depart(group, beat)?,
+            _ => self.receive(group, beat, described(beat.profile(group), request), owned.as_ref())?,
+        }
+        if request.shutdown_application {
+            group.application.stopped_by.get_or_insert_with(|| beat.context.client_id.clone());
+        }
+        let mut response = StreamsGroupHeartbeatResponse {
+            member_id: beat.member_id.to_owned(),
+            member_epoch: beat.epoch,
+            status: Some(Vec::new()),
+            ..Default::default()
+        };
+        if beat.epoch < JOINS {
+            return Ok(StreamsAnswer { response, missing: Vec::new() });
+        }
+        group.take_progress(beat, request);
+        if self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref()) || beat.epoch == JOINS {
+            let tasks = |role| {
+                Some(group.application.task_ids(group.members[beat.member_id].holdings.assigned.keys(), role))
+            };
+            [response.active_tasks, response.standby_tasks, response.warmup_tasks] =
+                [Role::Active, Role::Standby, Role::Warmup].map(tasks);
+        }
+        // The count begins again with each coordinator, so its epoch is part of the number.
+        response.endpoint_information_epoch =
+            (self.plan.epoch().0 << 20).wrapping_add(group.application.changes) & i32::MAX;
+        if beat.epoch == JOINS || response.endpoint_information_epoch != request.endpoint_information_epoch {
+            response.partitions_by_user_endpoint = Some(group.endpoints());
+        }
+        let config = &beat.context.environment.config;
+        response.member_epoch = group.members[beat.member_id].holdings.epoch;
+        response.heartbeat_interval_ms = group.heartbeat_interval_ms(beat);
+        response.acceptable_recovery_lag = config.recovery_lag_max;
+        response.task_offset_interval_ms = config.task_offset_interval_ms;
+        response.status = Some(self.statuses(&group.application));
+        Ok(StreamsAnswer { response, missing: group.application.layout.missing.clone() })
+    }
+
+    /// The first member brings the topology, and all others must have the same.
+    fn take_topology(
+        &mut self,
+        group: &mut AssignedGroup,
+        beat: &Beat<'_>,
+        topology: StreamsTopology,
+    ) -> Result<(), Refusal> {
+        if group.is_empty() {
+            let Ok(bytes) = topology.to_versioned_bytes(0) else {
+                return invalid("A name in the topology is too long.");
+            };
+            let record = self.fitting(Part::Topology.record(&group.id, &bytes.to_vec()))?;
+            self.plan.append(record);
+            let gathers_until = self.now.mono + beat.context.environment.config.initial_delay;
+            group.application = Application { topology, gathers_until, ..Application::default() };
+            group.target.not_before = gathers_until;
+        } else if group.application.topology != topology {
+            let why = "The group's members run another topology. Stop them all before you start this one.";
+            return Err((ErrorCode::StreamsInvalidTopologyEpoch, why.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn statuses(&self, application: &Application) -> Vec<StreamsStatus> {
+        let stop = application.stopped_by.as_ref().map(|who| {
+            (StreamsStatus::SHUTDOWN_APPLICATION, format!("{who} has asked all members to stop."))
+        });
+        let gathers = (self.now.mono < application.gathers_until)
+            .then(|| (StreamsStatus::ASSIGNMENT_DELAYED, "The new group waits for more members.".to_owned()));
+        let own = stop
+            .into_iter()
+            .chain(gathers)
+            .map(|(status_code, status_detail)| StreamsStatus { status_code, status_detail });
+        own.chain(application.obstacle().cloned()).collect()
+    }
+}
+
+impl Application {
+    fn owned(&self, request: &StreamsGroupHeartbeatRequest) -> Option<Units> {
+        let mut owned = Units::new();
+        for (role, tasks) in [
+            (Role::Active, &request.active_tasks),
+            (Role::Standby, &request.standby_tasks),
+            (Role::Warmup, &request.warmup_tasks),
+        ] {
+            for ids in tasks.as_ref()? {
+                let Some(source) = self.source_of(&ids.subtopology_id) else { continue };
+                owned.extend(ids.partitions.iter().map(|index| Unit { source, partition: *index, role }));
+            }
+        }
+        Some(owned)
+    }
+}
+
+impl AssignedGroup {
+    /// A copy that has caught up makes a new target worthwhile.
+    fn take_progress(&mut self, beat: &Beat<'_>, request: &StreamsGroupHeartbeatRequest) {
+        let task = |it: &StreamsTaskOffset| {
+            Some((Unit::active(self.application.source_of(&it.subtopology_id)?, it.partition), it.offset))
+        };
+        let [offsets, ends] = [&request.task_offsets, &request.task_end_offsets]
+            .map(|list| list.as_ref().map(|list| list.iter().filter_map(task).collect()));
+        let lag_max = beat.context.environment.config.recovery_lag_max;
+        let warm = |member: &Member| -> Units {
+            let copies = member.target.iter().filter(|unit| unit.role != Role::Active);
+            copies
+                .map(|unit| unit.with(Role::Active))
+                .filter(|task| member.progress.is_warm(*task, lag_max))
+                .collect()
+        };
+        let member = self.member_mut(beat.member_id);
+        let before =
+            if member.progress.offsets.is_none() && offsets.is_some() { Units::new() } else { warm(member) };
+        member.progress.offsets = offsets.or(member.progress.offsets.take());
+        if let Some(ends) = ends {
+            member.progress.ends = ends;
+        }
+        let is_no_warmer = warm(member).is_subset(&before);
+        self.target.is_current &= is_no_warmer;
+    }
+
+    /// Where interactive queries find the state of each partition.
+    fn endpoints(&self) -> Vec<StreamsEndpointPartitions> {
+        let mut tasks = BTreeMap::<_, [Units; 2]>::new();
+        for member in self.members.values() {
+            let Some(endpoint) = &member.profile.endpoint else { continue };
+            let of_endpoint = tasks.entry(endpoint).or_default();
+            for unit in member.holdings.assigned.keys() {
+                of_endpoint[usize::from(unit.role != Role::Active)].insert(unit.with(Role::Active));
+            }
+        }
+        let partitions = |tasks: Units| {
+            self.named(&tasks)
+                .into_iter()
+                .map(|it| StreamsTopicPartitions { topic: it.topic_name, partitions: it.partitions })
+                .collect()
+        };
+        let each = tasks.into_iter().map(|((host, port), [active, standby])| StreamsEndpointPartitions {
+            user_endpoint: StreamsEndpoint { host: host.clone(), port: *port },
+            active_partitions: partitions(active),
+            standby_partitions: partitions(standby),
+        });
+        each.collect()
+    }
+}
+
+fn described(known: Profile, request: &StreamsGroupHeartbeatRequest) -> Profile {
+    Profile {
+        process_id: request
+            .process_id
+            .clone()
+            .or(known.process_id)
+            .or_else(|| Some(request.member_id.clone())),
+        endpoint: request.user_endpoint.as_ref().map(|it| (it.host.clone(), it.port)).or(known.endpoint),
+        tags: request
+            .client_tags
+            .as_ref()
+            .map_or(known.tags, |tags| tags.iter().map(|it| (it.key.clone(), it.value.clone())).collect()),
+        ..known
+    }
+}
+
+/// Returns the topology of a member that joins.
+fn check(
+    beat: &Beat<'_>,
+    request: &StreamsGroupHeartbeatRequest,
+) -> Result<Option<StreamsTopology>, Refusal> {
+    beat.check()?;
+    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    if beat.epoch == JOINS && !lists.iter().all(|tasks| tasks.as_ref().is_some_and(Vec::is_empty)) {
+        return invalid("A member that joins needs empty lists of tasks.");
+    }
+    if request.topology.is_some() != (beat.epoch == JOINS) {
+        return invalid("A member sends its topology when it joins, and only then.");
+    }
+    request
+        .topology
+        .clone()
+        .map(topology::normalized)
+        .transpose()
+        .map_err(|why| (ErrorCode::StreamsInvalidTopology, why))
+}

@@ -1,0 +1,223 @@
+//! From a topology and the cluster's topics to the number of tasks, and to the internal topics that must be created.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_protocol::messages::{
+    CreatableTopic, CreatableTopicConfig, StreamsCopartitionGroup, StreamsStatus, StreamsSubtopology,
+    StreamsTopicInfo, StreamsTopology,
+};
+
+use crate::metadata::{MetadataImage, topic_name};
+
+/// Bound the time of a layout, which may need one round for each subtopology.
+const SUBTOPOLOGIES_MAX: usize = 1000;
+const TOPICS_MAX: usize = 10_000;
+
+pub(super) fn inputs(subtopology: &StreamsSubtopology) -> impl Iterator<Item = &String> {
+    subtopology
+        .source_topics
+        .iter()
+        .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
+}
+
+/// Topics that are joined, and so need the same number of partitions. `None` stands for an index that points to no topic.
+fn joined<'a>(
+    of: &'a StreamsSubtopology,
+    group: &'a StreamsCopartitionGroup,
+) -> impl Iterator<Item = Option<&'a String>> {
+    let sources = group.source_topics.iter().map(|index| of.source_topics.get(usize::try_from(*index).ok()?));
+    let repartitioned =
+        |index: &i16| Some(&of.repartition_source_topics.get(usize::try_from(*index).ok()?)?.name);
+    sources.chain(group.repartition_source_topics.iter().map(repartitioned))
+}
+
+/// Checks what does not depend on the cluster, and puts it in an order in which equal topologies are equal.
+pub(super) fn normalized(mut topology: StreamsTopology) -> Result<StreamsTopology, String> {
+    let joins = || {
+        topology
+            .subtopologies
+            .iter()
+            .flat_map(|of| of.copartition_groups.iter().map(move |group| joined(of, group)))
+    };
+    if topology.subtopologies.len() > SUBTOPOLOGIES_MAX
+        || topology.topics().count() + joins().map(|it| 1 + it.count()).sum::<usize>() > TOPICS_MAX
+    {
+        return Err(format!(
+            "A topology may have {SUBTOPOLOGIES_MAX} subtopologies and {TOPICS_MAX} topics."
+        ));
+    }
+    if joins().flatten().any(|topic| topic.is_none()) {
+        return Err("A copartition group points to a topic that its subtopology does not have.".to_owned());
+    }
+    for name in topology.topics() {
+        topic_name::validate(name)
+            .map_err(|why| format!("The topology names a topic that cannot be: {why}"))?;
+        if crate::coordinator::registry::CoordinatorTopic::all().any(|topic| topic.name == name) {
+            return Err(format!("A topology cannot use the cluster's own topic {name}."));
+        }
+    }
+    topology.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
+    if !topology.subtopologies.is_sorted_by(|a, b| a.subtopology_id < b.subtopology_id) {
+        return Err("Two subtopologies have the same id.".to_owned());
+    }
+    for of in &mut topology.subtopologies {
+        if !of.source_topic_regex.is_empty() {
+            return Err(
+                "A streams group cannot read topics by a pattern: set group.protocol=classic.".to_owned()
+            );
+        }
+        of.repartition_sink_topics.sort();
+        of.state_changelog_topics.sort_by(|a, b| a.name.cmp(&b.name));
+        for topic in of.state_changelog_topics.iter_mut().chain(&mut of.repartition_source_topics) {
+            topic.topic_configs.sort_by(|a, b| a.key.cmp(&b.key));
+        }
+    }
+    Ok(topology)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// How many tasks each subtopology has.
+    pub(super) tasks: Vec<i32>,
+    /// How many partitions each topic has, or needs.
+    pub(super) partitions: BTreeMap<String, i32>,
+    pub(super) missing: Vec<CreatableTopic>,
+    pub(super) obstacle: Option<StreamsStatus>,
+}
+
+const fn obstacle(status_code: i8, status_detail: String) -> Result<(), StreamsStatus> {
+    Err(StreamsStatus { status_code, status_detail })
+}
+
+impl Layout {
+    pub(super) fn of(topology: &StreamsTopology, image: &MetadataImage) -> Self {
+        let (mut layout, all) = (Self::default(), &topology.subtopologies[..]);
+        layout.obstacle = layout
+            .count_sources(all, image)
+            .and_then(|()| layout.count_tasks(all))
+            .and_then(|()| layout.find_internal(all, image))
+            .err();
+        layout
+    }
+
+    fn count_sources(
+        &mut self,
+        all: &[StreamsSubtopology],
+        image: &MetadataImage,
+    ) -> Result<(), StreamsStatus> {
+        let names = || all.iter().flat_map(|of| &of.source_topics);
+        self.partitions
+            .extend(names().filter_map(|name| Some((name.clone(), image.topic(name)?.partition_count()))));
+        let missing: Vec<&str> =
+            names().filter(|name| image.topic(name).is_none()).map(String::as_str).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        obstacle(
+            StreamsStatus::MISSING_SOURCE_TOPICS,
+            format!("These source topics do not exist: {}.", missing.join(", ")),
+        )
+    }
+
+    fn most<'a>(&self, topics: impl Iterator<Item = &'a String>) -> i32 {
+        topics.filter_map(|name| self.partitions.get(name)).copied().max().unwrap_or(0)
+    }
+
+    /// A repartition topic without a number of its own has that of its widest writer, unless it is joined with another topic.
+    fn count_tasks(&mut self, all: &[StreamsSubtopology]) -> Result<(), StreamsStatus> {
+        let mut flexible = BTreeSet::new();
+        for topic in all.iter().flat_map(|of| &of.repartition_source_topics) {
+            self.partitions.insert(topic.name.clone(), topic.partitions.max(0));
+            flexible.extend((topic.partitions <= 0).then_some(&topic.name));
+        }
+        while self.widen(all, &flexible) {}
+        for (of, group) in
+            all.iter().flat_map(|of| of.copartition_groups.iter().map(move |group| (of, group)))
+        {
+            let (free, fixed): (Vec<_>, Vec<_>) =
+                joined(of, group).flatten().partition(|name| flexible.contains(name));
+            let count = self.most(if fixed.is_empty() { &free } else { &fixed }.iter().copied());
+            if fixed.iter().any(|name| self.partitions[*name] != count) {
+                let each: Vec<_> =
+                    fixed.iter().map(|name| format!("{name} has {}", self.partitions[*name])).collect();
+                let why = format!(
+                    "Topics that are joined need the same number of partitions: {}.",
+                    each.join(", ")
+                );
+                return obstacle(StreamsStatus::INCORRECTLY_PARTITIONED_TOPICS, why);
+            }
+            self.partitions.extend(free.into_iter().map(|name| (name.clone(), count)));
+        }
+        if let Some(name) = flexible.iter().find(|name| self.partitions[**name] == 0) {
+            return obstacle(
+                StreamsStatus::INCORRECTLY_PARTITIONED_TOPICS,
+                format!("No source topic feeds the repartition topic {name}."),
+            );
+        }
+        self.tasks = all.iter().map(|of| self.most(inputs(of))).collect();
+        Ok(())
+    }
+
+    /// Returns whether a topic has got more partitions.
+    fn widen(&mut self, all: &[StreamsSubtopology], flexible: &BTreeSet<&String>) -> bool {
+        let mut has_grown = false;
+        for of in all {
+            let count = self.most(inputs(of));
+            for name in of.repartition_sink_topics.iter().filter(|name| flexible.contains(name)) {
+                if let Some(known) = self.partitions.get_mut(name).filter(|known| **known < count) {
+                    (*known, has_grown) = (count, true);
+                }
+            }
+        }
+        has_grown
+    }
+
+    fn find_internal(
+        &mut self,
+        all: &[StreamsSubtopology],
+        image: &MetadataImage,
+    ) -> Result<(), StreamsStatus> {
+        let mut missing = BTreeMap::new();
+        for (of, tasks) in all.iter().zip(&self.tasks) {
+            for topic in of.repartition_source_topics.iter().chain(&of.state_changelog_topics) {
+                let needed = *self.partitions.entry(topic.name.clone()).or_insert(*tasks);
+                match image.topic(&topic.name).map(|topic| topic.partition_count()) {
+                    None => drop(missing.insert(topic.name.as_str(), creatable(topic, needed))),
+                    Some(count) if count == needed => {}
+                    Some(count) => {
+                        let why = format!(
+                            "The internal topic {} has {count} partitions, and needs {needed}.",
+                            topic.name
+                        );
+                        return obstacle(StreamsStatus::INCORRECTLY_PARTITIONED_TOPICS, why);
+                    }
+                }
+            }
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(missing.keys().copied()).join(", ");
+        self.missing = missing.into_values().collect();
+        obstacle(
+            StreamsStatus::MISSING_INTERNAL_TOPICS,
+            format!(
+                "These internal topics are being created: {names}. If that lasts, the broker's log says why."
+            ),
+        )
+    }
+}
+
+fn creatable(topic: &StreamsTopicInfo, num_partitions: i32) -> CreatableTopic {
+    let configs = topic
+        .topic_configs
+        .iter()
+        .map(|it| CreatableTopicConfig { name: it.key.clone(), value: Some(it.value.clone()) });
+    CreatableTopic {
+        name: topic.name.clone(),
+        num_partitions,
+        replication_factor: if topic.replication_factor > 0 { topic.replication_factor } else { -1 },
+        configs: configs.collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,174 @@
+//! When a group gets a new epoch and a new target.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::super::{GroupEvent, Turn};
+use super::assignor::{self, Pool, Seats};
+use super::records::{Kind, Part, Profile, Unit};
+use super::{AssignedGroup, Environment, Source, Units};
+use crate::config::AssignedGroupConfig;
+use crate::guard;
+use crate::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use crate::metadata::MetadataImage;
+use crate::time::Instant;
+
+/// What the members' targets were computed from.
+#[derive(Debug, Default)]
+pub(super) struct Basis {
+    pub(super) is_current: bool,
+    /// The number of partitions or tasks of each source.
+    pub(super) sources: BTreeMap<Source, i32>,
+    /// The metadata in which they were counted.
+    pub(super) seen: Option<Offset>,
+    /// Changes before this moment share one assignment.
+    pub(super) not_before: Instant,
+}
+
+impl Basis {
+    pub(super) const fn hurry(&mut self) {
+        self.not_before = Instant::ZERO;
+    }
+}
+
+impl AssignedGroup {
+    /// Requests of different connections may overtake each other: the newest metadata stay.
+    pub(super) fn learn(&mut self, environment: &Arc<Environment>) {
+        if self.environment.as_ref().is_none_or(|known| known.image.offset() <= environment.image.offset()) {
+            self.target.is_current &=
+                self.environment.as_ref().is_some_and(|known| known.config == environment.config);
+            self.environment = Some(environment.clone());
+        }
+    }
+
+    /// The one that most members ask for.
+    pub(super) fn assignor(&self) -> &'static str {
+        let votes = |name: &&str| {
+            self.members.values().filter(|it| it.profile.assignor.as_deref() == Some(name)).count()
+        };
+        let offered = self.environment.iter().flat_map(|environment| &environment.config.assignors);
+        offered.copied().rev().max_by_key(votes).unwrap_or(AssignedGroupConfig::UNIFORM)
+    }
+
+    /// The topics that members read, each with its partitions and readers. `None` while the topics of a pattern are not known.
+    fn subscriptions(&self, image: &MetadataImage) -> Option<Vec<(Source, i32, Vec<usize>)>> {
+        // Most groups have a single subscription, whose topics are then looked up once.
+        let mut alike = BTreeMap::<_, Vec<usize>>::new();
+        for (place, member) in self.members.values().enumerate() {
+            let Profile { topics, pattern, .. } = &member.profile;
+            alike.entry((topics, pattern)).or_default().push(place);
+        }
+        let (mut readers, none) = (BTreeMap::<&String, Vec<usize>>::new(), BTreeSet::new());
+        for ((topics, pattern), members) in alike {
+            let matched = match pattern {
+                Some(pattern) => &self.patterns.get(pattern)?.topics,
+                None => &none,
+            };
+            topics.union(matched).for_each(|name| readers.entry(name).or_default().extend(&members));
+        }
+        let known = readers.into_iter().filter_map(|(name, readers)| Some((image.topic(name)?, readers)));
+        Some(
+            known
+                .map(|(topic, readers)| (Source::from_be_bytes(topic.id.0), topic.partition_count(), readers))
+                .collect(),
+        )
+    }
+
+    fn assign_partitions(&self, image: &MetadataImage, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Units> {
+        let racks = |unit: Unit| {
+            let at = TopicPartition {
+                topic_id: TopicId(unit.source.to_be_bytes()),
+                partition: PartitionIndex(unit.partition),
+            };
+            let replicas = image.partition(at).into_iter().flat_map(|state| &state.replicas);
+            replicas.filter_map(|id| image.broker(*id)?.rack.as_deref()).collect()
+        };
+        let held = self
+            .members
+            .values()
+            .enumerate()
+            .flat_map(|(place, member)| member.holdings.assigned.keys().map(move |unit| (*unit, place)));
+        let seats = Seats {
+            places: self.members.values().map(|member| member.profile.rack.as_deref()).collect(),
+            holders: held.collect(),
+            places_of: &racks,
+        };
+        match self.assignor() {
+            AssignedGroupConfig::RANGE => assignor::range(&seats, topics),
+            _ => assignor::uniform(&seats, &Pool::of_topics(topics)),
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Begins an epoch whose target is yet to be computed.
+    pub(super) fn change(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
+        // Members of the new protocols make up their ids, which mean nothing to people.
+        let logged = self.durable.assigned.get(&group.id).and_then(|logged| logged.profiles.get(member_id));
+        let profile = group.members.get(member_id).map(|member| &member.profile).or(logged);
+        let name = profile.map_or("", |profile| profile.instance_id.as_ref().unwrap_or(&profile.client_id));
+        let who =
+            if member_id.starts_with(name) { member_id.to_owned() } else { format!("{name} ({member_id})") };
+        group.history.begin(self.now.wall, group.header.epoch, &who, cause);
+        group.target.is_current = false;
+        self.next_epoch(group);
+        self.plan.event(GroupEvent::Changed {
+            group_id: group.id.clone(),
+            epoch: group.header.epoch,
+            members: group.members.len(),
+            cause: format!("{who} {cause}").trim_start().to_owned(),
+        });
+    }
+
+    pub(super) fn next_epoch(&mut self, group: &mut AssignedGroup) {
+        group.header.epoch = group.header.epoch.saturating_add(1);
+        group.header.since_ms = self.now.wall.0;
+        self.plan.append(Part::Header.record(&group.id, &group.header));
+    }
+
+    /// Computes the target if members or topics have changed.
+    pub(super) fn refresh_target(&mut self, group: &mut AssignedGroup) {
+        let Some(environment) = group.environment.clone() else { return };
+        let Environment { image, config } = &*environment;
+        let is_due = !group.target.is_current && self.now.mono >= group.target.not_before;
+        if !is_due && group.target.seen == Some(image.offset()) {
+            return;
+        }
+        let Some(topics) = group.subscriptions(image) else { return };
+        group.target.seen = Some(image.offset());
+        let sources = match group.header.kind {
+            Kind::Consumer => topics.iter().map(|(source, partitions, _)| (*source, *partitions)).collect(),
+            Kind::Streams => group.application.configure(image),
+        };
+        if (!is_due && sources == group.target.sources) || self.now.mono < group.application.gathers_until {
+            return;
+        }
+        if group.target.is_current {
+            self.change(group, "", "its topics or their partitions changed");
+        }
+        group.target.sources = sources;
+        let targets = match group.header.kind {
+            Kind::Consumer => group.assign_partitions(image, topics),
+            Kind::Streams => group.assign_tasks(config),
+        };
+        self.aim_at(group, targets);
+        (group.target.is_current, group.target.not_before) =
+            (true, self.now.mono + config.assignment_interval);
+        let used: BTreeSet<_> =
+            group.members.values().filter_map(|member| member.profile.pattern.as_ref()).collect();
+        group.patterns.retain(|pattern, _| used.contains(pattern));
+    }
+
+    fn aim_at(&mut self, group: &mut AssignedGroup, targets: Vec<Units>) {
+        let is_same = group.members.values().map(|member| &member.target).eq(&targets);
+        let is_unheard = group.members.values().all(|member| member.holdings.epoch < group.header.epoch);
+        if !guard!(OneTargetPerEpoch, is_same || is_unheard) {
+            self.next_epoch(group);
+        }
+        group.members.values_mut().zip(targets).for_each(|(member, target)| member.target = target);
+        let absent = group.members.iter().filter(|(_, member)| member.holdings.is_away);
+        for member_id in absent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.release_for_absent(group, &member_id);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Streams groups (KIP-1071).
+
+use super::assigned::Stage;
+use super::share_text::image;
+use highwater_core::config::AssignedGroupConfig;
+use highwater_core::coordinator::group::assigned::StreamsAnswer;
+use highwater_core::coordinator::group::questions::StreamsHeartbeat;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::*;
+use std::sync::Arc;
+
+/// A member's next heartbeat.
+struct Thread(StreamsGroupHeartbeatRequest);
+
+fn topic(name: &str) -> Vec<StreamsTopicInfo> {
+    vec![StreamsTopicInfo { name: name.into(), ..Default::default() }]
+}
+
+fn counting() -> StreamsSubtopology {
+    StreamsSubtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["t".into()],
+        state_changelog_topics: topic("log"),
+        ..Default::default()
+    }
+}
+
+impl Thread {
+    fn new(id: &str, subtopologies: Vec<StreamsSubtopology>) -> Self {
+        Self(StreamsGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: id.into(),
+            rebalance_timeout_ms: 10_000,
+            topology: Some(StreamsTopology { epoch: 0, subtopologies }),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            task_offsets: Some(Vec::new()),
+            ..Default::default()
+        })
+    }
+
+    fn beat(&mut self, stage: &mut Stage) -> StreamsAnswer {
+        let answer = stage.ask(StreamsHeartbeat(stage.context(), Box::new(self.0.clone())));
+        let (told, next) = (answer.response.clone(), &mut self.0);
+        (next.topology, next.member_epoch) = (None, told.member_epoch);
+        if told.active_tasks.is_some() {
+            (next.active_tasks, next.standby_tasks, next.warmup_tasks) =
+                (told.active_tasks, told.standby_tasks, told.warmup_tasks);
+        }
+        answer
+    }
+}
+
+/// Active, standby and warm-up tasks of each, after some heartbeats.
+fn settle(stage: &mut Stage, threads: &mut [Thread]) -> String {
+    for turn in 0..5 * threads.len() {
+        assert_eq!(threads[turn % threads.len()].beat(stage).response.error_code, ErrorCode::None);
+    }
+    let numbers = |tasks: &Option<Vec<StreamsTaskIds>>| {
+        tasks.iter().flatten().flat_map(|it| &it.partitions).map(i32::to_string).collect::<String>()
+    };
+    let each = threads
+        .iter()
+        .map(|Thread(it)| [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks].map(numbers).join("/"));
+    each.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_task_moves_once_its_copy_is_warm_and_a_standby_takes_over() {
+    let mut stage = Stage::new("t:2,log:2", AssignedGroupConfig::of_streams);
+    let mut threads = ["a", "b"].map(|id| Thread::new(id, vec![counting()]));
+    let at = |offset| Some(vec![StreamsTaskOffset { subtopology_id: "0".into(), partition: 1, offset }]);
+    (threads[1].0.task_offsets, threads[1].0.task_end_offsets) = (at(5), at(50_000));
+    assert_eq!(settle(&mut stage, &mut threads), "01// //1");
+    stage.fail_over();
+    assert_eq!(settle(&mut stage, &mut threads), "01// //1");
+    threads[1].0.task_offsets = at(40_000);
+    assert_eq!(settle(&mut stage, &mut threads), "0// 1//");
+    stage.environment.config.standbys = 1;
+    assert_eq!(settle(&mut stage, &mut threads), "0/1/ 1/0/");
+    threads[0].0.member_epoch = -1;
+    threads[0].beat(&mut stage);
+    assert_eq!(settle(&mut stage, &mut threads[1..]), "01//");
+}
+
+#[test]
+fn internal_topics_get_the_partitions_of_what_they_are_joined_with() {
+    let mut stage = Stage::new("t:2", AssignedGroupConfig::of_streams);
+    let join = StreamsCopartitionGroup {
+        source_topics: vec![0],
+        repartition_source_topics: vec![0],
+        ..Default::default()
+    };
+    let reader = StreamsSubtopology {
+        repartition_source_topics: topic("r"),
+        copartition_groups: vec![join],
+        ..counting()
+    };
+    let writer = StreamsSubtopology {
+        subtopology_id: "1".into(),
+        source_topics: vec!["u".into()],
+        repartition_sink_topics: vec!["r".into()],
+        ..Default::default()
+    };
+    let mut thread = Thread::new("a", vec![writer, reader]);
+    assert_eq!(
+        thread.beat(&mut stage).response.status.unwrap()[0].status_code,
+        StreamsStatus::MISSING_SOURCE_TOPICS
+    );
+    stage.environment.image = Arc::new(image("t:2,u:3"));
+    let missing = thread.beat(&mut stage).missing;
+    assert_eq!(
+        missing.iter().map(|it| (&*it.name, it.num_partitions)).collect::<Vec<_>>(),
+        [("log", 2), ("r", 2)]
+    );
+    stage.environment.image = Arc::new(image("t:2,u:3,log:2,r:2"));
+    assert_eq!(settle(&mut stage, &mut [thread]), "01012//");
+    assert_eq!(
+        Thread::new("b", vec![counting()]).beat(&mut stage).response.error_code,
+        ErrorCode::StreamsInvalidTopologyEpoch
+    );
+}
