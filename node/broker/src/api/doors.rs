@@ -20,12 +20,16 @@ use crate::security::Rights;
 use crate::share::Shares;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
+use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
+use highwater_core::coordinator::group::assigned::Environment;
 use highwater_core::coordinator::registry::{CoordinatorTopic, TopicSettings, key_type};
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
+use highwater_core::metadata::ConfigResource;
 use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
 use highwater_core::security::{Resource, ResourceType, TokenSettings};
 use highwater_core::share::{Left, Undone};
+use highwater_protocol::messages::CreatableTopic;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ApiKey, ErrorCode, Features, Message};
@@ -222,6 +226,10 @@ impl Access {
         self.node.may_have(TRANSACTION_VERSION)
     }
 
+    pub(super) fn serves(&self, feature: &str) -> bool {
+        self.node.may_have(feature)
+    }
+
     pub(super) fn has_acls(&self) -> bool {
         self.node.gate().has_acls()
     }
@@ -320,6 +328,18 @@ impl<'a> Call<'a> {
         let responder = self.responder;
         self.broker.node.creations().create_then(&client, names, move || answer(responder));
     }
+
+    /// Has topics created later on the client's behalf. The controller checks its rights.
+    pub(super) fn creator(&self) -> impl FnOnce(Vec<CreatableTopic>) + Send + use<> {
+        let (node, conn) = (self.broker.node.clone(), self.conn.info.clone());
+        let (principal, client_id) = (self.caller.principal().to_owned(), self.caller.client_id().cloned());
+        move |topics| {
+            if !topics.is_empty() {
+                let creations = node.creations().clone();
+                node.jobs().submit(move || creations.create_for(&(&conn, &principal, client_id), topics));
+            }
+        }
+    }
 }
 
 /// The committed metadata, and the controller that changes them.
@@ -408,6 +428,19 @@ impl Coordinator<'_> {
 
     pub(super) fn share_group_config(self) -> ShareGroupConfig {
         self.node.view().share_group_config(self.key)
+    }
+
+    /// The topics, and this group's settings as `config` reads them.
+    pub(super) fn environment(
+        self,
+        config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig,
+    ) -> Arc<Environment> {
+        let (view, image) = (self.node.view(), self.node.image());
+        let config = config(
+            &image.layers(view.id(), view.fixed()),
+            image.config(&ConfigResource::Group(self.key.to_owned())),
+        );
+        Arc::new(Environment { image, config })
     }
 }
 

@@ -18,7 +18,12 @@ const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 /// Serves Metadata. Topics that are created by being asked for are waited for, but not for long.
 pub(super) fn handle(call: Call<'_>, request: MetadataRequest) {
     let version = call.responder.version();
-    let MetadataAnswer { response, auto_create } = answer(call.broker, call.listener(), &request, version);
+    let MetadataAnswer { mut response, auto_create } =
+        answer(call.broker, call.listener(), &request, version);
+    if call.conn.state.software.as_ref().is_some_and(|(name, _)| name == "apache-kafka-java") {
+        // A consumer with a pattern asks by id. If a deleted topic has no name, Java's throws, and never asks for metadata again.
+        response.topics.iter_mut().for_each(|topic| _ = topic.name.get_or_insert_default());
+    }
     if auto_create.is_empty() {
         return call.responder.send(&response);
     }

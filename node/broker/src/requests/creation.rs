@@ -131,13 +131,28 @@ impl Creations {
 
     /// Asks for topics with the cluster's default numbers of partitions and replicas.
     fn ask_for_topics(self: &Arc<Self>, client: &OnBehalf<'_>, names: Vec<String>) {
-        let topics = names.iter().map(|name| CreatableTopic {
-            name: name.clone(),
+        let topics = names.into_iter().map(|name| CreatableTopic {
+            name,
             num_partitions: -1,
             replication_factor: -1,
             ..Default::default()
         });
-        let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
+        self.ask_for(client, topics.collect());
+    }
+
+    /// Has the internal topics of a streams group created, unless they are under way. Nobody waits.
+    pub(crate) fn create_for(self: &Arc<Self>, client: &OnBehalf<'_>, mut topics: Vec<CreatableTopic>) {
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, names, &Gathering::new());
+        topics.retain(|topic| new.contains(&topic.name));
+        if !topics.is_empty() {
+            self.ask_for(client, topics);
+        }
+    }
+
+    fn ask_for(self: &Arc<Self>, client: &OnBehalf<'_>, topics: Vec<CreatableTopic>) {
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+        let request = CreateTopicsRequest { topics, ..Default::default() };
         let me = self.clone();
         self.ask(client, &request, move |response| {
             me.tell_outcome(&names, response);

@@ -20,12 +20,20 @@ pub const SHARE_VERSION: &str = "share.version";
 /// take a new epoch for each transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// The feature of consumer groups (KIP-848), whose records older nodes pass over.
+pub const GROUP_VERSION: &str = "group.version";
+
+/// The same for streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
+
 /// What a new cluster begins with. One that is there is given newer levels by its operator, once all its nodes know them.
 pub const FINALIZED: &[(&str, i16)] = &[
     ("metadata.version", METADATA_VERSION),
     (FORMAT_FEATURE, FORMAT_NEWEST),
     (SHARE_VERSION, 1),
     (TRANSACTION_VERSION, 2),
+    (GROUP_VERSION, 1),
+    (STREAMS_VERSION, 1),
 ];
 
 /// The range of each feature that this release can serve.
@@ -34,6 +42,8 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
     (FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_NEWEST),
     (SHARE_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
+    (GROUP_VERSION, 0, 1),
+    (STREAMS_VERSION, 0, 1),
 ];
 
 /// What a broker announces that does not play the role of a controller: it cannot be made a voter. No feature that

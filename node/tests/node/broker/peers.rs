@@ -150,6 +150,8 @@ fn a_stale_broker_epoch_is_refused_and_the_log_says_why() {
         feature(FORMAT_FEATURE, 1, FORMAT_NEWEST),
         feature("share.version", 0, 1),
         feature("transaction.version", 0, 2),
+        feature("group.version", 0, 1),
+        feature("streams.version", 0, 1),
     ];
     let registration = RegisterBroker {
         directory_id: hello("").from.directory_id,

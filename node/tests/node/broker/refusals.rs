@@ -79,6 +79,7 @@ async fn no_user_has_scram_credentials() {
 #[tokio::test]
 async fn members_of_the_next_group_protocol_are_sent_to_the_classic_one() {
     let (broker, client) = start().await;
+    broker.command("cluster features downgrade group.version=0");
     let request = ConsumerGroupHeartbeatRequest { group_id: "readers".to_owned(), ..Default::default() };
     let answer = client.connection.send(&request).await.unwrap();
     assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion);

@@ -3,11 +3,13 @@
 //! The topic is made when the first coordinator is looked for. Requests about many groups are split by partition and
 //! put together again ([`collect`]).
 
+mod assigned;
 mod offsets;
 mod share;
 mod share_offsets;
 mod transactional;
 
+pub(super) use assigned::{consumer_describe, consumer_heartbeat, streams_describe, streams_heartbeat};
 pub(super) use offsets::{offset_commit, offset_delete, offset_fetch};
 pub(super) use share::{describe as share_describe, heartbeat as share_heartbeat};
 pub(super) use share_offsets::{
@@ -20,6 +22,7 @@ use crate::api::doors::Access;
 use crate::api::doors::Operation::{self, ClusterAction, Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::gathering::collect;
+use highwater_core::config::AssignedGroupConfig;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::questions::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
@@ -29,10 +32,10 @@ use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTI
 use highwater_core::ids::TopicPartition;
 use highwater_core::security::Resource;
 use highwater_protocol::messages::{
-    ConsumerGroupHeartbeatResponse, Coordinator, DeletableGroupResult, DeleteGroupsRequest,
-    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
-    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListGroupsRequest, ListGroupsResponse, SyncGroupRequest,
+    Coordinator, DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, DescribedGroup, FindCoordinatorRequest, FindCoordinatorResponse,
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, ListGroupsResponse,
+    SyncGroupRequest,
 };
 use highwater_protocol::{ErrorCode, Message, Uuid};
 use std::collections::BTreeMap;
@@ -202,13 +205,15 @@ fn ask<Q>(
 
 /// Serves JoinGroup.
 pub(super) fn join(call: Call<'_>, request: JoinGroupRequest) {
+    let group_id = request.group_id.clone();
+    let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
     let context = JoinContext {
         api_version: call.responder.version(),
         client_id: call.caller.name().to_owned(),
         client_host: format!("/{}", call.conn.info.peer.ip()),
         member_uuid: Uuid(call.broker.uuid()),
+        environment: coordinator.ok().map(|it| it.environment(AssignedGroupConfig::of_consumers)),
     };
-    let group_id = request.group_id.clone();
     let limits = &call.broker.broker_config().group;
     let sessions = limits.session_timeout_ms_min..=limits.session_timeout_ms_max;
     if !group_id.is_empty() && !sessions.contains(&request.session_timeout_ms) {
@@ -216,7 +221,7 @@ pub(super) fn join(call: Call<'_>, request: JoinGroupRequest) {
         return call.responder.send(&JoinGroup(context, request).refused(ErrorCode::InvalidSessionTimeout));
     }
     let asked = JoinGroup(context, request);
-    ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
+    ask_named(coordinator, asked, call.responder, identity);
 }
 
 /// Serves SyncGroup.
@@ -238,19 +243,6 @@ pub(super) fn leave(call: Call<'_>, request: LeaveGroupRequest) {
     let group_id = request.group_id.clone();
     let asked = LeaveGroup(call.responder.version(), request);
     ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
-}
-
-/// Serves ConsumerGroupHeartbeat, the one request of the next group protocol's members (KIP-848): there are no such
-/// groups, and the code is the one with which Kafka says so.
-pub(super) fn refuse_next_protocol(call: Call<'_>) {
-    call.responder.send(&ConsumerGroupHeartbeatResponse {
-        error_code: ErrorCode::UnsupportedVersion,
-        error_message: Some(
-            "this cluster has no groups of the consumer protocol (KIP-848): set group.protocol=classic"
-                .to_owned(),
-        ),
-        ..Default::default()
-    });
 }
 
 /// Groups by the partition that coordinates them, and those that none does with the reason.

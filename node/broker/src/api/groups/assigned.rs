@@ -1,0 +1,236 @@
+//! Requests of groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
+
+use super::{by_partition, sort_as_asked};
+use crate::api::doors::Operation::{Describe, Read};
+use crate::api::doors::{Access, Coordinator, lacks};
+use crate::api::{Call, Responder};
+use crate::requests::gathering::collect;
+use crate::start::features::{GROUP_VERSION, STREAMS_VERSION};
+use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
+use highwater_core::coordinator::Question;
+use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext, Matches};
+use highwater_core::coordinator::group::questions::{
+    ConsumerDescribe, ConsumerHeartbeat, StreamsDescribe, StreamsHeartbeat,
+};
+use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::security::Resource;
+use highwater_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, DescribedStreamsGroup, StreamsGroupDescribeRequest,
+    StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    StreamsTopology,
+};
+use highwater_protocol::{ErrorCode, Uuid};
+
+/// The status of a topology's description that the cluster does not keep.
+const NOT_STORED: i8 = 1;
+
+type Refusal = (ErrorCode, Option<String>);
+
+fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
+    let checked = topics.try_for_each(|topic| broker.check(Describe, Resource::topic(topic)));
+    checked.map_err(|code| (code, Some(lacks(Describe, "a topic of this group"))))
+}
+
+/// Checks the feature and the member's rights.
+fn context<'a>(
+    call: &Call<'_>,
+    feature: &str,
+    group_id: &str,
+    topics: impl Iterator<Item = &'a String>,
+    config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig,
+) -> Result<HeartbeatContext, Refusal> {
+    if !call.broker.serves(feature) {
+        let why = format!(
+            "This cluster has {feature}=0. Run `highwater cluster features upgrade`, or set group.protocol=classic."
+        );
+        return Err((ErrorCode::UnsupportedVersion, Some(why)));
+    }
+    let coordinator =
+        call.coordinator(Read, &OFFSETS, group_id).map_err(|code| (code, Some(lacks(Read, "this group"))))?;
+    may_describe(call.broker, topics)?;
+    Ok(HeartbeatContext {
+        client_id: call.caller.name().to_owned(),
+        client_host: format!("/{}", call.conn.info.peer.ip()),
+        environment: coordinator.environment(config),
+        ..HeartbeatContext::default()
+    })
+}
+
+fn ask<Q: Question>(
+    broker: &Access,
+    group_id: &str,
+    question: Q,
+    then: impl FnOnce(Q::Answer) + Send + 'static,
+) {
+    match broker.coordinator(Read, &OFFSETS, group_id).and_then(Coordinator::here) {
+        Ok(partition) => partition.ask(question, then),
+        Err(code) => then(question.refused(code)),
+    }
+}
+
+/// Serves ConsumerGroupHeartbeat.
+pub(in crate::api) fn consumer_heartbeat(call: Call<'_>, request: ConsumerGroupHeartbeatRequest) {
+    let topics = request.subscribed_topic_names.iter().flatten();
+    match context(&call, GROUP_VERSION, &request.group_id, topics, AssignedGroupConfig::of_consumers) {
+        Ok(context) => {
+            let member_uuid = (call.responder.version() == 0).then(|| Uuid(call.broker.uuid()));
+            pass_on(call.broker, HeartbeatContext { member_uuid, ..context }, request, call.responder);
+        }
+        Err(refusal) => refuse_consumer(call.responder, refusal),
+    }
+}
+
+fn refuse_consumer(responder: Responder, (error_code, error_message): Refusal) {
+    responder.send(&ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
+}
+
+/// Asks the coordinator. If it needs the topics of a pattern, a job finds them and asks again.
+fn pass_on(
+    broker: &Access,
+    context: HeartbeatContext,
+    request: ConsumerGroupHeartbeatRequest,
+    responder: Responder,
+) {
+    let (question, asker) = (ConsumerHeartbeat(context.clone(), request.clone()), broker.clone());
+    ask(broker, &request.group_id.clone(), question, move |answer| match answer {
+        ConsumerAnswer::Response(response) => responder.send(&response),
+        ConsumerAnswer::Match(pattern) => {
+            let broker = asker.clone();
+            asker.jobs().submit(move || {
+                match Matches::find(pattern, &context.environment.image, |topic| broker.shows(topic)) {
+                    Ok(matches) => pass_on(
+                        &broker,
+                        HeartbeatContext { matches: Some(matches), ..context },
+                        request,
+                        responder,
+                    ),
+                    Err(why) => refuse_consumer(responder, (ErrorCode::InvalidRegularExpression, Some(why))),
+                }
+            });
+        }
+    });
+}
+
+/// Serves StreamsGroupHeartbeat.
+pub(in crate::api) fn streams_heartbeat(call: Call<'_>, request: StreamsGroupHeartbeatRequest) {
+    let topics = request.topology.iter().flat_map(StreamsTopology::topics);
+    match context(&call, STREAMS_VERSION, &request.group_id, topics, AssignedGroupConfig::of_streams) {
+        Ok(context) => {
+            let (create, group_id, responder) = (call.creator(), request.group_id.clone(), call.responder);
+            ask(call.broker, &group_id, StreamsHeartbeat(context, Box::new(request)), move |answer| {
+                create(answer.missing);
+                responder.send(&answer.response);
+            });
+        }
+        Err((error_code, error_message)) => {
+            call.responder.send(&StreamsGroupHeartbeatResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            });
+        }
+    }
+}
+
+/// Asks the coordinators of groups, and hands over their answers in the order asked.
+fn gather<Q, G: Send + 'static>(
+    broker: &Access,
+    order: Vec<String>,
+    question: fn(Vec<String>) -> Q,
+    then: impl FnOnce(Vec<(String, Result<G, ErrorCode>)>) + Send + 'static,
+) where
+    Q: Question<Answer = Vec<(String, Result<G, ErrorCode>)>>,
+{
+    let (asked, refused) = by_partition(broker, Describe, order.clone());
+    let refused = refused.into_iter().map(|(id, code)| (id, Err(code))).collect();
+    let gathering = collect(asked.len(), refused, move |mut groups: Q::Answer| {
+        sort_as_asked(&mut groups, &order, |(id, _)| id);
+        then(groups);
+    });
+    for (partition, group_ids) in asked {
+        let part = gathering.clone();
+        partition.ask(question(group_ids), move |groups| part.complete(groups));
+    }
+}
+
+fn explained(code: ErrorCode, kind: &str, group_id: &str) -> Refusal {
+    (code, (code == ErrorCode::GroupIdNotFound).then(|| format!("There is no {kind} group {group_id}.")))
+}
+
+fn operations(broker: &Access, group_id: &str, all: i32, are_wanted: bool) -> i32 {
+    let mut operations = if are_wanted { all } else { i32::MIN };
+    broker.narrow(&mut operations, Resource::group(group_id));
+    operations
+}
+
+/// Serves ConsumerGroupDescribe. A group with a topic that the client may not describe is not shown.
+pub(in crate::api) fn consumer_describe(call: Call<'_>, request: ConsumerGroupDescribeRequest) {
+    let (broker, responder) = (call.broker.clone(), call.responder);
+    let shown = move |group: ConsumerGroup| {
+        let assignments =
+            group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+        may_describe(
+            &broker,
+            assignments.flat_map(|it| &it.topic_partitions).map(|topic| &topic.topic_name),
+        )?;
+        let authorized_operations = operations(
+            &broker,
+            &group.group_id,
+            group.authorized_operations,
+            request.include_authorized_operations,
+        );
+        Ok(ConsumerGroup { authorized_operations, ..group })
+    };
+    gather(call.broker, request.group_ids, ConsumerDescribe, move |groups| {
+        let groups = groups.into_iter().map(|(group_id, group)| {
+            let group = group.map_err(|code| explained(code, "consumer", &group_id)).and_then(&shown);
+            group.unwrap_or_else(|(error_code, error_message)| ConsumerGroup {
+                group_id,
+                error_code,
+                error_message,
+                ..Default::default()
+            })
+        });
+        responder.send(&ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() });
+    });
+}
+
+/// Serves StreamsGroupDescribe, with the same rule.
+pub(in crate::api) fn streams_describe(call: Call<'_>, request: StreamsGroupDescribeRequest) {
+    let (broker, responder) = (call.broker.clone(), call.responder);
+    let shown = move |group: DescribedStreamsGroup| {
+        for of in group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()) {
+            let internal = of
+                .repartition_source_topics
+                .iter()
+                .chain(&of.state_changelog_topics)
+                .map(|topic| &topic.name);
+            may_describe(
+                &broker,
+                of.source_topics.iter().chain(&of.repartition_sink_topics).chain(internal),
+            )?;
+        }
+        let authorized_operations = operations(
+            &broker,
+            &group.group_id,
+            group.authorized_operations,
+            request.include_authorized_operations,
+        );
+        let topology_description_status = if request.include_topology_description { NOT_STORED } else { 0 };
+        Ok(DescribedStreamsGroup { authorized_operations, topology_description_status, ..group })
+    };
+    gather(call.broker, request.group_ids, StreamsDescribe, move |groups| {
+        let groups = groups.into_iter().map(|(group_id, group)| {
+            let group = group.map_err(|code| explained(code, "streams", &group_id)).and_then(&shown);
+            group.unwrap_or_else(|(error_code, error_message)| DescribedStreamsGroup {
+                group_id,
+                error_code,
+                error_message,
+                ..Default::default()
+            })
+        });
+        responder.send(&StreamsGroupDescribeResponse { groups: groups.collect(), ..Default::default() });
+    });
+}
