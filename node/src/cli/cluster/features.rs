@@ -7,7 +7,7 @@ use super::each::{Heard, each_broker};
 use super::state::accept;
 use crate::report::client::Client;
 use clap::{Args, ValueEnum};
-use highwater_broker::start::features::{SHARE_VERSION, TRANSACTION_VERSION};
+use highwater_broker::start::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
 use highwater_core::metadata::FORMAT_FEATURE;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -27,6 +27,8 @@ const BROUGHT: &[(&str, i16, &str)] = &[
     (SHARE_VERSION, 1, "share groups (KIP-932), which work on a topic as on a queue"),
     (TRANSACTION_VERSION, 1, "transactions (KIP-98)"),
     (TRANSACTION_VERSION, 2, "a new producer epoch for each transaction (KIP-890)"),
+    (GROUP_VERSION, 1, "consumer groups that the broker assigns (KIP-848)"),
+    (STREAMS_VERSION, 1, "streams groups (KIP-1071)"),
 ];
 
 /// Flags of `highwater cluster features`.

@@ -84,6 +84,13 @@ fn held_by(HeldBy { hold, transactional_id, open_seconds }: &HeldBy) -> String {
     format!("with read_committed it stops at offset {} of {}: {cause}\n", hold.first_offset, hold.place)
 }
 
+/// What is, and the target if that is another.
+fn towards<T: std::fmt::Display + PartialEq>(present: &T, target: Option<T>) -> String {
+    target
+        .filter(|target| target != present)
+        .map_or_else(|| present.to_string(), |target| format!("{present} -> {target}"))
+}
+
 fn human(group: &Group) -> String {
     let members = count(group.members.len() as u64, "member", "members");
     let behind = match group.lag {
@@ -95,6 +102,7 @@ fn human(group: &Group) -> String {
         group.group, group.state, group.coordinator
     );
     out.extend(group.held_by.iter().map(held_by));
+    out.extend(group.waits_for.iter().map(|text| super::explain::line(text)));
     if let Some(sharing) = &group.share {
         out.push_str(&describe_share::human(group, sharing));
     } else if !group.partitions.is_empty() {
@@ -109,7 +117,7 @@ fn human(group: &Group) -> String {
                 or_dash(p.committed_offset),
                 or_dash(p.high_watermark),
                 or_dash(p.lag),
-                p.member.clone().unwrap_or_else(|| "-".to_owned()),
+                towards(&p.member.as_deref().unwrap_or("-"), p.target_member.as_deref()),
                 lag::duration(p.lag_seconds),
             ]);
         }
@@ -120,7 +128,13 @@ fn human(group: &Group) -> String {
         align_right(&mut table, &[4]);
         for m in &group.members {
             let instance = m.instance.as_deref().unwrap_or("-");
-            table.add_row([&m.member, instance, &m.client, &m.host, &m.partitions.to_string()]);
+            table.add_row([
+                &m.member,
+                instance,
+                &m.client,
+                &m.host,
+                &towards(&m.partitions, m.target_partitions),
+            ]);
         }
         out.push_str(&text(&table));
     }

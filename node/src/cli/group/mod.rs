@@ -3,6 +3,7 @@
 mod delete;
 mod describe;
 mod describe_share;
+mod explain;
 mod list;
 mod move_share;
 mod offsets_file;
@@ -23,6 +24,8 @@ pub(super) enum GroupCommand {
     List(list::ListArgs),
     /// Show the members, offsets, lag and last rebalances of groups
     Describe(describe::DescribeArgs),
+    /// Say what a group waits for, and why it has rebalanced
+    Explain(explain::ExplainArgs),
     /// Change the settings of a group
     Alter(settings::AlterArgs),
     /// Delete groups without members, and their offsets
@@ -37,6 +40,7 @@ pub(super) fn run(command: &GroupCommand, output: Output) -> Result<(), CliError
     match command {
         GroupCommand::List(args) => list::run(args, output),
         GroupCommand::Describe(args) => describe::run(args, output),
+        GroupCommand::Explain(args) => explain::run(args, output),
         GroupCommand::Alter(args) => settings::run(args, output),
         GroupCommand::Delete(args) => delete::run(args, output),
         GroupCommand::ResetOffsets(args) => reset::run(args, output),

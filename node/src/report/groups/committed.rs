@@ -47,9 +47,12 @@ pub(crate) async fn describe(cluster: &Client, group: &str) -> Result<DescribedG
     match described.error_code {
         ErrorCode::None => Ok(described),
         // Since version 6 (KIP-1043) that is an error.
-        ErrorCode::GroupIdNotFound => {
-            Ok(DescribedGroup { group_id: group.into(), group_state: DEAD.into(), ..Default::default() })
-        }
+        ErrorCode::GroupIdNotFound => Ok(DescribedGroup {
+            group_id: group.into(),
+            group_state: DEAD.into(),
+            rebalances: described.rebalances,
+            ..Default::default()
+        }),
         code => Err(failed(&ClientError::Kafka(code, described.error_message))),
     }
 }

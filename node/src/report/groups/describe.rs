@@ -9,6 +9,7 @@ use crate::report::CliError;
 use crate::report::client::Client;
 use crate::report::offsets::{self, Place};
 use crate::report::transactions::holds::{HeldBy, ahead_of};
+use bytes::Bytes;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, DescribedGroup, DescribedGroupMember, DescribedRebalance,
@@ -23,6 +24,10 @@ pub(crate) struct Group {
     pub(crate) group: String,
     pub(crate) state: String,
     pub(crate) protocol: String,
+    /// `classic`, `consumer`, `streams` or `share`.
+    pub(crate) group_type: String,
+    /// What holds the group up, in sentences.
+    pub(crate) waits_for: Vec<String>,
     pub(crate) coordinator: i32,
     /// Records that the group is not done with, over all partitions; `null` if that cannot be known.
     pub(crate) lag: Option<i64>,
@@ -47,6 +52,10 @@ pub(crate) struct Rebalance {
     /// Who made it necessary.
     pub(crate) member: String,
     pub(crate) cause: String,
+    /// Until the group was stable; `null` if it is not yet, or that is not known.
+    pub(crate) seconds: Option<f64>,
+    /// Whether all members stopped reading meanwhile.
+    pub(crate) is_pause: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -56,6 +65,10 @@ pub(crate) struct Member {
     pub(crate) client: String,
     pub(crate) host: String,
     pub(crate) partitions: usize,
+    /// How many it shall have, where the broker assigns.
+    pub(crate) target_partitions: Option<usize>,
+    /// For how long the group has waited for it to let go of partitions, or to join again.
+    pub(crate) awaited_seconds: Option<f64>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -70,6 +83,8 @@ pub(crate) struct Partition {
     pub(crate) lag_seconds: Option<f64>,
     /// Who reads it.
     pub(crate) member: Option<String>,
+    /// Who shall read it, where the broker assigns.
+    pub(crate) target_member: Option<String>,
     /// Only of share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) share: Option<Work>,
@@ -91,15 +106,17 @@ impl Group {
 pub(crate) async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     let described = committed::describe(cluster, name).await?;
     let offsets = committed::offsets(cluster, name).await?;
+    let rebalances = described.rebalances.iter().map(Rebalance::new).collect();
     if described.group_state == DEAD && offsets.is_empty() {
         if let Some(group) = share::describe(cluster, name).await? {
-            return describe_share::describe(cluster, group).await;
+            return Ok(Group { rebalances, ..describe_share::describe(cluster, group).await? });
         }
         let message = format!("there is no group {name}\n  `highwater group list` shows what there is");
         return Err(CliError::new(message));
     }
-    let owners = owners(&described);
-    let all: BTreeSet<&Place> = offsets.keys().chain(owners.keys()).collect();
+    let targets = owners(&described, |member| &member.target_assignment);
+    let owners = owners(&described, |member| &member.member_assignment);
+    let all: BTreeSet<&Place> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
     let mut lags = lag::lags(cluster, &BTreeMap::from([(name.to_owned(), offsets.clone())])).await?;
     let lags = lags.remove(name).unwrap_or_default();
@@ -115,6 +132,7 @@ pub(crate) async fn describe(cluster: &Client, name: &str) -> Result<Group, CliE
                 lag: lag.records,
                 lag_seconds: lag.seconds,
                 member: owners.get(place).cloned(),
+                target_member: targets.get(place).cloned(),
                 share: None,
             }
         })
@@ -129,7 +147,9 @@ pub(crate) async fn describe(cluster: &Client, name: &str) -> Result<Group, CliE
         members: described.members.iter().map(Member::new).collect(),
         held_by: ahead_of(cluster, &partitions).await?,
         partitions,
-        rebalances: described.rebalances.iter().map(Rebalance::new).collect(),
+        rebalances,
+        waits_for: waits_for(&described),
+        group_type: if described.group_type.is_empty() { "classic".to_owned() } else { described.group_type },
         coordinator: broker.0,
         state: described.group_state,
         protocol: described.protocol_data,
@@ -137,11 +157,32 @@ pub(crate) async fn describe(cluster: &Client, name: &str) -> Result<Group, CliE
     })
 }
 
+fn seconds(ms: i64) -> Option<f64> {
+    Some(std::time::Duration::from_millis(u64::try_from(ms).ok()?).as_secs_f64())
+}
+
+fn waits_for(group: &DescribedGroup) -> Vec<String> {
+    let members = group.members.iter().filter_map(|member| {
+        let name = member.group_instance_id.as_ref().unwrap_or(&member.client_id);
+        let who = format!("{name} at {}", member.client_host.trim_start_matches('/'));
+        if member.is_away {
+            return Some(format!("Static member {who} has stopped. Its partitions wait for it."));
+        }
+        let what = if member.member_assignment == member.target_assignment {
+            "join again"
+        } else {
+            "let go of partitions"
+        };
+        Some(format!("The group has waited {:.1} s for {who} to {what}.", seconds(member.awaited_ms)?))
+    });
+    members.chain(Some(group.obstacle.clone()).filter(|why| !why.is_empty())).collect()
+}
+
 /// Which member reads which partition.
-fn owners(group: &DescribedGroup) -> BTreeMap<Place, String> {
+fn owners(group: &DescribedGroup, of: fn(&DescribedGroupMember) -> &Bytes) -> BTreeMap<Place, String> {
     let mut owners = BTreeMap::new();
     for member in &group.members {
-        for topic in assignment(member).unwrap_or_default().assigned_partitions {
+        for topic in assignment(of(member)).unwrap_or_default().assigned_partitions {
             for partition in topic.partitions {
                 owners.insert(Place::new(&topic.topic, partition), member.member_id.clone());
             }
@@ -151,8 +192,7 @@ fn owners(group: &DescribedGroup) -> BTreeMap<Place, String> {
 }
 
 /// A member's partitions, if it speaks the consumer protocol: its version as 16 bits, then the message.
-fn assignment(member: &DescribedGroupMember) -> Option<ConsumerProtocolAssignment> {
-    let bytes = &member.member_assignment;
+fn assignment(bytes: &Bytes) -> Option<ConsumerProtocolAssignment> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?);
     let range = ConsumerProtocolAssignment::VERSIONS;
     let mut reader = highwater_protocol::Reader::new(bytes);
@@ -167,19 +207,25 @@ impl Rebalance {
             generation: rebalance.generation,
             member: rebalance.member_id.clone(),
             cause: rebalance.cause.clone(),
+            seconds: seconds(rebalance.duration_ms),
+            is_pause: rebalance.is_pause,
         }
     }
 }
 
 impl Member {
     fn new(member: &DescribedGroupMember) -> Self {
-        let assignment = assignment(member).unwrap_or_default();
+        let count = |bytes| {
+            Some(assignment(bytes)?.assigned_partitions.iter().map(|topic| topic.partitions.len()).sum())
+        };
         Self {
             member: member.member_id.clone(),
             instance: member.group_instance_id.clone(),
             client: member.client_id.clone(),
             host: member.client_host.clone(),
-            partitions: assignment.assigned_partitions.iter().map(|topic| topic.partitions.len()).sum(),
+            partitions: count(&member.member_assignment).unwrap_or(0),
+            target_partitions: count(&member.target_assignment),
+            awaited_seconds: seconds(member.awaited_ms),
         }
     }
 }

@@ -57,6 +57,7 @@ pub(crate) async fn describe(
             lag_seconds: lag.seconds,
             member: owners.get(place).map(|members| members.join(" ")),
             share: Some(Work::from(&figures)),
+            target_member: None,
         }
     };
     let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
@@ -77,6 +78,8 @@ pub(crate) async fn describe(
         coordinator: broker.0,
         state: described.group_state.clone(),
         protocol: SHARE.to_owned(),
+        group_type: SHARE.to_owned(),
+        waits_for: Vec::new(),
         share: Some(Sharing { work: Work::from(&together), dead_letter_topic, dead_letters }),
     })
 }
@@ -85,6 +88,8 @@ fn member(member: &ShareGroupDescribeResponseMember) -> Member {
     Member {
         member: member.member_id.clone(),
         instance: None,
+        target_partitions: None,
+        awaited_seconds: None,
         client: member.client_id.clone(),
         host: member.client_host.clone(),
         partitions: member.assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum(),

@@ -13,14 +13,25 @@ import { renderShare } from "./share.js";
 import { heldBy } from "./transactions.js";
 
 /** @param {any} look */
+function changes(look) {
+  const rows = [...look.rebalances].reverse().map((it) => [time(it.timestamp), it.generation, it.cause, it.member, it.seconds === null ? "unknown" : duration(it.seconds)]);
+  return h(
+    "section",
+    { id: "rebalances" },
+    h("h2", null, "Why it rebalanced"),
+    rows.length > 0 ? table(["When", "#Generation", "Cause", "Member", "#Took"], rows) : h("p", { class: "quiet" }, "Its coordinator remembers no rebalance."),
+  );
+}
+
+/** @param {any} look */
 function render(look) {
-  const rebalances = [...look.rebalances].reverse().map((rebalance) => [time(rebalance.timestamp), rebalance.generation, rebalance.cause, rebalance.member]);
+  const client = (/** @type {string} */ member) => look.members.find((/** @type {any} */ m) => m.member === member)?.client ?? "–";
   const owned = (/** @type {string} */ member) =>
     look.partitions.filter((/** @type {any} */ p) => p.member === member).map((/** @type {any} */ p) => h("span", { class: "chip" }, `${p.topic}-${p.partition}`));
   const members = look.members.map((/** @type {any} */ member) => [
     h("span", { title: member.member }, member.instance ?? member.client),
     member.host.replace(/^\//, ""),
-    member.partitions,
+    (member.target_partitions ?? member.partitions) === member.partitions ? member.partitions : `${member.partitions} → ${member.target_partitions}`,
     h("span", { class: "chips" }, owned(member.member)),
   ]);
   const partitions = look.partitions.map((/** @type {any} */ p) => [
@@ -29,23 +40,19 @@ function render(look) {
     number(p.high_watermark),
     known(p.lag),
     p.lag_seconds === null ? "unknown" : duration(p.lag_seconds),
-    look.members.find((/** @type {any} */ m) => m.member === p.member)?.client ?? "–",
+    (p.target_member ?? p.member) === p.member ? client(p.member) : `${client(p.member)} → ${client(p.target_member)}`,
   ]);
   const more = look.partition_count - look.partitions.length;
   return [
     h("p", null, h("span", { class: look.state === "Stable" ? "tag good" : "tag" }, look.state), ` ${behind(look)}, coordinated by node ${look.coordinator}`),
+    ...look.waits_for.map((/** @type {string} */ sentence) => h("p", { class: "problem" }, sentence)),
     h(
       "section",
       { class: "charts" },
       chart("Time behind", look.history, [{ name: "now", at: 2 }], duration),
       chart("Records behind", look.history, [{ name: "now", at: 1 }], short),
     ),
-    h(
-      "section",
-      { id: "rebalances" },
-      h("h2", null, "Why it rebalanced"),
-      rebalances.length > 0 ? table(["When", "#Generation", "Cause", "Member"], rebalances) : h("p", { class: "quiet" }, "Its coordinator remembers no rebalance."),
-    ),
+    changes(look),
     h("section", { id: "members" }, h("h2", null, "Who owns what"), members.length > 0 ? table(["Member", "Host", "#Partitions", ""], members) : h("p", { class: "quiet" }, "It has no members now.")),
     h(
       "section",
@@ -61,5 +68,5 @@ function render(look) {
 export function openGroup(main, name) {
   const content = h("div");
   main.append(h("div", { class: "tools" }, h("h1", null, name)), content, command("group", "describe", name));
-  return follow("group", { name }, (look) => show(content, [...heldBy(look), ...(look.share ? renderShare(look) : render(look))]), (why) => show(content, h("p", { class: "problem" }, why)));
+  return follow("group", { name }, (look) => show(content, [...heldBy(look), ...(look.share ? [...renderShare(look), changes(look)] : render(look))]), (why) => show(content, h("p", { class: "problem" }, why)));
 }
