@@ -185,6 +185,8 @@ pub struct History {
     pub losses: u64,
     /// What the clients of transactions did and saw.
     pub(crate) transactions: crate::transactions::Ledger,
+    /// What the members that change their protocol were told.
+    pub(crate) migrants: crate::migrants::Ledger,
     /// By topic id and number.
     pub partitions: BTreeMap<PartitionKey, PartitionHistory>,
     /// The same for partitions of compacted topics.

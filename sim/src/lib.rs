@@ -12,6 +12,7 @@ pub mod check;
 pub mod direct;
 pub mod disk;
 pub mod meta_store;
+mod migrants;
 pub mod rng;
 pub mod scenario;
 mod transactions;

@@ -60,6 +60,8 @@ pub struct Scenario {
     pub transacts: bool,
     /// Whether whole nodes have users and ACLs.
     pub has_acls: bool,
+    /// Whether a group changes between the classic protocol and that of KIP-848.
+    pub migrates: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -145,6 +147,7 @@ impl Default for Scenario {
             damages: false,
             transacts: false,
             has_acls: false,
+            migrates: false,
             removed: None,
             expect: Vec::new(),
             durable: None,
@@ -194,7 +197,13 @@ impl Scenario {
             partitions_permille: 10,
             ..Workload::default()
         };
-        Self { tier: vec![Tier::Direct], transacts: true, workload: Some(workload), ..Self::default() }
+        Self {
+            tier: vec![Tier::Direct],
+            transacts: true,
+            migrates: true,
+            workload: Some(workload),
+            ..Self::default()
+        }
     }
 
     /// Reads a scenario's text.

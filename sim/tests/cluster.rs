@@ -50,6 +50,7 @@ fn told() -> ClusterPlan {
         keeps: true,
         transacts: true,
         has_acls: true,
+        migrates: true,
         damages: true,
         ..ClusterPlan::default()
     }

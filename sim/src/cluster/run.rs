@@ -5,6 +5,7 @@ use super::{Cluster, liveness};
 use crate::client::{CLIENTS_HOST, Client, World};
 use crate::direct::{PlannedFault, Profile};
 use crate::machine::End;
+use crate::migrants;
 use crate::network::NetFaults;
 use crate::rng::Rng;
 use crate::run::{self, Outcome, Shared};
@@ -83,6 +84,8 @@ pub struct ClusterPlan {
     pub transacts: bool,
     /// Whether there are users and ACLs.
     pub has_acls: bool,
+    /// Whether a group changes between the classic protocol and that of KIP-848.
+    pub migrates: bool,
     /// What is left out, to see whether it matters.
     pub without: Vec<Part>,
     /// Faults end after so many milliseconds at the latest.
@@ -102,8 +105,17 @@ impl ClusterPlan {
     /// The run of a scenario with everything as it should be.
     pub fn of_scenario(scenario: &Scenario) -> Self {
         if scenario.drawn {
-            let Scenario { roams, shares, keeps, damages, transacts, has_acls, .. } = *scenario;
-            return Self { roams, shares, keeps, damages, transacts, has_acls, ..Self::of(scenario.seed) };
+            let Scenario { roams, shares, keeps, damages, transacts, has_acls, migrates, .. } = *scenario;
+            return Self {
+                roams,
+                shares,
+                keeps,
+                damages,
+                transacts,
+                has_acls,
+                migrates,
+                ..Self::of(scenario.seed)
+            };
         }
         Self {
             durable: scenario.durable,
@@ -115,6 +127,7 @@ impl ClusterPlan {
             roams: scenario.roams,
             transacts: scenario.transacts,
             has_acls: scenario.has_acls,
+            migrates: scenario.migrates,
             clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
             ..Self::of(scenario.seed)
         }
@@ -138,6 +151,8 @@ pub enum Part {
     Transactions,
     /// Users and ACLs.
     Acls,
+    /// The group that changes its protocol.
+    Migration,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -153,6 +168,7 @@ impl Part {
             Self::Damage,
             Self::Transactions,
             Self::Acls,
+            Self::Migration,
         ];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
@@ -218,11 +234,13 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     let mut config = config(&mut rng, nodes, is_durable);
     // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
     plan.transacts &= plan.has(Part::Transactions) && (nodes >= 3 || is_durable);
+    plan.migrates &= plan.has(Part::Migration) && (nodes >= 3 || is_durable);
     plan.has_acls &= plan.has(Part::Acls);
     let parts = [
         (plan.transacts, &TRANSACTION_CONFIG[..]),
         (plan.shares, &SHARE_CONFIG),
         (plan.has_acls, &guarded::CONFIG),
+        (plan.migrates, &migrants::CONFIG),
     ];
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
@@ -277,6 +295,14 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     }
     if plan.transacts {
         workload::transacting::begin(&world, &clients, &mut Rng::new(!plan.seed), &mut workload).await;
+    }
+    if plan.migrates {
+        workload::migrating::begin(
+            &world,
+            &clients,
+            &mut Rng::new(plan.seed ^ migrants::DRAWS),
+            &mut workload,
+        );
     }
     if plan.has_acls {
         guarded::begin(&world, &clients, &mut Rng::new(plan.seed ^ ACLS), &mut workload);

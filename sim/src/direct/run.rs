@@ -4,6 +4,7 @@ use super::clients::Client;
 use super::clients::consumer::Consumer;
 use super::clients::contact::Contact;
 use super::clients::member::{Member, OFFSETS_TOPIC};
+use super::clients::migrant::Carrier;
 use super::clients::operator::{Operator, create};
 use super::clients::producer::{Kind, Producer};
 use super::clients::reshape::Reshaper;
@@ -20,6 +21,7 @@ use super::oracles::truth::{Truth, Violation};
 use super::queue::{MICRO, SECOND};
 use super::trace::Trace;
 use super::world::World;
+use crate::migrants::{self, Migrant};
 use crate::rng::Rng;
 use crate::scenario::{Reshape, Scenario, ScenarioError};
 use crate::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
@@ -198,6 +200,7 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
         + workload.consumers
         + workload.groups * workload.members
         + workload.sharers
+        + if scenario.migrates { migrants::MEMBERS } else { 0 }
         + if scenario.transacts { ACTORS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
@@ -267,6 +270,10 @@ fn clients(scenario: &Scenario, rng: &mut Rng) -> Vec<Client> {
     }
     for actor in Actor::all(&mut Rng::new(!scenario.seed)).into_iter().filter(|_| scenario.transacts) {
         clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
+    }
+    let mut draws = Rng::new(scenario.seed ^ migrants::DRAWS);
+    for number in (0..migrants::MEMBERS).filter(|_| scenario.migrates) {
+        clients.push(Client::Migrant(Carrier::new(contact(&clients), Migrant::new(number, draws.fork()))));
     }
     clients
 }

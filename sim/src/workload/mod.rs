@@ -10,6 +10,7 @@ pub mod group_reader;
 pub mod growth;
 pub mod guarded;
 mod letters;
+pub mod migrating;
 pub mod mortal;
 pub mod producer;
 pub mod reading;

@@ -30,7 +30,7 @@ fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
 }
 
 fn scenario(profile: Profile) -> Scenario {
-    Scenario { profile, transacts: false, ..Scenario::mixed() }
+    Scenario { profile, transacts: false, migrates: false, ..Scenario::mixed() }
 }
 
 #[test]

@@ -39,6 +39,7 @@ fn plan(seed: u64) -> ClusterPlan {
         keeps: true,
         transacts: true,
         has_acls: true,
+        migrates: true,
         ..ClusterPlan::of(seed)
     }
 }

@@ -4,6 +4,7 @@ pub(super) mod consumer;
 pub(super) mod contact;
 mod fetch_session;
 pub(super) mod member;
+pub(super) mod migrant;
 pub(super) mod operator;
 pub(super) mod producer;
 pub(super) mod reshape;
@@ -30,6 +31,7 @@ pub(crate) enum Client {
     Operator(Operator),
     Sharer(Sharer),
     Transactor(Transactor),
+    Migrant(migrant::Carrier),
     /// It has died without a word, and never comes back.
     Dead(Contact),
 }
@@ -43,6 +45,7 @@ impl Client {
             Self::Operator(client) => client.contact(),
             Self::Sharer(client) => client.contact(),
             Self::Transactor(client) => client.contact(),
+            Self::Migrant(client) => &mut client.contact,
             Self::Dead(contact) => contact,
         }
     }
@@ -56,6 +59,7 @@ impl Client {
             Self::Operator(client) => client.awake(env),
             Self::Sharer(client) => client.awake(env),
             Self::Transactor(client) => client.awake(env),
+            Self::Migrant(client) => client.awake(env),
             Self::Dead(_) => {}
         }
     }
@@ -69,6 +73,7 @@ impl Client {
             Self::Operator(client) => client.answered(env, id, response),
             Self::Sharer(client) => client.answered(env, id, response),
             Self::Transactor(client) => client.answered(env, id, response),
+            Self::Migrant(client) => client.answered(env, id, response),
             Self::Dead(_) => {}
         }
     }
@@ -82,6 +87,7 @@ impl Client {
             Self::Operator(client) => client.reset(node),
             Self::Sharer(client) => client.reset(node),
             Self::Transactor(client) => client.reset(env, node),
+            Self::Migrant(client) => client.contact.reconnect(node),
             Self::Dead(_) => {}
         }
     }
@@ -93,6 +99,7 @@ impl Client {
             Self::Operator(client) => client.stop(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
+            Self::Migrant(client) => client.member.is_calm = true,
             Self::Transactor(_) | Self::Consumer(_) | Self::Dead(_) => {}
         }
     }

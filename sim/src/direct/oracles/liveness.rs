@@ -55,6 +55,9 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     clients_are_settled(world)?;
     members_are_alive(world)?;
     groups_are_stable(world)?;
+    if world.clients.iter().any(|client| matches!(client, Client::Migrant(_))) {
+        world.env.truth.migrants.is_settled(1).map_err(|what| ("L4", what))?;
+    }
     transactions_have_ended(world)?;
     share_group_has_finished(world)
 }

@@ -76,6 +76,7 @@ pub(crate) struct Truth {
     violation: Option<Violation>,
     pub(crate) partitions: BTreeMap<TopicPartition, PartitionTruth>,
     pub(crate) groups: Groups,
+    pub(crate) migrants: crate::migrants::Ledger,
     /// What members of the share group had, and what became of it.
     pub(crate) shares: Ledger,
     pub(crate) transactions: crate::transactions::Ledger,
