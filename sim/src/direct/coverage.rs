@@ -95,7 +95,6 @@ const SILENT: &[Reason] = &[
         "the transaction's coordinator refuses an old epoch first, and other producers take a new id",
         &[Guard::ProducerEpochNotStale],
     ),
-    ("members of this driver have no instance ids", &[Guard::GroupInstanceId]),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (

@@ -34,6 +34,8 @@ pub(crate) struct Migrant {
     rng: Rng,
     instance_id: Option<String>,
     life: Life,
+    /// The process before. That of a static member may only have been paused (GC-01).
+    former: Life,
     /// The commit under way, if its partition had another owner when it left.
     stale_commit: Option<(i32, i32)>,
     /// Its name, id and number of partitions.
@@ -47,9 +49,18 @@ pub(crate) struct Migrant {
 impl Migrant {
     pub(crate) fn new(number: usize, mut rng: Rng) -> Self {
         let instance_id = rng.happens(300).then(|| format!("instance-{number}"));
-        let (life, topic, environment) = Default::default();
-        let mut member =
-            Self { number, rng, instance_id, life, topic, environment, stale_commit: None, is_calm: false };
+        let (life, former, topic, environment) = Default::default();
+        let mut member = Self {
+            number,
+            rng,
+            instance_id,
+            life,
+            former,
+            topic,
+            environment,
+            stale_commit: None,
+            is_calm: false,
+        };
         member.restart();
         member
     }
@@ -57,7 +68,8 @@ impl Migrant {
     fn restart(&mut self) {
         let is_classic = self.rng.happens(600);
         let member_id = if is_classic { String::new() } else { self.uuid().to_string() };
-        self.life = Life { is_classic, has_pattern: self.rng.happens(300), member_id, ..Life::default() };
+        let life = Life { is_classic, has_pattern: self.rng.happens(300), member_id, ..Life::default() };
+        self.former = std::mem::replace(&mut self.life, life);
     }
 
     fn uuid(&mut self) -> Uuid {
@@ -77,9 +89,14 @@ impl Migrant {
             return self.sync(members);
         }
         if !self.life.past.is_empty() && !self.is_calm && self.rng.happens(300) {
+            if let Some(held) = self.former.past.pop().filter(|_| self.instance_id.is_some()) {
+                self.former.past.clear();
+                self.stale_commit = Some(held);
+                return self.commit(&self.former, held);
+            }
             let held = *self.rng.pick(&self.life.past);
             self.stale_commit = ledger.has_moved(self.number, held).then_some(held);
-            return self.commit(held);
+            return self.commit(&self.life, held);
         }
         match (self.life.is_classic, self.life.epoch) {
             (false, epoch) => self.beat(epoch),
@@ -173,13 +190,14 @@ impl Migrant {
         GroupRequest::SyncGroup(5, request)
     }
 
-    fn commit(&self, (partition_index, epoch): (i32, i32)) -> GroupRequest {
+    fn commit(&self, life: &Life, (partition_index, epoch): (i32, i32)) -> GroupRequest {
         let (name, topic_id, _) = self.topic.clone();
         let partitions = vec![wire::OffsetCommitRequestPartition { partition_index, ..Default::default() }];
         let request = wire::OffsetCommitRequest {
             group_id: GROUP.into(),
             generation_id_or_member_epoch: epoch,
-            member_id: self.life.member_id.clone(),
+            member_id: life.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
             topics: vec![wire::OffsetCommitRequestTopic { name, topic_id, partitions }],
             ..Default::default()
         };

@@ -95,7 +95,8 @@ fn every_guard_rejects_or_has_a_reason() {
     for seed in 1000..2200 {
         let profile = profiles[seed as usize % profiles.len()];
         let base = if profile == Profile::FailingLogs { failing_logs() } else { scenario(profile) };
-        let run_of = Scenario { seed, workload: Some(workload.clone()), transacts: true, ..base };
+        let run_of =
+            Scenario { seed, workload: Some(workload.clone()), transacts: true, migrates: true, ..base };
         let outcome = run(&run_of, Options::default()).expect("nothing is removed");
         assert_eq!(outcome.violation, None, "seed {seed}, {profile:?}");
         for guard in outcome.guards.iter().filter(|guard| guard.rejects > 0) {
@@ -299,4 +300,22 @@ fn a_record_that_is_called_a_duplicate_of_an_aborted_one_is_noticed() {
 #[test]
 fn a_latest_offset_that_falls_after_an_election_is_noticed() {
     found_by("LatestOffsetKnown", &scenario(Profile::Mixed), &["O5"], 1000);
+}
+
+/// Only the group that changes its protocol.
+fn migrating(profile: Profile) -> Scenario {
+    Scenario { transacts: false, migrates: true, partitions: 6, ..transacting(profile) }
+}
+
+/// KIP-848: a partition waits for its last owner, and for a new epoch.
+#[test]
+fn a_partition_that_moves_too_early_is_noticed() {
+    found_by("PartitionReleased", &migrating(Profile::None), &["O22", "assertion"], 200);
+    found_by("OneTargetPerEpoch", &migrating(Profile::Mixed), &["O22"], 2000);
+}
+
+/// GC-03 (KIP-1251).
+#[test]
+fn a_commit_for_a_partition_that_has_moved_is_noticed() {
+    found_by("AssignmentEpoch", &migrating(Profile::None), &["O22"], 200);
 }
