@@ -40,7 +40,9 @@ fn every_implemented_setting_is_read() {
         let rest = name.strip_prefix("group.").and_then(|name| name.split_once('.'));
         let bounded = rest.and_then(|(family, bound)| {
             let setting = bound.strip_prefix("min.").or_else(|| bound.strip_prefix("max."))?;
-            GROUP.definition(&format!("{family}.{setting}"))
+            GROUP
+                .definition(&format!("{family}.{setting}"))
+                .or_else(|| GROUP.definition(&format!("{family}.num.{setting}")))
         });
         bounded.is_some()
     };
