@@ -242,6 +242,8 @@ guards! {
     QuorumCheckQuorum,
     /// A controller that was not followed lately assures no broker that it still leads (O20).
     LeaseOfFollowedLeader,
+    /// A fetch that ends a silence may be old, and does not show that its sender still follows.
+    LeaseOfFreshFetch,
     /// A fetch counts only in the epoch it names (PR-03).
     QuorumFetchEpoch,
     /// A fetch acknowledges flushed records only (CQ-02).

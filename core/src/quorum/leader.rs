@@ -46,6 +46,10 @@ pub(super) struct Progress {
     pub(super) end: Offset,
     /// When it fetched last.
     pub(super) fetched_at: Instant,
+    /// The same, without fetches that may be old.
+    followed_at: Instant,
+    /// Its first fetch after its last silence.
+    resumed_at: Option<Instant>,
     /// When it last asked for what the leader did not have yet.
     pub(super) caught_up_at: Option<Instant>,
 }
@@ -68,10 +72,17 @@ impl Leader {
         }
     }
 
-    fn note(&mut self, from: ReplicaKey, end: Offset, log_end: Offset, now: Instant) {
-        let caught_up_before = self.replicas.get(&from).and_then(|known| known.caught_up_at);
+    /// A fetch does not say when it left. Those that end a silence may have lain in a buffer while this process stood still, and
+    /// their sender may follow another leader by now. So only a later one shows that it still follows.
+    fn note(&mut self, from: ReplicaKey, end: Offset, log_end: Offset, now: Instant, silence: Duration) {
+        let known = self.replicas.get(&from);
+        let was_silent = known.map_or(self.since, |known| known.fetched_at) + silence <= now;
+        let resumed_at = was_silent.then_some(now).or_else(|| known?.resumed_at);
+        let is_fresh = guard!(LeaseOfFreshFetch, resumed_at.is_none_or(|at| at + silence / 4 <= now));
+        let followed_at = if is_fresh { now } else { known.map_or(self.since, |known| known.followed_at) };
+        let caught_up_before = known.and_then(|known| known.caught_up_at);
         let caught_up_at = if end >= log_end { Some(now) } else { caught_up_before };
-        self.replicas.insert(from, Progress { end, fetched_at: now, caught_up_at });
+        self.replicas.insert(from, Progress { end, fetched_at: now, followed_at, resumed_at, caught_up_at });
         if self.replicas.len() > REPLICAS_MAX {
             let silent = self.replicas.iter().min_by_key(|(_, known)| known.fetched_at).map(|(key, _)| *key);
             if let Some(silent) = silent {
@@ -109,12 +120,15 @@ impl Quorum {
 
     /// Since when no majority was heard; `None` if there is nobody to hear.
     pub(super) fn quorum_heard_at(&self) -> Option<Instant> {
+        self.majority_at(|known| known.fetched_at)
+    }
+
+    /// The latest time that a majority has reached.
+    fn majority_at(&self, time: fn(&Progress) -> Instant) -> Option<Instant> {
         let Role::Leader(state) = &self.role else { return None };
         let others = self.voters().keys().filter(|key| key.id != self.me.id);
         let mut heard: Vec<Instant> = others
-            .map(|key| {
-                state.replicas.get(&key).map_or(state.since, |known| known.fetched_at.max(state.since))
-            })
+            .map(|key| state.replicas.get(&key).map_or(state.since, |known| time(known).max(state.since)))
             .collect();
         heard.sort_unstable();
         // With the leader itself a majority is heard as long as this many others are.
@@ -125,9 +139,13 @@ impl Quorum {
     /// Whether it leads, and a majority followed it so lately that nobody else can have been elected: half the time after
     /// which they look for another. What a leader that is cut off says of brokers is nothing to rely on.
     pub fn is_followed(&self, now: Instant) -> bool {
-        let lately = self.config.fetch_timeout / 2;
+        let followed_at = self.majority_at(|known| known.followed_at);
         matches!(self.role, Role::Leader(_))
-            && guard!(LeaseOfFollowedLeader, self.quorum_heard_at().is_none_or(|heard| now < heard + lately))
+            && guard!(LeaseOfFollowedLeader, followed_at.is_none_or(|at| now < at + self.lately()))
+    }
+
+    fn lately(&self) -> Duration {
+        self.config.fetch_timeout / 2
     }
 
     pub(super) fn leader_deadline(&self) -> Option<Instant> {
@@ -192,9 +210,9 @@ impl Quorum {
                 self.reply_fetch(from, request, FetchOutcome::Diverging { epoch, end }, out);
             }
             Position::Matches => {
-                let (log_end, wait) = (self.log.end, self.config.fetch_wait_max);
+                let (log_end, wait, lately) = (self.log.end, self.config.fetch_wait_max, self.lately());
                 let Role::Leader(state) = &mut self.role else { return };
-                state.note(from, request.offset, log_end, now.mono);
+                state.note(from, request.offset, log_end, now.mono, lately);
                 state.parked.insert(from, Parked { request: request.clone(), until: now.mono + wait });
                 self.advance_high_watermark(now, out);
                 self.serve_parked(now, out);
