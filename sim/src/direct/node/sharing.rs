@@ -69,8 +69,8 @@ pub(crate) struct Begins {
     pub(crate) with: ShareBegin,
     /// How many partitions its topic had when the group began with it.
     partitions: Option<usize>,
-    /// Where it began by its setting, as far as that is known.
-    at: BTreeMap<TopicPartition, Offset>,
+    /// Where it began by its setting, as far as that is known. What the newest leader chose counts.
+    at: BTreeMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
 }
 
 impl Default for Begins {
@@ -83,7 +83,7 @@ impl Begins {
     /// From where on every record is the group's. Of a partition that came later that is the first.
     pub(crate) fn first_of(&self, id: TopicPartition) -> Offset {
         let is_later = self.partitions.is_some_and(|count| id.partition.0 as usize >= count);
-        self.at.get(&id).copied().filter(|_| !is_later).unwrap_or_default()
+        self.at.get(&id).map(|(_, at)| *at).filter(|_| !is_later).unwrap_or_default()
     }
 }
 
@@ -518,6 +518,8 @@ fn begin(
     let list =
         |timestamp| if timestamp == LATEST { led.latest(None).map(|(end, _)| end) } else { Ok(log_start) };
     let begins_at = share_begins_at(cell.config(), around.env.clock().wall, list)?;
-    around.env.truth.begins.at.insert(partition, begins_at);
+    let chosen = (around.leads(partition), begins_at);
+    let known = around.env.truth.begins.at.entry(partition).or_insert(chosen);
+    *known = chosen.max(*known);
     Ok((begins_at, log_start))
 }
