@@ -4,6 +4,7 @@ use super::transaction::Decision;
 use super::{Coordinator, Producer, Record};
 use crate::ids::{LeaderEpoch, Token, TopicPartition};
 use crate::time::Instant;
+use std::time::Duration;
 
 /// When a planned reply may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,7 @@ pub struct Plan<C: Coordinator> {
     pub(super) decisions: Vec<(Decision, Vec<TopicPartition>)>,
     pub(super) replies: Vec<PlannedReply<C::Reply>>,
     pub(super) timers: Vec<TimerChange<C::Timer>>,
+    pub(super) postponement: Option<Duration>,
     pub(super) events: Vec<C::Event>,
 }
 
@@ -55,6 +57,7 @@ impl<C: Coordinator> Default for Plan<C> {
             records: Vec::new(),
             replies: Vec::new(),
             timers: Vec::new(),
+            postponement: None,
             events: Vec::new(),
         }
     }
@@ -99,6 +102,11 @@ impl<C: Coordinator> Plan<C> {
     /// Forgets a deadline.
     pub fn cancel(&mut self, timer: C::Timer) {
         self.timers.push(TimerChange::Cancel(timer));
+    }
+
+    /// Moves all deadlines that were set before this plan.
+    pub const fn postpone(&mut self, by: Duration) {
+        self.postponement = Some(by);
     }
 
     /// Tells the operator.

@@ -328,6 +328,9 @@ impl<C: Coordinator> CoordinatorShard<C> {
         for event in plan.events {
             out.push(Effect::Event(event));
         }
+        if let Some(by) = plan.postponement {
+            active.timers.postpone(by);
+        }
         for change in plan.timers {
             match change {
                 TimerChange::Arm(timer, at) => active.timers.arm(timer, at),

@@ -4,6 +4,7 @@
 //! finds that it is early, and queues itself again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::time::Instant;
 
@@ -42,6 +43,10 @@ impl<T: Clone + Ord> Timers<T> {
         self.token_next += 1;
         self.armed.insert(timer.clone(), Armed { at, token, queued_at: at });
         self.queue.insert((at, token), timer);
+    }
+
+    pub(super) fn postpone(&mut self, by: Duration) {
+        self.armed.values_mut().for_each(|armed| armed.at = armed.at + by);
     }
 
     /// Forgets the deadline of a purpose, if it has one.

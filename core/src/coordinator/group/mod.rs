@@ -20,6 +20,7 @@ mod records;
 mod reply;
 pub mod share;
 mod state;
+mod testing;
 
 use highwater_protocol::{ErrorCode, Uuid};
 
@@ -361,6 +362,8 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ShareGroupDescribe(request) => turn.describe_share_groups(groups, token, request),
             GroupRequest::ShareMembers(group_id) => turn.count_share_members(groups, token, &group_id),
             GroupRequest::ShareCreate(group_id) => turn.create_share_group(groups, token, &group_id),
+            GroupRequest::Skip(time) => turn.skip(token, time),
+            GroupRequest::Expire(group_id, member_id) => turn.expire(groups, token, &group_id, &member_id),
         }
     }
 

@@ -66,4 +66,8 @@ questions! {
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsAnswer;
     /// Streams groups are described.
     StreamsDescribe(group_ids: Vec<String>) -> Described<DescribedStreamsGroup>;
+    /// A test is about to skip this time. Members keep real time, so it must not count against them.
+    Skip(time: std::time::Duration) -> ();
+    /// A test ends a member's session. Was it a member?
+    Expire(group_id: String, member_id: String) -> bool;
 }

@@ -64,7 +64,8 @@ impl Stage {
         loop {
             match self.ask(ConsumerHeartbeat(context.clone(), request.clone())) {
                 ConsumerAnswer::Match(pattern) => {
-                    context.matches = Some(Matches::find(pattern, &self.environment.image, |_| true).unwrap())
+                    context.matches =
+                        Some(Matches::find(pattern, &self.environment.image, |_| true).unwrap());
                 }
                 ConsumerAnswer::Response(answer) if answer.error_code.is_error() => {
                     return Err(answer.error_code);

@@ -314,6 +314,8 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
         | GroupReply::ConsumerDescribe(_)
+        | GroupReply::Skip(())
+        | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)
         | GroupReply::StreamsDescribe(_) => unreachable!("no script asks for it"),
         GroupReply::ShareHeartbeat(answer) => share_text::reply(answer),

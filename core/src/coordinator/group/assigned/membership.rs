@@ -231,7 +231,7 @@ impl Turn<'_> {
         self.dismiss(group, member_id, &format!("{what} {}", in_words(ms)));
     }
 
-    pub(super) fn dismiss(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
+    pub(in super::super) fn dismiss(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
         group.take(member_id);
         // The epoch first: no other member may get these partitions in the old one.
         self.change(group, member_id, cause);

@@ -113,6 +113,10 @@ impl AssignedGroup {
         self.members.is_empty()
     }
 
+    pub(super) fn has_member(&self, member_id: &str) -> bool {
+        self.members.contains_key(member_id)
+    }
+
     /// Kafka's name of the group's type.
     const fn type_name(&self) -> &'static str {
         match self.header.kind {

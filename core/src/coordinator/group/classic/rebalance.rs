@@ -177,7 +177,12 @@ impl Turn<'_> {
     }
 
     /// Takes a member out and goes on without it.
-    fn remove_and_rebalance(&mut self, group: &mut ClassicGroup, member_id: &str, cause: &str) {
+    pub(in super::super) fn remove_and_rebalance(
+        &mut self,
+        group: &mut ClassicGroup,
+        member_id: &str,
+        cause: &str,
+    ) {
         self.remove_member(group, member_id);
         match group.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {

@@ -186,7 +186,13 @@ impl Turn<'_> {
         }
     }
 
-    fn remove_share_member(&mut self, group_id: &str, group: &mut ShareGroup, member_id: &str, cause: &str) {
+    pub(in super::super) fn remove_share_member(
+        &mut self,
+        group_id: &str,
+        group: &mut ShareGroup,
+        member_id: &str,
+        cause: &str,
+    ) {
         group.members.remove(member_id);
         self.plan.append(records::share_member_tombstone(group_id, member_id));
         self.begin_share_epoch(group_id, group, member_id, cause);

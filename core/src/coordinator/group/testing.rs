@@ -1,0 +1,36 @@
+//! What the tests of services ask for. No request of a client leads here.
+
+use std::time::Duration;
+
+use super::audit::session;
+use super::{Group, GroupReply, GroupTimer, Groups, Turn};
+use crate::ids::Token;
+
+const CAUSE: &str = "was taken for dead, as after a long pause";
+
+impl Turn<'_> {
+    pub(super) fn skip(&mut self, token: Token, time: Duration) {
+        self.plan.postpone(time);
+        self.plan.arm(GroupTimer::OffsetExpiry, self.now.mono + time);
+        self.plan.reply_now(token, GroupReply::Skip(()));
+    }
+
+    pub(super) fn expire(&mut self, groups: &mut Groups, token: Token, group_id: &str, member_id: &str) {
+        let is_logged =
+            self.durable.shares.get(group_id).is_some_and(|it| it.members.contains_key(member_id));
+        match groups.any_mut(group_id) {
+            Some(Group::Classic(group)) if group.members.contains_key(member_id) => {
+                self.remove_and_rebalance(group, member_id, CAUSE);
+            }
+            Some(Group::Assigned(group)) if group.has_member(member_id) => {
+                self.dismiss(group, member_id, CAUSE);
+            }
+            Some(Group::Share(group)) if is_logged => {
+                self.remove_share_member(group_id, group, member_id, CAUSE);
+            }
+            _ => return self.plan.reply_now(token, GroupReply::Expire(false)),
+        }
+        self.plan.cancel(session(group_id, member_id));
+        self.plan.reply_now(token, GroupReply::Expire(true));
+    }
+}
