@@ -126,7 +126,7 @@ impl Node {
             clock: clock.clone(),
             workers,
             timers: Arc::new(Timers::new(clock.clone())),
-            control_timers: Arc::new(Timers::new(clock.clone())),
+            control_timers: Arc::new(Timers::new(clock.steady())),
             peers,
             flusher: Arc::new(Flusher::new(disk, data_dir.recovery_points().clone())),
             jobs: Arc::new(Jobs::new()),

@@ -365,13 +365,13 @@ impl ControllerCell {
 
     /// Whether this node leads the quorum and was followed so lately that nobody else can lead it.
     pub fn is_followed(&self) -> bool {
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         self.cell.lock().is_ok_and(|state| state.cell.quorum().is_followed(now))
     }
 
     /// For how long this node cannot know of new metadata, see [`Quorum::silence`].
     pub fn silence(&self) -> Duration {
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().silence(now))
     }
 
@@ -382,7 +382,7 @@ impl ControllerCell {
 
     /// The quorum as this node sees it.
     pub fn status(&self) -> Option<QuorumStatus> {
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         self.cell.lock().ok().map(|state| state.cell.quorum().describe(now))
     }
 
@@ -502,7 +502,7 @@ impl ControllerCell {
 
     /// One step under the lock, and what follows from it.
     fn with(&self, step: impl FnOnce(&mut State, Now) -> After) {
-        let now = self.shell.clock.now();
+        let now = self.shell.control_clock().now();
         let mut state = match self.cell.lock() {
             Ok(state) => state,
             Err(broken) => return self.halt(&broken.to_string()),
@@ -612,7 +612,7 @@ impl ControllerCell {
             let Some(cell) = me.upgrade() else { return };
             let Some(place) = cell.place() else { return };
             let Taking { id, image, voters } = taking;
-            let now = cell.shell.clock.now().wall;
+            let now = cell.shell.control_clock().now().wall;
             let written = snapshot::write(&*place.disk, &place.log_dir, id, &image, &voters, now);
             if written.is_ok() {
                 tracing::info!(end = id.end.0, epoch = id.epoch.0, "a snapshot of the metadata was taken");
@@ -630,7 +630,7 @@ impl ControllerCell {
                 return tracing::error!(%error, "the metadata log's beginning was not stored; its old files stay");
             }
             let Ok(mut state) = cell.cell.lock() else { return };
-            state.remove_doomed(cell.shell.clock.now());
+            state.remove_doomed(cell.shell.control_clock().now());
             let (start, place) = (state.cell.quorum().log_start(), state.files.place.clone());
             drop(state);
             if let Err(error) = snapshot::remove_below(&*place.disk, &place.log_dir, start) {

@@ -98,6 +98,11 @@ pub struct Shell {
 }
 
 impl Shell {
+    /// The clock of quorum, heartbeats and registration.
+    pub(crate) fn control_clock(&self) -> &Clock {
+        self.control_timers.clock()
+    }
+
     /// Whether to write a line in the log about what clients ask for in vain, again and again; with how many were not written.
     pub(crate) fn notice_is_due(&self, subject: String) -> Option<u64> {
         let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);

@@ -76,7 +76,7 @@ impl Desk {
         }
         let limits = session_limits(&self.view.broker_config());
         let silent = self.controller.silent_predecessor();
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         let Ok(mut seat) = self.cell.lock() else { return };
         if sits == seat.is_taken() {
             return;
@@ -138,7 +138,7 @@ impl Desk {
     }
 
     fn answer(&self, asker: Asker) {
-        let (now, image) = (self.shell.clock.mono(), self.view.image());
+        let (now, image) = (self.shell.control_clock().mono(), self.view.image());
         let is_alive = self.with_seat(|seat| asker.note(now, seat.sessions(), &image)).unwrap_or(false);
         let (me, asking) = (self.me.clone(), asker.clone());
         self.controller.submit(
@@ -153,7 +153,7 @@ impl Desk {
 
     fn reply(&self, asker: &Asker, outcome: Result<Outcome, NotController>) {
         let (now, is_followed, image) =
-            (self.shell.clock.mono(), self.controller.is_followed(), self.view.image());
+            (self.shell.control_clock().mono(), self.controller.is_followed(), self.view.image());
         let reply = self.with_seat(|seat| asker.reply(now, seat.sessions(), (&image, is_followed), outcome));
         let Some(reply) = reply else { return };
         let broker = asker.from.0;
@@ -262,7 +262,7 @@ impl FrameHandler for Desk {
 
 impl LinkWatcher for Desk {
     fn link(&self, peer: BrokerId, link: LinkEvent) {
-        let (now, image) = (self.shell.clock.mono(), self.view.image());
+        let (now, image) = (self.shell.control_clock().mono(), self.view.image());
         self.with_seat(|seat| {
             seat.sessions().note_registrations(&image);
             seat.link(now, peer, link);
@@ -272,7 +272,7 @@ impl LinkWatcher for Desk {
 
 impl Timed for Desk {
     fn due(&self, at: Instant) {
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         if let Ok(mut seat) = self.cell.lock() {
             seat.due(at);
         }

@@ -134,7 +134,7 @@ impl Membership {
 
     /// Whether nobody can have been elected in this broker's place because it was silent.
     pub fn holds_lease(&self) -> bool {
-        let now = self.shell.clock.mono();
+        let now = self.shell.control_clock().mono();
         self.cell.lock().is_ok_and(|state| state.machine.holds_lease(now))
     }
 
@@ -222,7 +222,7 @@ impl Membership {
         let mut standing = self.subscribe();
         self.drive(|_| true, Input::Shutdown);
         let is_over = |standing: &Standing| matches!(standing, Standing::Stopped | Standing::Unregistered);
-        let clock = &self.shell.clock;
+        let clock = self.shell.control_clock();
         let left = clock.before(Some(clock.mono() + limit), standing.wait_for(is_over)).await.is_some();
         if !left {
             tracing::warn!(
@@ -237,7 +237,7 @@ impl Membership {
         if !self.is_member {
             return;
         }
-        let now = self.shell.clock.now();
+        let now = self.shell.control_clock().now();
         let Ok(mut held) = self.cell.lock() else { return };
         let state = &mut *held;
         if !wants(state) {
@@ -346,7 +346,7 @@ impl IsrChannel for Membership {
 
 impl Timed for Membership {
     fn due(&self, at: Instant) {
-        let now = self.shell.clock.now();
+        let now = self.shell.control_clock().now();
         let Ok(mut held) = self.cell.lock() else { return };
         let state = &mut *held;
         state.alarm.fired(at);

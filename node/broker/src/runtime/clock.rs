@@ -16,6 +16,7 @@ pub struct Clock {
     start: tokio::time::Instant,
     /// What advances this clock, and how far that had gone at the start. The real clock has none.
     forward: Option<(FastForward, Duration)>,
+    is_steady: bool,
 }
 
 /// Advances the clocks that it has made, all by the same time. Between two skips they run as the machine's clock does.
@@ -50,7 +51,12 @@ impl FastForward {
 impl Clock {
     /// The machine's clock. Its monotonic side starts now.
     pub fn start() -> Self {
-        Self { start: tokio::time::Instant::now(), forward: None }
+        Self { start: tokio::time::Instant::now(), forward: None, is_steady: false }
+    }
+
+    /// A clock of which only the wall clock skips. Nodes watch each other by it, so that a skip fences nobody.
+    pub(crate) fn steady(&self) -> Self {
+        Self { is_steady: true, ..self.clone() }
     }
 
     /// The machine's instant at which this clock started.
@@ -60,7 +66,10 @@ impl Clock {
 
     /// The time that this clock has skipped since it started.
     pub fn skipped(&self) -> Duration {
-        self.forward.as_ref().map_or(Duration::ZERO, |(forward, before)| forward.skipped() - *before)
+        self.forward
+            .as_ref()
+            .filter(|_| !self.is_steady)
+            .map_or(Duration::ZERO, |(forward, before)| forward.skipped() - *before)
     }
 
     /// Both clocks at this moment.

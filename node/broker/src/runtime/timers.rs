@@ -73,6 +73,11 @@ impl Timers {
         Self { clock, heap: Mutex::default(), earlier: Notify::new() }
     }
 
+    /// The clock of these deadlines.
+    pub(crate) const fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
     /// Calls `owner.due(at)` when `at` has passed, if the owner is still there.
     pub fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
         let mut heap = self.lock();
