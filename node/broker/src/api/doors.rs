@@ -238,6 +238,12 @@ impl Access {
         self.node.uuid()
     }
 
+    /// Whether it has been without a controller for longer than an election takes.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let session_ms = self.broker_config().broker_session_timeout_ms.unsigned_abs();
+        self.node.controller().silence().as_millis() > 3 * u128::from(session_ms)
+    }
+
     pub(super) fn holds_lease(&self) -> bool {
         self.node.membership().holds_lease()
     }

@@ -199,6 +199,8 @@ fn readable_partition_of(broker: &Access, group_id: &str) -> Result<Arc<Partitio
     let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.here()?;
     match may_tell_offsets(broker.holds_lease()) {
         true => Ok(partition),
+        // After NOT_COORDINATOR librdkafka reads nothing until its next rebalance. An election of the controller must not cause that.
+        false if !broker.is_cut_off() => Err(ErrorCode::CoordinatorLoadInProgress),
         false => Err(ErrorCode::NotCoordinator),
     }
 }
