@@ -12,3 +12,4 @@ mod oracles_bite;
 mod peer_net;
 mod peers;
 mod replicas_bite;
+mod services;

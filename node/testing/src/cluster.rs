@@ -1,0 +1,111 @@
+//! A test cluster on real threads and ports, for tests with and without a runtime.
+
+use crate::nodes::host::Host;
+use crate::runner::Line;
+use crate::{Error, Options, Timeline, World, lock};
+use std::net::Ipv4Addr;
+use std::sync::Mutex;
+use std::time::Duration;
+use std::{fmt, thread};
+
+/// A cluster in the test's own process, which ends when this is dropped. If the test panics, its timeline is saved.
+///
+/// It has the methods of [`World`]; those that wait block here.
+pub struct Cluster {
+    world: World,
+    proxies: Host,
+    runner: Option<Line>,
+    failed_test: Mutex<Option<String>>,
+}
+
+impl Cluster {
+    /// One node, without troubles.
+    pub fn start() -> Result<Self, Error> {
+        Self::start_with(Options::default())
+    }
+
+    /// Under `highwater test` the cluster takes that run's troubles, and at least its number of nodes.
+    pub fn start_with(mut options: Options) -> Result<Self, Error> {
+        let runner = Line::open(&mut options)?;
+        let proxies = Host::start("hw-proxies".to_owned())?;
+        let world = proxies.wait_for(World::start(options, Ipv4Addr::LOCALHOST.into()))?;
+        Ok(Self { world, proxies, runner, failed_test: Mutex::default() })
+    }
+
+    /// See [`World::create_topic`].
+    pub fn create_topic(&self, name: &str, partitions: i32) -> Result<(), Error> {
+        self.create_topic_with(name, partitions, &[])
+    }
+
+    /// See [`World::create_topic_with`].
+    pub fn create_topic_with(
+        &self,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        self.proxies.wait_for(self.world.create_topic_with(name, partitions, settings))
+    }
+
+    /// See [`World::leader`].
+    pub fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
+        let (world, topic) = (self.world.clone(), topic.to_owned());
+        self.proxies.wait_for(async move { world.leader(&topic, partition).await })
+    }
+
+    /// See [`World::restart`].
+    pub fn restart(&self, node: i32) -> Result<(), Error> {
+        let world = self.world.clone();
+        self.proxies.wait_for(async move { world.restart(node).await })
+    }
+
+    /// See [`World::heal`].
+    pub fn heal(&self, node: i32) -> Result<(), Error> {
+        let world = self.world.clone();
+        self.proxies.wait_for(async move { world.heal(node).await })
+    }
+
+    /// See [`World::expire_member`].
+    pub fn expire_member(&self, group: &str, member: &str) -> Result<(), Error> {
+        let (world, group, member) = (self.world.clone(), group.to_owned(), member.to_owned());
+        self.proxies.wait_for(async move { world.expire_member(&group, &member).await })
+    }
+
+    /// See [`World::advance`].
+    pub fn advance(&self, by: Duration) -> Result<(), Error> {
+        let world = self.world.clone();
+        self.proxies.wait_for(async move { world.advance(by).await })
+    }
+
+    /// Saves the timeline of a test that has failed, and returns what to print. Under `highwater test` the runner does both.
+    pub fn report_failure(&self, test: &str) -> String {
+        *lock(&self.failed_test) = Some(test.to_owned());
+        if self.runner.is_some() { String::new() } else { self.timeline().report(test) }
+    }
+}
+
+impl std::ops::Deref for Cluster {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Cluster").field(&self.bootstrap()).finish()
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("{}", self.report_failure(thread::current().name().unwrap_or("test")));
+        }
+        if let Some(runner) = self.runner.take() {
+            runner.send(&Timeline { failed_test: lock(&self.failed_test).take(), ..self.timeline() });
+        }
+        self.world.stop();
+    }
+}

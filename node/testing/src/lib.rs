@@ -1,0 +1,70 @@
+//! Kafka-compatible clusters inside your tests, with failures that can be repeated.
+//!
+//! ```
+//! use highwater_test::{Cluster, Request};
+//!
+//! let kafka = Cluster::start()?;
+//! kafka.create_topic("orders", 3)?;
+//! kafka.fail_next(Request::OffsetCommit, 3);
+//! println!("point any Kafka client at {}", kafka.bootstrap());
+//! # Ok::<(), highwater_test::Error>(())
+//! ```
+//!
+//! The nodes are production brokers whose disks and network lie in memory. Clients reach each through a proxy, which
+//! causes the [`Trouble`]s and writes the [`Timeline`].
+//!
+//! Under `--cfg madsim`, `simulate` takes the place of `Cluster`: then clients, time and network follow from a seed, too.
+
+#![forbid(unsafe_code)]
+
+#[cfg(not(madsim))]
+mod cluster;
+mod nodes;
+mod options;
+mod proxy;
+#[cfg(not(madsim))]
+mod runner;
+#[cfg(madsim)]
+mod simulation;
+#[cfg(feature = "proptest")]
+pub mod strategy;
+pub mod timeline;
+mod trouble;
+mod world;
+
+#[cfg(not(madsim))]
+pub use cluster::Cluster;
+pub use options::Options;
+#[cfg(not(madsim))]
+pub use runner::Runner;
+#[cfg(madsim)]
+pub use simulation::{simulate, simulate_with};
+pub use timeline::Timeline;
+pub use trouble::{Effect, Request, Trouble};
+pub use world::World;
+
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Why a cluster did not do what the test asked for, in a sentence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error(String);
+
+impl Error {
+    fn new(why: impl fmt::Display) -> Self {
+        Self(why.to_string())
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// A test that panics still needs its timeline.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,175 @@
+//! A node's disk and store, in memory. A test that is killed leaves no file, and none waits for a device.
+
+use crate::lock;
+use bytes::Bytes;
+use highwater_broker::storage::disk::{
+    DirEntry, DirLock, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted,
+};
+use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+const SIZE: u64 = 1 << 40;
+
+/// A directory has no file. Paths sort by components, so a directory's contents follow it.
+type Names = BTreeMap<PathBuf, Option<Arc<File>>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    names: Mutex<Names>,
+    store: Mutex<BTreeMap<Vec<u8>, Bytes>>,
+}
+
+#[derive(Debug, Default)]
+struct File(Mutex<Vec<u8>>);
+
+/// A node starts only after its last life has ended.
+#[derive(Debug)]
+struct Uncontested;
+
+impl DirLock for Uncontested {}
+
+/// The path and all below it.
+fn tree<'a>(names: &'a Names, root: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Option<Arc<File>>)> {
+    names.range(root.to_owned()..).take_while(move |(path, _)| path.starts_with(root))
+}
+
+fn need_dir(names: &Names, path: &Path) -> io::Result<()> {
+    let is_dir = path.parent().is_none() || names.get(path).is_some_and(Option::is_none);
+    if is_dir { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
+}
+
+fn create(names: &mut Names, path: &Path, file: Option<Arc<File>>) -> io::Result<()> {
+    let parent = path.parent().filter(|_| !names.contains_key(path));
+    need_dir(names, parent.ok_or(ErrorKind::AlreadyExists)?)?;
+    names.insert(path.to_owned(), file);
+    Ok(())
+}
+
+impl Disk for Memory {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let mut names = lock(&self.names);
+        match (names.get(path).cloned().flatten(), mode) {
+            (Some(file), OpenMode::Read | OpenMode::Write) => Ok(file),
+            (None, OpenMode::Read | OpenMode::Write) => Err(ErrorKind::NotFound.into()),
+            (Some(file), OpenMode::CreateEmpty) => file.truncate(0).map(|()| file as _),
+            (_, OpenMode::CreateNew | OpenMode::CreateEmpty) => {
+                let file = Arc::<File>::default();
+                create(&mut names, path, Some(file.clone())).map(|()| file as _)
+            }
+        }
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut names = lock(&self.names);
+        let moved: Vec<_> = tree(&names, from).map(|(path, _)| path.clone()).collect();
+        moved.first().ok_or(ErrorKind::NotFound)?;
+        if tree(&names, to).nth(1).is_some() {
+            return Err(ErrorKind::DirectoryNotEmpty.into());
+        }
+        for path in moved {
+            let file = names.remove(&path).flatten();
+            names.insert(to.iter().chain(path.iter().skip(from.iter().count())).collect(), file);
+        }
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        lock(&self.names).remove(path).map(drop).ok_or_else(|| ErrorKind::NotFound.into())
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        create(&mut lock(&self.names), path, None)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        if self.list(path)?.is_empty() { self.remove(path) } else { Err(ErrorKind::DirectoryNotEmpty.into()) }
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        let names = lock(&self.names);
+        need_dir(&names, dir)?;
+        let entries =
+            tree(&names, dir).filter(|(path, _)| path.parent() == Some(dir)).filter_map(|(path, file)| {
+                let (kind, len) = file
+                    .as_ref()
+                    .map_or((EntryKind::Dir, 0), |it| (EntryKind::File, lock(&it.0).len() as u64));
+                Some(DirEntry { name: path.file_name()?.to_str()?.to_owned(), kind, len, allocated: len })
+            });
+        Ok(entries.collect())
+    }
+
+    fn sync_dir(&self, _dir: &Path) -> Submitted<()> {
+        Submitted::Done(Ok(()))
+    }
+
+    fn space(&self, _path: &Path) -> io::Result<Space> {
+        Ok(Space { total: SIZE, available: SIZE })
+    }
+
+    fn lock(&self, _path: &Path) -> io::Result<Box<dyn DirLock>> {
+        Ok(Box::new(Uncontested))
+    }
+
+    fn page_cache_id(&self) -> io::Result<String> {
+        Ok("memory".to_owned())
+    }
+}
+
+impl DiskFile for File {
+    fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
+        let mut bytes = lock(&self.0);
+        let mut cursor = io::Cursor::new(&mut *bytes);
+        cursor.set_position(position);
+        Submitted::Done(parts.iter().try_for_each(|part| io::Write::write_all(&mut cursor, part)))
+    }
+
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        io::Read::read(&mut lock(&self.0).get(position as usize..).unwrap_or_default(), buf)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(lock(&self.0).len() as u64)
+    }
+
+    fn sync(&self) -> Submitted<()> {
+        Submitted::Done(Ok(()))
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        lock(&self.0).resize(len as usize, 0);
+        Ok(())
+    }
+
+    /// This disk is never full.
+    fn preallocate(&self, _from: u64, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MetaStore for Memory {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
+        Ok(lock(&self.store).get(key).cloned())
+    }
+
+    fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError> {
+        let mut store = lock(&self.store);
+        for (key, value) in puts.iter().cloned() {
+            store.remove(&key);
+            store.extend(value.map(|value| (key, value.into())));
+        }
+        Ok(())
+    }
+
+    fn flush(&self) -> Result<(), MetaStoreError> {
+        Ok(())
+    }
+
+    fn scan(&self, prefix: &[u8], count_max: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError> {
+        let store = lock(&self.store);
+        let found = store.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
+        Ok(found.take(count_max).map(|(key, value)| (key.clone().into(), value.clone())).collect())
+    }
+}

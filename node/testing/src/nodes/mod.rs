@@ -1,0 +1,137 @@
+//! The production broker on a machine that is made of memory.
+
+pub(crate) mod host;
+mod memory;
+pub(crate) mod network;
+mod running;
+
+pub(crate) use running::Running;
+
+use crate::{Error, lock};
+use highwater_broker::broker::Broker;
+use highwater_broker::controller::InitialController;
+use highwater_broker::node::{NodeSetup, Platform};
+use highwater_broker::runtime::Runtime;
+use highwater_broker::runtime::background::Workers;
+use highwater_broker::runtime::clock::{Clock, FastForward};
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::Endpoint;
+use highwater_core::random::SplitMix64;
+use highwater_core::transport::PeerAddress;
+use host::{Host, run_on};
+use memory::Memory;
+use network::{Network, PeerDial, Port};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const LISTENER: &str = "PLAINTEXT";
+/// Tools that see the quorum's addresses must not find a real machine there (RFC 2606).
+const PEER_HOST: &str = "memory.invalid";
+
+/// What outlives a node.
+pub(crate) struct Machine {
+    pub(crate) id: i32,
+    /// Of its proxy.
+    pub(crate) address: SocketAddr,
+    setup: NodeSetup,
+    network: Arc<Network>,
+    memory: Arc<Memory>,
+    time: FastForward,
+    random: Mutex<SplitMix64>,
+    life: Mutex<Option<(Host, Broker)>>,
+    starting: tokio::sync::Mutex<()>,
+}
+
+impl Machine {
+    pub(crate) fn new(
+        id: i32,
+        nodes: i32,
+        address: SocketAddr,
+        fixed: ConfigMap,
+        network: Arc<Network>,
+    ) -> Self {
+        let voter = |id| InitialController {
+            id: BrokerId(id),
+            host: PEER_HOST.into(),
+            port: id as u16,
+            directory_id: None,
+        };
+        let setup = NodeSetup {
+            node_id: BrokerId(id),
+            roles: Default::default(),
+            data_dir: "/data".into(),
+            cluster_id: None,
+            initial_controllers: (1..=nodes).map(voter).collect(),
+            bootstrap_servers: Vec::new(),
+            fixed,
+            endpoints: vec![Endpoint {
+                listener: LISTENER.into(),
+                host: address.ip().to_string(),
+                port: address.port(),
+            }],
+            peer_address: Some(PeerAddress { host: PEER_HOST.into(), port: id as u16 }),
+            open_files_max: 1 << 14,
+            connections_max: usize::MAX,
+            seed: [0; 32],
+        };
+        // Two clusters of one test need different ids. In the simulator both parts follow from the seed.
+        let random = Mutex::new(SplitMix64::new((Clock::wall().0 as u64) << 16 | u64::from(address.port())));
+        let (memory, time, life, starting) = Default::default();
+        Self { id, address, setup, network, memory, time, random, life, starting }
+    }
+
+    /// Starts the node. Returns false if it runs already.
+    pub(crate) async fn start(&self) -> Result<bool, Error> {
+        let _alone = self.starting.lock().await;
+        if self.running().is_some() {
+            return Ok(false);
+        }
+        let seed = std::array::from_fn(|_| lock(&self.random).next_u64() as u8);
+        let setup = NodeSetup { seed, ..self.setup.clone() };
+        let (id, network, memory, time) =
+            (self.id, self.network.clone(), self.memory.clone(), self.time.clone());
+        let host = Host::start(format!("hw-node-{id}"))?;
+        let starting = run_on(&host.spawner, async move {
+            let platform = Platform {
+                disk: memory.clone(),
+                open_meta_store: Box::new(|_| Ok(memory)),
+                open_peers: highwater_broker::peers::over(
+                    PeerDial(network.clone(), id),
+                    network.listen(Port::Peers(id)),
+                ),
+                move_door: None,
+                control: tokio::runtime::Handle::current(),
+            };
+            let listeners = vec![(LISTENER.to_owned(), network.listen(Port::Clients(id)))];
+            let runtime = Runtime { clock: time.clock(), workers: Workers::Tasks };
+            Broker::start_on(runtime, setup, platform, listeners).map_err(|error| error.to_string())
+        });
+        let broker = starting.await.unwrap_or_else(|| Err("it has panicked".to_owned()));
+        let broker = broker.map_err(|why| Error(format!("node {id} does not start: {why}")))?;
+        *lock(&self.life) = Some((host, broker));
+        Ok(true)
+    }
+
+    /// Returns false if the node is dead already.
+    pub(crate) fn kill(&self) -> bool {
+        lock(&self.life).take().is_some()
+    }
+
+    pub(crate) fn running(&self) -> Option<Running> {
+        let life = lock(&self.life);
+        life.as_ref()
+            .map(|(host, broker)| Running { node: broker.node().clone(), host: host.spawner.clone() })
+    }
+
+    pub(crate) async fn advance(&self, by: Duration) {
+        let has_skipped = match self.running() {
+            Some(running) => running.skip(self.time.clone(), by).await.is_some(),
+            None => false,
+        };
+        if !has_skipped {
+            self.time.advance(by);
+        }
+    }
+}

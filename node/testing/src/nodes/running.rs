@@ -1,0 +1,103 @@
+//! What a test asks of a running node, past the protocol.
+
+use super::host::{Spawner, run_on};
+use highwater_broker::node::Node;
+use highwater_broker::runtime::clock::FastForward;
+use highwater_core::coordinator::group::questions::{DescribeGroups, Expire, Skip};
+use highwater_core::coordinator::{Question, partition_for};
+use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
+use highwater_protocol::messages::{DescribeGroupsRequest, DescribedRebalance};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// A description waits until it is committed. Clients must not wait long for the timeline's sake.
+const DESCRIPTION_MAX: Duration = Duration::from_millis(200);
+/// Longer than a worker's way to its next turn.
+const WORKERS_TURN: Duration = Duration::from_millis(30);
+
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) node: Arc<Node>,
+    pub(super) host: Spawner,
+}
+
+impl Running {
+    /// Whether this node's metadata have that life of the other one as a broker that serves, with all its replicas in sync.
+    pub(crate) fn counts_on(&self, other: &Self) -> bool {
+        let (image, id) = (self.node.image(), other.node.id());
+        let is_active =
+            image.broker(id).is_some_and(|it| it.is_active() && it.epoch == other.node.view().broker_epoch());
+        let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
+        is_active
+            && partitions.all(|it| it.isr.contains(&id) || !it.replicas.contains(&id) || it.leader.is_none())
+    }
+
+    /// The leader of a partition. The outer `None` means that there is no such partition.
+    pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<Option<BrokerId>> {
+        Some(self.node.image().topic(topic)?.partitions.get(&PartitionIndex(partition))?.leader)
+    }
+
+    /// All in one step of the node's only thread: no heartbeat sets a deadline between the warning and the skip.
+    pub(super) async fn skip(self, time: FastForward, by: Duration) -> Option<()> {
+        run_on(&self.host, async move {
+            let partitions = self.node.registry().all();
+            for coordinator in partitions.iter().filter(|it| &**it.topic() == OFFSETS_TOPIC) {
+                coordinator.ask(Skip(by), drop);
+            }
+            time.advance(by);
+            for partition in partitions {
+                // A broken partition deletes nothing.
+                let _ = partition.retain(self.node.clock().timestamp());
+            }
+        })
+        .await
+    }
+
+    /// Gives timers and workers their turn.
+    pub(crate) async fn catch_up(&self) {
+        run_on(&self.host, async {
+            // Twice: a thread that was held up sees the first wait end before the workers have begun theirs.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::time::sleep(WORKERS_TURN).await;
+        })
+        .await;
+    }
+
+    /// Whether the member was one, and this node its coordinator.
+    pub(crate) async fn expire(&self, group: &str, member: &str) -> bool {
+        self.ask(group, Expire(group.to_owned(), member.to_owned())).await == Some(true)
+    }
+
+    pub(crate) async fn rebalances(&self, group: &str) -> Vec<DescribedRebalance> {
+        let request = DescribeGroupsRequest {
+            groups: vec![group.to_owned()],
+            include_rebalances: true,
+            ..Default::default()
+        };
+        let answer = tokio::time::timeout(DESCRIPTION_MAX, self.ask(group, DescribeGroups(6, request))).await;
+        answer
+            .into_iter()
+            .flatten()
+            .flat_map(|answer| answer.groups)
+            .flat_map(|group| group.rebalances)
+            .collect()
+    }
+
+    async fn ask<Q: Question<Answer: Send> + Send + 'static>(
+        &self,
+        group: &str,
+        question: Q,
+    ) -> Option<Q::Answer> {
+        let topic = self.node.image().topic(OFFSETS_TOPIC)?.clone();
+        let partition = partition_for(group, topic.partition_count());
+        let coordinator = self.node.registry().get(TopicPartition { topic_id: topic.id, partition })?;
+        run_on(&self.host, async move {
+            let (tell, answer) = oneshot::channel();
+            coordinator.ask(question, |answer| drop(tell.send(answer)));
+            answer.await.ok()
+        })
+        .await?
+    }
+}

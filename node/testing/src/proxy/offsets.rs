@@ -1,0 +1,120 @@
+//! Requests about committed offsets and transactions.
+
+use super::watched::{Context, Outcome, Watched};
+use crate::Request;
+use crate::timeline::Fact;
+use highwater_protocol::{ErrorCode, messages as wire};
+
+/// The two kinds of commit differ in their types only.
+macro_rules! commit {
+    ($kind:ident, $request:ident, $topic:ident, $partition:ident) => {
+        impl Watched for wire::$request {
+            const KIND: Request = Request::$kind;
+
+            fn member(&self) -> Option<(&str, &str)> {
+                Some((&self.group_id, &self.member_id))
+            }
+
+            fn refusal(&self, error_code: ErrorCode) -> Self::Response {
+                let refused = |partition_index| wire::$partition { partition_index, error_code };
+                let topics = self.topics.iter().map(|topic| wire::$topic {
+                    name: topic.name.clone(),
+                    topic_id: topic.topic_id,
+                    partitions: topic.partitions.iter().map(|it| refused(it.partition_index)).collect(),
+                });
+                Self::Response { topics: topics.collect(), throttle_time_ms: 0 }
+            }
+
+            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
+                let (mut outcome, mut offsets) = (Outcome::default(), std::collections::BTreeMap::new());
+                for topic in &self.topics {
+                    for it in &topic.partitions {
+                        let place = context.place(&topic.name, topic.topic_id, it.partition_index);
+                        offsets.insert(place, it.committed_offset);
+                    }
+                }
+                for topic in &answer.topics {
+                    for it in &topic.partitions {
+                        let place = context.place(&topic.name, topic.topic_id, it.partition_index);
+                        let (next, is_stored) = (offsets.remove(&place), !it.error_code.is_error());
+                        outcome
+                            .add(it.error_code, next.map(|next| Fact::Committed { place, next, is_stored }));
+                    }
+                }
+                outcome
+            }
+        }
+    };
+}
+
+commit!(OffsetCommit, OffsetCommitRequest, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
+commit!(
+    TxnOffsetCommit,
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitResponseTopic,
+    TxnOffsetCommitResponsePartition
+);
+
+impl Watched for wire::OffsetFetchRequest {
+    const KIND: Request = Request::OffsetFetch;
+
+    fn member(&self) -> Option<(&str, &str)> {
+        Some((self.groups.first().map_or(&self.group_id, |group| &group.group_id), ""))
+    }
+
+    fn refusal(&self, error_code: ErrorCode) -> Self::Response {
+        // Version 1 has no error but those of partitions.
+        let partition = |index: &i32| wire::OffsetFetchResponsePartition {
+            partition_index: *index,
+            committed_offset: -1,
+            error_code,
+            ..Default::default()
+        };
+        let topics = self.topics.iter().flatten().map(|topic| wire::OffsetFetchResponseTopic {
+            name: topic.name.clone(),
+            partitions: topic.partition_indexes.iter().map(partition).collect(),
+        });
+        let groups = self.groups.iter().map(|it| wire::OffsetFetchResponseGroup {
+            group_id: it.group_id.clone(),
+            topics: Vec::new(),
+            error_code,
+        });
+        wire::OffsetFetchResponse {
+            throttle_time_ms: 0,
+            topics: topics.collect(),
+            error_code,
+            groups: groups.collect(),
+        }
+    }
+
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
+        Outcome::of(answer.groups.first().map_or(answer.error_code, |group| group.error_code), None)
+    }
+}
+
+impl Watched for wire::InitProducerIdRequest {
+    const KIND: Request = Request::InitProducerId;
+
+    fn refusal(&self, error_code: ErrorCode) -> Self::Response {
+        wire::InitProducerIdResponse { error_code, ..Default::default() }
+    }
+
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
+        Outcome::of(answer.error_code, [Fact::Began { is_stored: !answer.error_code.is_error() }])
+    }
+}
+
+impl Watched for wire::EndTxnRequest {
+    const KIND: Request = Request::EndTxn;
+
+    fn refusal(&self, error_code: ErrorCode) -> Self::Response {
+        wire::EndTxnResponse { error_code, ..Default::default() }
+    }
+
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
+        Outcome::of(
+            answer.error_code,
+            [Fact::Ended { commits: self.committed, is_stored: !answer.error_code.is_error() }],
+        )
+    }
+}

@@ -1,0 +1,46 @@
+//! A test cluster and its clients in madsim, where a seed decides everything and waiting takes no time.
+
+use crate::{Options, World};
+use madsim::runtime::Runtime;
+use std::net::{IpAddr, Ipv4Addr};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+const BROKERS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+/// In simulated time, without what `advance` skips.
+const TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// Runs a test against three nodes, with the troubles of the seed. The same seed gives the same run.
+///
+/// If the test panics, or takes more than a simulated hour, its timeline is saved and the panic goes on.
+pub fn simulate<F>(seed: u64, test: impl FnOnce(World) -> F) -> F::Output
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    simulate_with(seed, Options { nodes: 3, seed: Some(seed), ..Options::default() }, test)
+}
+
+/// As [`simulate`], with the troubles of the options. `seed` decides time and network.
+pub fn simulate_with<F>(seed: u64, options: Options, test: impl FnOnce(World) -> F) -> F::Output
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
+    runtime.set_time_limit(TIME_MAX);
+    let [brokers, clients] = [BROKERS, CLIENTS].map(|ip| runtime.create_node().ip(ip).build());
+    let started = runtime.block_on(brokers.spawn(World::start(options, BROKERS)));
+    let world = started.expect("nothing kills the proxies").unwrap_or_else(|error| panic!("{error}"));
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        runtime.block_on(async {
+            let outcome = clients.spawn(test(world.clone())).await.expect("nothing kills the clients");
+            world.stop();
+            outcome
+        })
+    }));
+    outcome.unwrap_or_else(|panic| {
+        let report = world.timeline().report(std::thread::current().name().unwrap_or("test"));
+        eprintln!("Seed {seed} fails.\n{report}");
+        resume_unwind(panic)
+    })
+}

@@ -1,0 +1,170 @@
+//! What happened in a test cluster: its steps, each record's way, and what follows from them.
+
+mod fact;
+mod findings;
+mod html;
+mod journal;
+mod ways;
+
+pub(crate) use fact::{Excerpt, Fact, Place, Stored, Write};
+pub(crate) use journal::{Journal, RECORDS_MAX};
+
+use crate::{Error, Request, Trouble};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::path::Path;
+
+const TEXT_CHARS_MAX: usize = 600;
+const FILE_NAME_CHARS_MAX: usize = 150;
+
+/// What happened in a test cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// The test that has failed with this cluster.
+    pub failed_test: Option<String>,
+    /// The troubles of the seed or the options that happened.
+    pub troubles: Vec<Trouble>,
+    /// What the steps prove, the gravest first.
+    pub findings: Vec<Finding>,
+    /// Without heartbeats and fetches that brought nothing new.
+    pub steps: Vec<Step>,
+    /// Each record that a client is known to have stored.
+    pub records: Vec<Way>,
+    /// How many steps came after the timeline was full.
+    pub steps_left_out: u64,
+}
+
+/// Something that went wrong for a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// What the broker has seen.
+    pub text: String,
+    /// The mistake that usually causes it. The broker cannot see the code, so this is a guess.
+    pub hint: String,
+    /// The steps that show it.
+    pub steps: Vec<usize>,
+}
+
+/// Who takes a step.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", tag = "kind", content = "name")]
+pub enum Lane {
+    /// The test's own commands.
+    Test,
+    /// All clients with this `client.id`.
+    Client(String),
+    /// A group.
+    Group(String),
+    /// A node.
+    Node(i32),
+}
+
+/// A request, an election or a rebalance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// From 1.
+    pub number: usize,
+    /// Since the cluster's start.
+    pub ms: u64,
+    /// Who takes it.
+    pub lane: Lane,
+    /// The kind of request, if it is one.
+    pub request: Option<Request>,
+    /// The node that was asked.
+    pub node: Option<i32>,
+    /// What the lane does.
+    pub text: String,
+    /// What went wrong with the request.
+    pub mishap: Option<String>,
+    /// How often it came in a row. Only steps that went wrong are counted so.
+    pub times: u64,
+}
+
+/// A record's way from its producer to the groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Way {
+    /// Such as `orders-1@812`.
+    pub name: String,
+    /// The beginning of its key.
+    pub key: Option<String>,
+    /// The beginning of its value.
+    pub value: Option<String>,
+    /// Who stored it.
+    pub written: Visit,
+    /// Whether it belongs to a transaction that was not committed.
+    pub is_uncommitted: bool,
+    /// Who fetched it. Clients fetch ahead, so a service may not have seen it.
+    pub delivered: Vec<Visit>,
+    /// Who committed an offset behind it, or accepted it.
+    pub committed: Vec<Visit>,
+}
+
+/// A client's step on a record's way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Visit {
+    /// The step's number.
+    pub step: usize,
+    /// The `client.id`.
+    pub client: String,
+    /// Unknown if several groups read the partition with this `client.id`.
+    pub group: Option<String>,
+}
+
+impl Timeline {
+    /// Where failed tests leave their timelines, below the current directory.
+    pub const DIRECTORY: &str = "highwater-test";
+
+    /// One page with these timelines. It needs no server and no script.
+    pub fn html(title: &str, timelines: &[Self]) -> String {
+        html::Page { title, timelines }.to_string()
+    }
+
+    /// Writes the page, and makes its directory.
+    pub fn save(&self, path: impl AsRef<Path>) -> Result<(), Error> {
+        let (path, page) = (path.as_ref(), Self::html("Timeline", std::slice::from_ref(self)));
+        let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        made.and_then(|()| std::fs::write(path, page))
+            .map_err(|error| Error(format!("{} cannot be written: {error}", path.display())))
+    }
+
+    /// Saves the page under the name of a failed test, and returns what to print.
+    pub(crate) fn report(mut self, test: &str) -> String {
+        let safe = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
+        let name: String =
+            test.chars().skip(test.chars().count().saturating_sub(FILE_NAME_CHARS_MAX)).map(safe).collect();
+        let path = Path::new(Self::DIRECTORY).join(name + ".html");
+        let path = std::path::absolute(&path).unwrap_or(path);
+        self.failed_test = Some(test.to_owned());
+        let saved = self.save(&path).map_or_else(|error| error.0, |()| path.display().to_string());
+        let troubles = self.troubles.iter().map(|trouble| format!("{trouble}\n"));
+        let told: String =
+            troubles.chain(self.findings.iter().map(|it| format!("{} {}\n", it.text, it.hint))).collect();
+        format!("{told}Timeline: {saved}")
+    }
+}
+
+impl fmt::Display for Lane {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Test => f.write_str("the test"),
+            Self::Client(id) if id.is_empty() => f.write_str("a client without an id"),
+            Self::Client(id) => f.write_str(id),
+            Self::Group(id) => write!(f, "group {id}"),
+            Self::Node(id) => write!(f, "node {id}"),
+        }
+    }
+}
+
+/// Text of a client as one bounded line that means nothing to a terminal.
+pub(crate) fn printable(text: &str) -> String {
+    let (mut chars, mut line) = (text.chars(), String::new());
+    for char in chars.by_ref().take(TEXT_CHARS_MAX) {
+        if char.is_control() {
+            line.extend(char.escape_default());
+        } else {
+            line.push(char);
+        }
+    }
+    line.extend(chars.next().map(|_| '…'));
+    line
+}

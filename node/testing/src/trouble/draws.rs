@@ -1,0 +1,97 @@
+//! The troubles of a seed. Each kind of request to each topic or group has its own draws, so the order in which clients appear
+//! changes nothing.
+
+use super::Effect::{Delay, Duplicate, KillNode, LoseAnswer, LoseRequest, Rebalance, Refuse, TimeOut};
+use super::{Effect, Request, Trouble};
+use highwater_core::batch::crc32c;
+use highwater_core::random::{SplitMix64, mix};
+
+/// Longer than the time-outs that services tend to set themselves, and shorter than those of client libraries.
+const LONG: Option<u32> = Some(3000);
+/// Long enough to meet the requests that are already on their way, as a real refusal would.
+const SHORT: Option<u32> = Some(100);
+
+/// What may be drawn. An entry that stands twice is twice as likely.
+pub(crate) const fn choices(request: Request) -> &'static [(Effect, Option<u32>)] {
+    match request {
+        Request::Produce => &[
+            (LoseAnswer, None),
+            (LoseRequest, None),
+            (TimeOut, None),
+            (Duplicate, None),
+            (Refuse, SHORT),
+            (Refuse, LONG),
+            (Refuse, LONG),
+            (Delay, LONG),
+            (Delay, LONG),
+            (KillNode, None),
+        ],
+        Request::OffsetCommit | Request::TxnOffsetCommit => &[
+            (LoseAnswer, None),
+            (LoseRequest, None),
+            (Refuse, None),
+            (Rebalance, None),
+            (Rebalance, None),
+            (Rebalance, None),
+            (Delay, LONG),
+            (KillNode, None),
+        ],
+        Request::EndTxn | Request::ShareAcknowledge => {
+            &[(LoseAnswer, None), (LoseRequest, None), (Refuse, None), (Delay, LONG), (KillNode, None)]
+        }
+        Request::Fetch | Request::ShareFetch => &[(LoseAnswer, None), (Delay, None), (KillNode, None)],
+        Request::OffsetFetch | Request::SyncGroup | Request::InitProducerId => {
+            &[(LoseAnswer, None), (Refuse, None)]
+        }
+        Request::JoinGroup => &[(Refuse, None), (Delay, None)],
+        // Heartbeats follow the clock, and a lost farewell only makes the next test wait for a session's end.
+        Request::Heartbeat | Request::LeaveGroup => &[],
+    }
+}
+
+/// The troubles of the requests that `blank` chooses.
+pub(super) fn draw(seed: u64, blank: &Trouble) -> Vec<Trouble> {
+    let name = blank.group.as_deref().or(blank.topic.as_deref()).unwrap_or_default();
+    let subject = crc32c(format!("{:?} {name}", blank.request).as_bytes());
+    let mut random = SplitMix64::new(mix(seed) ^ u64::from(subject));
+    let mut below = |bound: usize| (random.next_u64() % bound as u64) as usize;
+    let choices = choices(blank.request);
+    let count = below(choices.len().clamp(1, 3));
+    let mut one = || {
+        let (effect, ms) = choices[below(choices.len())];
+        // Most tests are short, so early requests are more likely.
+        let among = 2 << below(5);
+        Trouble { effect, ms, nth: 1 + below(among) as u32, ..blank.clone() }
+    };
+    (0..count).map(|_| one()).collect()
+}
+
+/// A name with `*` for what differs from run to run: UUIDs, time stamps, runs of hexadecimal digits.
+pub(super) fn pattern(name: &str) -> String {
+    const RANDOM_CHARS_MIN: usize = 6;
+    let mut pattern = String::new();
+    for piece in name.split_inclusive(['-', '_', '.']) {
+        let word = piece.trim_end_matches(['-', '_', '.']);
+        let is_hex = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if is_hex && pattern.ends_with("*-") {
+            pattern.pop();
+        } else if is_hex && word.len() >= RANDOM_CHARS_MIN {
+            pattern.push('*');
+        } else {
+            pattern.push_str(word);
+        }
+        pattern.push_str(&piece[word.len()..]);
+    }
+    pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_parts_of_names_are_left_out() {
+        let names = ["orders-1", "orders-3f2b8c1e-07aa-4c1d-9e55-0123456789ab.dlq", "test_1766664000", "a-b"];
+        assert_eq!(names.map(pattern), ["orders-1", "orders-*.dlq", "test_*", "a-b"]);
+    }
+}

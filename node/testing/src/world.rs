@@ -1,0 +1,272 @@
+//! A test cluster and what a test can do to it, on real threads and in the simulator alike.
+
+use crate::nodes::network::Network;
+use crate::nodes::{Machine, Running};
+use crate::proxy::{self, Proxy};
+use crate::timeline::{Journal, Lane};
+use crate::trouble::plan::Plan;
+use crate::{Effect, Error, Options, Request, Timeline, Trouble, lock};
+use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
+use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+const WATCH_INTERVAL: Duration = Duration::from_millis(20);
+const DAY_SECONDS: u64 = 86_400;
+const ADVANCE_DAYS_MAX: u64 = 3650;
+
+/// A running test cluster. Clones are the same cluster.
+#[derive(Clone)]
+pub struct World {
+    machines: Arc<[Arc<Machine>]>,
+    shared: Arc<proxy::Shared>,
+}
+
+impl fmt::Debug for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("World").field(&self.bootstrap()).finish()
+    }
+}
+
+impl World {
+    /// The proxies run on the current runtime. They keep their ports while a node is dead.
+    pub(crate) async fn start(options: Options, ip: IpAddr) -> Result<Self, Error> {
+        let (settings, network) = (options.broker_settings()?, Arc::<Network>::default());
+        let (plan, journal) = (Mutex::new(Plan::new(&options)), Mutex::new(Journal::new()));
+        let shared =
+            Arc::new(proxy::Shared { network: network.clone(), plan, journal, members: Mutex::default() });
+        let mut machines = Vec::new();
+        for id in 1..=options.nodes {
+            let failed = |error| Error(format!("the cluster cannot listen on {ip}: {error}"));
+            let listener = TcpListener::bind(SocketAddr::new(ip, 0)).await.map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            let machine =
+                Arc::new(Machine::new(id, options.nodes, address, settings.clone(), network.clone()));
+            machine.start().await?;
+            tokio::spawn(Proxy { machine: machine.clone(), shared: shared.clone() }.serve(listener));
+            machines.push(machine);
+        }
+        let world = Self { machines: machines.into(), shared };
+        world.until_whole().await?;
+        tokio::spawn(world.clone().watch_elections());
+        Ok(world)
+    }
+
+    pub(crate) fn stop(&self) {
+        for machine in self.machines.iter() {
+            machine.kill();
+        }
+    }
+
+    /// For `bootstrap.servers`.
+    pub fn bootstrap(&self) -> String {
+        self.machines.iter().map(|machine| machine.address.to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// A `highwater-client` for this cluster. The timeline shows it by its `client.id`.
+    pub fn client(&self, client_id: &str) -> Client<TcpDial> {
+        let mut options = ClusterOptions { allow_auto_topic_creation: true, ..Default::default() };
+        client_id.clone_into(&mut options.client.client_id);
+        Client::new(TcpDial::default(), &self.bootstrap(), options).expect("our addresses have host and port")
+    }
+
+    /// Creates a topic, and waits until all nodes know it.
+    pub async fn create_topic(&self, name: &str, partitions: i32) -> Result<(), Error> {
+        self.create_topic_with(name, partitions, &[]).await
+    }
+
+    /// The same with settings of the topic, such as `retention.ms`.
+    pub fn create_topic_with(
+        &self,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> impl Future<Output = Result<(), Error>> + use<> {
+        let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
+            name: (*name).into(),
+            value: Some((*value).into()),
+        };
+        self.clone().create(CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: partitions,
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: settings.iter().map(config).collect(),
+        })
+    }
+
+    async fn create(self, topic: CreatableTopic) -> Result<(), Error> {
+        let name = topic.name.clone();
+        let failed = |why: &dyn fmt::Display| Error(format!("topic {name} was not created: {why}"));
+        if !self.has_majority() {
+            return Err(failed(&"too many nodes are dead or cut off"));
+        }
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
+        let answer = self.client("highwater-test").send(&request).await.map_err(|error| failed(&error))?;
+        if let Some(refused) = answer.topics.into_iter().find(|topic| topic.error_code.is_error()) {
+            return Err(failed(&refused.error_message.as_deref().unwrap_or(refused.error_code.name())));
+        }
+        until("all nodes know the topic", || self.reachable().iter().all(|it| it.leader(&name, 0).is_some()))
+            .await
+    }
+
+    /// The node that leads a partition. During an election it waits for the winner.
+    pub async fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
+        if self.reachable().iter().all(|running| running.leader(topic, partition).is_none()) {
+            return Err(Error(format!("no running node knows partition {partition} of topic {topic}")));
+        }
+        let mut leader = None;
+        until("the partition has a leader", || {
+            let nodes = self.reachable();
+            let leads = |id: &_| nodes.iter().all(|it| it.leader(topic, partition) == Some(Some(*id)));
+            leader = nodes.iter().map(|running| running.node.id()).find(leads);
+            leader.is_some()
+        })
+        .await?;
+        Ok(leader.expect("it was waited for").0)
+    }
+
+    /// Ends a node as `kill -9` does. It keeps its data and its port.
+    pub fn kill(&self, node: i32) -> Result<(), Error> {
+        if self.machine(node)?.kill() {
+            self.shared.note(Lane::Node(node), "is killed by the test");
+        }
+        Ok(())
+    }
+
+    /// Starts a node again, after killing it if it runs. If a majority runs, it waits until the node has caught up.
+    pub async fn restart(&self, node: i32) -> Result<(), Error> {
+        self.kill(node)?;
+        self.machine(node)?.start().await?;
+        self.shared.note(Lane::Node(node), "starts again");
+        self.until_whole().await
+    }
+
+    /// Cuts a node off from clients and other nodes. Its connections stay open and silent.
+    pub fn cut(&self, node: i32) -> Result<(), Error> {
+        self.shared.network.set_cut(self.machine(node)?.id, true);
+        self.shared.note(Lane::Node(node), "is cut off by the test");
+        Ok(())
+    }
+
+    /// Ends a cut. If a majority runs, it waits until the node has caught up.
+    pub async fn heal(&self, node: i32) -> Result<(), Error> {
+        self.shared.network.set_cut(self.machine(node)?.id, false);
+        self.shared.note(Lane::Node(node), "is connected again");
+        self.until_whole().await
+    }
+
+    /// Refuses the next requests of this kind, with an error after which clients try again.
+    pub fn fail_next(&self, request: Request, times: u32) {
+        lock(&self.shared.plan).add(Trouble { times, ..Trouble::new(request, Effect::Refuse) });
+    }
+
+    /// Carries out the next request of this kind, and breaks its connection before the answer.
+    pub fn lose_answer(&self, request: Request) {
+        lock(&self.shared.plan).add(Trouble::new(request, Effect::LoseAnswer));
+    }
+
+    /// Adds any trouble. Its requests count from now.
+    pub fn trouble(&self, trouble: Trouble) -> Result<(), Error> {
+        trouble.check().map(|()| lock(&self.shared.plan).add(trouble))
+    }
+
+    /// Ends the sessions of a group's members with this `client.id` or member id.
+    pub async fn expire_member(&self, group: &str, member: &str) -> Result<(), Error> {
+        let seen = lock(&self.shared.members).get(group).cloned().unwrap_or_default();
+        let mut is_found = false;
+        for (id, client) in &seen {
+            for running in self.reachable() {
+                if (id == member || client == member) && running.expire(group, id).await {
+                    self.shared.note_rebalances(&running, group).await;
+                    is_found = true;
+                }
+            }
+        }
+        let clients: std::collections::BTreeSet<_> = seen.into_values().collect();
+        is_found.then_some(()).ok_or_else(|| {
+            Error(format!("group {group} has no member {member} now; it has had these clients: {clients:?}"))
+        })
+    }
+
+    /// Skips time on the brokers: records, locks, retry pauses, transactions and offsets expire. Members of groups do not.
+    pub async fn advance(&self, by: Duration) -> Result<(), Error> {
+        if by.as_secs() > ADVANCE_DAYS_MAX * DAY_SECONDS {
+            return Err(Error(format!("time advances by at most {ADVANCE_DAYS_MAX} days at once")));
+        }
+        let (amount, unit) = match by.as_secs() {
+            ..DAY_SECONDS => (by.as_secs_f64(), "s"),
+            seconds => ((seconds * 10 / DAY_SECONDS) as f64 / 10.0, "days"),
+        };
+        self.shared.note(Lane::Test, &format!("skips {amount} {unit}"));
+        for machine in self.machines.iter() {
+            machine.advance(by).await;
+        }
+        for running in self.reachable() {
+            running.catch_up().await;
+        }
+        self.until_whole().await
+    }
+
+    /// What has happened so far.
+    pub fn timeline(&self) -> Timeline {
+        let troubles = lock(&self.shared.plan).happened.clone();
+        Timeline { troubles, ..lock(&self.shared.journal).timeline() }
+    }
+
+    fn machine(&self, node: i32) -> Result<&Arc<Machine>, Error> {
+        let found = self.machines.iter().find(|machine| machine.id == node);
+        found.ok_or_else(|| {
+            Error(format!(
+                "there is no node {node}: ids begin with 1, and the last is {}",
+                self.machines.len()
+            ))
+        })
+    }
+
+    fn reachable(&self) -> Vec<Running> {
+        self.machines
+            .iter()
+            .filter(|it| !self.shared.network.is_cut(it.id))
+            .filter_map(|it| it.running())
+            .collect()
+    }
+
+    fn has_majority(&self) -> bool {
+        2 * self.reachable().len() > self.machines.len()
+    }
+
+    async fn until_whole(&self) -> Result<(), Error> {
+        until("the nodes have found each other", || {
+            let nodes = self.reachable();
+            !self.has_majority() || nodes.iter().all(|one| nodes.iter().all(|other| one.counts_on(other)))
+        })
+        .await
+    }
+
+    async fn watch_elections(self) {
+        loop {
+            for running in self.reachable() {
+                lock(&self.shared.journal).see_node(&running.node);
+            }
+            sleep(WATCH_INTERVAL).await;
+        }
+    }
+}
+
+async fn until(what: &str, mut holds: impl FnMut() -> bool) -> Result<(), Error> {
+    let began = Instant::now();
+    while !holds() {
+        if began.elapsed() > PATIENCE {
+            return Err(Error(format!("waited {} s in vain until {what}", PATIENCE.as_secs())));
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! A user's service inside the simulation, by `highwater-test`.
+#![cfg(madsim)]
+
+#[path = "../../../node/testing/samples/rust/checkout.rs"]
+mod checkout;
+
+use highwater_test::{Options, Request, Timeline, World, simulate, simulate_with, strategy};
+use proptest::prop_assert;
+use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
+
+async fn ships_once(world: World, has_mistake: bool) -> (bool, Timeline) {
+    (checkout::test(|id| world.client(id), has_mistake).await.is_ok(), world.timeline())
+}
+
+#[test]
+fn a_seed_finds_the_mistake_and_gives_the_same_timeline_again() {
+    let run = |seed| simulate(seed, |world| ships_once(world, true));
+    let runs: Vec<_> = (0..30).map(run).collect();
+    assert!(runs.iter().any(|(passes, _)| !passes));
+    for (seed, first) in (0..).zip(runs) {
+        assert_eq!(first, run(seed), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_corrected_service_passes() {
+    for seed in 0..200 {
+        assert!(simulate(seed, |world| ships_once(world, false)).0, "seed {seed}");
+    }
+}
+
+#[test]
+fn proptest_shrinks_to_one_trouble() {
+    let config = Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
+    let outcome = TestRunner::new(config).run(
+        &strategy::troubles(&[Request::Produce, Request::Fetch], 8),
+        |troubles| {
+            let options = Options { troubles, ..Options::default() };
+            prop_assert!(simulate_with(1, options, |world| ships_once(world, true)).0);
+            Ok(())
+        },
+    );
+    assert!(matches!(&outcome, Err(TestError::Fail(_, troubles)) if troubles.len() == 1), "{outcome:?}");
+}
+
+#[test]
+#[should_panic(expected = "the test's own words")]
+fn a_panic_reaches_the_test() {
+    simulate(1, |_| async { panic!("the test's own words") });
+}
