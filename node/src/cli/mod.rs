@@ -26,6 +26,7 @@ mod secure;
 pub mod serve;
 mod settings;
 mod sim;
+mod test;
 mod topic;
 mod txn;
 mod user;
@@ -44,8 +45,8 @@ use std::process::ExitCode;
 #[command(after_help = "Examples:
   highwater serve
       runs a broker on 127.0.0.1:9092 with its data in ./highwater-data
-  highwater serve --ephemeral --listen 127.0.0.1:0
-      runs a broker for a test, on a free port and without data afterwards
+  highwater test -- pytest
+      runs your tests against a fresh broker
   highwater dev
       runs a cluster of three nodes on 127.0.0.1:9092 to 9094
   highwater topic create orders --partitions 3
@@ -76,6 +77,8 @@ enum Command {
     RandomUuid,
     /// Run a cluster on this machine
     Dev(dev::DevArgs),
+    /// Run your tests against a fresh cluster, with failures that can be repeated
+    Test(test::TestArgs),
     /// See a cluster work, lose nodes and lose nothing
     #[command(subcommand)]
     Demo(demo::DemoCommand),
@@ -161,6 +164,10 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Bench(args) => bench::run(args, output),
         Command::Health(args) => health::run(args, output),
         Command::Config(command) => config::run(command, output),
+        Command::Test(args) => match test::run(args, output) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         Command::Sim(args) => return sim::run(args, cli.json),
         Command::Completions(args) => completions::run(args),
     };

@@ -21,6 +21,8 @@ const OTHER_VARIABLES: &[&str] = &[
     "HIGHWATER_SEED",
     "HIGHWATER_SEEDS",
     "HIGHWATER_SIM",
+    "HIGHWATER_TEST_RUNNER",
+    "HIGHWATER_TEST_URL",
 ];
 
 /// Flags that set a broker's settings.

@@ -12,7 +12,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What may end the broker. Heard from the moment this is made.
 #[derive(Debug)]
-pub(super) struct Ends {
+pub(in crate::cli) struct Ends {
     terminate: Signal,
     interrupt: Signal,
     hangup: Hangup,
@@ -22,7 +22,7 @@ pub(super) struct Ends {
 impl Ends {
     /// With `follows_parent` the end of the process that started this one counts, too, unless that put it into the
     /// background. The end of a `parent` that was named counts in any case.
-    pub(super) fn hear(follows_parent: bool, parent: Option<u32>) -> Result<Self, CliError> {
+    pub(in crate::cli) fn hear(follows_parent: bool, parent: Option<u32>) -> Result<Self, CliError> {
         let failed = |error| CliError::new(format!("signals cannot be heard: {error}"));
         // Before handlers take the place of what was there.
         let parent = parent.or_else(|| (follows_parent && !is_in_background()).then(parent_id));
@@ -35,7 +35,7 @@ impl Ends {
     }
 
     /// Waits for one of them, and says which.
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub(in crate::cli) async fn next(&mut self) -> &'static str {
         tokio::select! {
             biased;
             _ = self.terminate.recv() => "SIGTERM",

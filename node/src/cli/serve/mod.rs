@@ -22,7 +22,7 @@ use crate::platform::{Door, Keys, SendfileListen, SledMeta};
 use crate::random::random;
 use advice::NoStart;
 use clap::{Args, ValueEnum};
-use ends::Ends;
+pub(super) use ends::Ends;
 pub(super) use ephemeral::EphemeralDir;
 use highwater_broker::broker::Broker;
 use highwater_broker::config::{HostPort, NodeConfig};

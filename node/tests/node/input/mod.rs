@@ -7,4 +7,5 @@ mod groups;
 mod habits;
 mod records;
 mod settings;
+mod testing;
 mod times;

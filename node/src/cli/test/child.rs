@@ -1,0 +1,114 @@
+//! The command under test, and all processes that it starts.
+
+use super::CliError;
+use highwater_broker::runtime::os::{self, ProcessSignal};
+use std::fmt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const GRACE: Duration = Duration::from_secs(2);
+/// As timeout(1).
+const TIMED_OUT: u8 = 124;
+
+/// Leads the command's process group, and ends it when its input ends: also after `kill -9` of this process.
+const WATCHDOG: &str = "trap '' TERM HUP; read _; kill 0; sleep 1; kill -9 0";
+
+/// How the command ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum End {
+    Exited(ExitStatus),
+    TimedOut(Duration),
+}
+
+impl End {
+    /// As a shell would give it.
+    pub(super) fn code(self) -> u8 {
+        match self {
+            Self::Exited(status) => {
+                status.code().or(status.signal().map(|signal| 128 + signal)).map_or(1, |code| code as u8)
+            }
+            Self::TimedOut(_) => TIMED_OUT,
+        }
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(_) => write!(f, "exit code {}", self.code()),
+            Self::TimedOut(time) => write!(f, "no end within {} s; see --timeout", time.as_secs_f32()),
+        }
+    }
+}
+
+/// Ends with all its processes when it is dropped.
+pub(super) struct Family {
+    command: Child,
+    watchdog: Option<Child>,
+}
+
+impl Family {
+    /// A command that reads the terminal, such as a debugger, has to stay in the terminal's process group.
+    pub(super) fn start(mut command: Command, has_terminal: bool) -> Result<Self, CliError> {
+        let mut shell = Command::new("/bin/sh");
+        shell
+            .args(["-c", WATCHDOG])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0);
+        let watchdog = (!has_terminal).then(|| spawn(&mut shell)).transpose()?;
+        if let Some(watchdog) = &watchdog {
+            command.process_group(watchdog.id().cast_signed());
+        }
+        Ok(Self { command: spawn(&mut command)?, watchdog })
+    }
+
+    /// Waits for the command, and then asks the other processes to end.
+    pub(super) async fn wait(&mut self, timeout: Option<Duration>) -> Result<End, CliError> {
+        let limit = timeout.unwrap_or(Duration::MAX);
+        let status = self.exit_within(limit).await?;
+        self.signal(ProcessSignal::Terminate);
+        self.exit_within(GRACE).await?;
+        Ok(status.map_or(End::TimedOut(limit), End::Exited))
+    }
+
+    async fn exit_within(&mut self, limit: Duration) -> Result<Option<ExitStatus>, CliError> {
+        let began = Instant::now();
+        while self.command.try_wait()?.is_none() && began.elapsed() < limit {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        Ok(self.command.try_wait()?)
+    }
+
+    /// No id here can belong to another process: neither child has been waited for.
+    fn signal(&mut self, signal: ProcessSignal) {
+        let _ = match &self.watchdog {
+            Some(watchdog) => os::signal_group(watchdog.id(), signal),
+            None if matches!(self.command.try_wait(), Ok(None)) => os::signal(self.command.id(), signal),
+            None => Ok(()),
+        };
+    }
+}
+
+impl Drop for Family {
+    fn drop(&mut self) {
+        self.signal(ProcessSignal::Kill);
+        for child in self.watchdog.iter_mut().chain([&mut self.command]) {
+            // The command may have left its group.
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}
+
+fn spawn(command: &mut Command) -> Result<Child, CliError> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let advice = if program.contains(' ') {
+        "\n  leave out the quotes around the command, or put sh -c before it"
+    } else {
+        ""
+    };
+    command.spawn().map_err(|error| CliError::usage(format!("{program} cannot be started: {error}{advice}")))
+}
