@@ -200,6 +200,7 @@ impl Partition {
         let mut deliveries = Deliveries::default();
         let mut state = self.cell.lock().inspect_err(|_| self.tell_broken())?;
         let result = work(&mut state, self.shell.clock.now(), &mut deliveries);
+        deliveries.is_damaged |= state.storage.take_damage();
         self.after(&mut state);
         drop(state);
         self.deliver(deliveries);

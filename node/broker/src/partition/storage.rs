@@ -33,6 +33,8 @@ pub(super) struct Storage {
     is_roll_untold: bool,
     /// The housekeeper knows.
     is_roll_listed: bool,
+    /// A cut has met damaged records, and the node is to know.
+    is_damage_untold: bool,
 }
 
 impl Storage {
@@ -48,6 +50,7 @@ impl Storage {
             is_start_listed: false,
             is_roll_untold: false,
             is_roll_listed: false,
+            is_damage_untold: false,
         }
     }
 
@@ -80,6 +83,11 @@ impl Storage {
     /// The cell leaves that list.
     pub(super) const fn roll_heeded(&mut self) {
         self.is_roll_listed = false;
+    }
+
+    /// Whether the log has just failed in a way that a new copy mends.
+    pub(super) fn take_damage(&mut self) -> bool {
+        std::mem::take(&mut self.is_damage_untold)
     }
 
     /// The append whose outcome is to be asked for.
@@ -167,6 +175,11 @@ impl cell::Log for Storage {
             Ok((end, producers)) => {
                 self.report_cut(before, end, reason);
                 Outcome::Done((end, producers))
+            }
+            Err(OpenError::Log(error @ LogError::Corrupt(_))) => {
+                self.log.retire(&error.to_string());
+                self.is_damage_untold = true;
+                self.failed(&error, "records are damaged where the log is cut; it is fetched anew")
             }
             Err(error) => self.failed(&error, "cutting the log failed; the partition goes offline"),
         }
