@@ -48,6 +48,10 @@ impl Plain {
             "acks" => self.out.put_i16(1),
             "replica_id" => self.out.put_i32(-1),
             "session_timeout_ms" => self.out.put_i32(45_000),
+            _ if matches!(field.ty, Type::Struct(_)) && field.nullable.contains(self.version) => {
+                self.out.put_i8(1);
+                self.value(&field.ty);
+            }
             _ => self.value(&field.ty),
         }
     }
