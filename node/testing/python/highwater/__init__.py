@@ -1,0 +1,164 @@
+"""Kafka-compatible clusters for tests, with failures that can be repeated."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping
+from datetime import timedelta
+from importlib import metadata
+from typing import Any
+from urllib.parse import urlsplit
+
+__all__ = ["Cluster", "HighwaterError"]
+
+_PATIENCE_SECONDS = 90
+
+
+class HighwaterError(Exception):
+    """The cluster did not do what the test asked for."""
+
+
+def _program() -> str:
+    """The wheel's own program, also where its environment is not activated."""
+    if named := os.environ.get("HIGHWATER_BIN"):
+        return named
+    own = (str(file.locate()) for file in metadata.files("highwater") or [] if file.name == "highwater")
+    return next(filter(os.path.isfile, own), "highwater")
+
+
+def _texts(settings: Mapping[str, object] | None) -> dict[str, str]:
+    return {
+        name: json.dumps(value) if isinstance(value, bool) else str(value) for name, value in (settings or {}).items()
+    }
+
+
+class Cluster:
+    """A cluster with its data in memory. It ends with `close`, with its `with` block, or with this process."""
+
+    bootstrap: str
+    """For `bootstrap.servers`."""
+
+    def __init__(
+        self,
+        nodes: int | None = None,
+        settings: Mapping[str, object] | None = None,
+        replay: str | os.PathLike[str] | None = None,
+    ) -> None:
+        command = [
+            _program(),
+            "test",
+            "--serve",
+            *(f"--set={name}={value}" for name, value in _texts(settings).items()),
+        ]
+        command += [] if nodes is None else [f"--nodes={nodes}"]
+        command += [] if replay is None else [f"--replay={os.fspath(replay)}"]
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
+        assert self._process.stdout is not None
+        line = self._process.stdout.readline()
+        if not line:
+            raise HighwaterError(self._end().strip() or f"highwater ended with code {self._process.returncode}")
+        ready = json.loads(line)
+        self.bootstrap, self._url = ready["bootstrap"], urlsplit(ready["url"])
+
+    def create_topic(self, name: str, partitions: int = 1, settings: Mapping[str, object] | None = None) -> None:
+        """Creates a topic, and waits until all nodes know it."""
+        self._ask("create-topic", name=name, partitions=partitions, settings=_texts(settings))
+
+    def leader(self, topic: str, partition: int = 0) -> int:
+        """The node that leads a partition. During an election it waits for the winner."""
+        return int(json.loads(self._ask("leader", topic=topic, partition=partition))["node"])
+
+    def kill(self, node: int) -> None:
+        """Ends a node as `kill -9` does. It keeps its data and its port."""
+        self._ask("kill", node=node)
+
+    def restart(self, node: int) -> None:
+        """Starts a node again, after killing it if it runs."""
+        self._ask("restart", node=node)
+
+    def cut(self, node: int) -> None:
+        """Cuts a node off from clients and other nodes. Its connections stay open and silent."""
+        self._ask("cut", node=node)
+
+    def heal(self, node: int) -> None:
+        """Ends a cut."""
+        self._ask("heal", node=node)
+
+    def fail_next(self, request: str, times: int = 1, **fields: str | int) -> None:
+        """Refuses the next requests of a kind, such as "OffsetCommit". The fields are those of `trouble`."""
+        self.trouble(request, "refuse", times=times, **fields)
+
+    def lose_answer(self, request: str, **fields: str | int) -> None:
+        """Carries out the next request of a kind, and breaks its connection before the answer."""
+        self.trouble(request, "lose-answer", **fields)
+
+    def trouble(self, request: str, effect: str, **fields: str | int) -> None:
+        """Adds any trouble. Fields: nth, times, client, group, topic, partition, ms, error."""
+        self._ask("trouble", request=request, effect=effect, **fields)
+
+    def expire_member(self, group: str, member: str) -> None:
+        """Ends the sessions of a group's members with this `client.id` or member id."""
+        self._ask("expire-member", group=group, member=member)
+
+    def advance(self, time: timedelta | float = 0, **units: float) -> None:
+        """Skips time on the brokers: seconds, a timedelta, or its units, as in `advance(days=2)`."""
+        total = (time if isinstance(time, timedelta) else timedelta(seconds=time)) + timedelta(**units)
+        if total < timedelta():
+            raise HighwaterError("time cannot go back")
+        self._ask("advance", ms=total // timedelta(milliseconds=1))
+
+    def timeline(self) -> dict[str, Any]:
+        """What has happened so far: steps, records, findings and troubles."""
+        return dict(json.loads(self._ask("timeline")))
+
+    def timeline_html(self) -> str:
+        """The same as one page."""
+        return self._ask("timeline.html")
+
+    def report_failure(self, test: str) -> str:
+        """Saves the timeline of a test that has failed, and returns what to print."""
+        return self._ask("failed", test=test)
+
+    def close(self) -> None:
+        """Ends the cluster."""
+        if not self._errors.closed:
+            self._process.terminate()
+            sys.stderr.write(self._end())
+
+    def __enter__(self) -> Cluster:  # noqa: PYI034
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"Cluster({self.bootstrap})"
+
+    def _end(self) -> str:
+        self._process.communicate()
+        with self._errors:
+            self._errors.seek(0)
+            return self._errors.read().decode(errors="replace")
+
+    def _ask(self, command: str, /, **fields: object) -> str:
+        # Not urllib, which would send this to a proxy of the environment.
+        connection = http.client.HTTPConnection(self._url.netloc, timeout=_PATIENCE_SECONDS)
+        try:
+            connection.request(
+                "POST" if fields else "GET", f"{self._url.path}/{command}", json.dumps(fields) if fields else None
+            )
+            answer = connection.getresponse()
+            text = answer.read().decode()
+        except OSError as error:
+            raise HighwaterError(f"{command}: the cluster does not answer: {error}") from None
+        finally:
+            connection.close()
+        if answer.status != http.client.OK:
+            raise HighwaterError(text.strip())
+        return text

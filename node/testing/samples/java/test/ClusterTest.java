@@ -1,0 +1,52 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import highwater.Cluster;
+import highwater.Highwater;
+import java.time.Duration;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.junit.jupiter.api.RepeatedTest;
+import org.junit.jupiter.api.Test;
+
+/** What a test can do to its cluster. */
+@Highwater
+class ClusterTest {
+    @RepeatedTest(30)
+    void eachTestHasItsOwnBroker(Cluster kafka) throws Exception {
+        kafka.createTopic("orders", 1);
+        assertEquals(0, send(kafka));
+    }
+
+    @Test
+    @Highwater(nodes = 3)
+    void aWriteSurvivesTroubles(Cluster kafka) throws Exception {
+        kafka.createTopic("orders", 1);
+        int leader = kafka.leader("orders", 0);
+        kafka.kill(leader);
+        assertNotEquals(leader, kafka.leader("orders", 0));
+        kafka.restart(leader);
+        kafka.cut(leader);
+        kafka.heal(leader);
+        kafka.advance(Duration.ofHours(1));
+        kafka.failNext("Produce", 2);
+        kafka.loseAnswer("Produce");
+        assertEquals(0, send(kafka));
+        assertTrue(kafka.timeline().contains("its answer is lost"));
+        assertTrue(kafka.timelineHtml().contains("NOT_ENOUGH_REPLICAS"));
+    }
+
+    @Test
+    void aMistakeIsNamed(Cluster kafka) {
+        var error = assertThrows(IllegalStateException.class, () -> kafka.expireMember("billing", "\"ä\""));
+        assertTrue(error.getMessage().contains("has no member \"ä\""), error.getMessage());
+    }
+
+    private static long send(Cluster kafka) throws Exception {
+        try (var shop = new KafkaProducer<String, String>(Earnings.settings(kafka.bootstrap(), "shop"))) {
+            return shop.send(new ProducerRecord<>("orders", "pizza")).get().offset();
+        }
+    }
+}

@@ -1,0 +1,42 @@
+"""A service that makes a shipment of each order. MISTAKE=1 puts the mistake in."""
+
+import os
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
+
+
+def ship(producer: Producer, order: Message) -> None:
+    outcome: list[KafkaError | None] = []
+    producer.produce("shipments", "ship", order.key(), on_delivery=lambda error, _: outcome.append(error))
+    producer.flush()
+    if outcome[0]:
+        raise KafkaException(outcome[0])
+
+
+def handle(consumer: Consumer, producer: Producer, order: Message) -> None:
+    if os.environ.get("MISTAKE"):
+        consumer.commit(message=order, asynchronous=False)
+        ship(producer, order)
+    else:
+        ship(producer, order)
+        consumer.commit(message=order, asynchronous=False)
+
+
+def run(bootstrap: str, orders: int) -> None:
+    """Works off so many orders. After any error the service starts again, as it would under a supervisor."""
+    both = {"bootstrap.servers": bootstrap, "client.id": "shipper"}
+    group = {"group.id": "shipping", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    quick = {"session.timeout.ms": 6000, "fetch.wait.max.ms": 100, "enable.partition.eof": True}
+    while True:
+        producer = Producer({**both, "message.timeout.ms": 1500})
+        consumer = Consumer({**both, **group, **quick})
+        consumer.subscribe(["orders"])
+        try:
+            while (order := consumer.poll()) is not None and order.offset() != orders:
+                if not order.error():
+                    handle(consumer, producer, order)
+            return
+        except KafkaException as error:
+            print(f"the service starts again: {error}")
+        finally:
+            consumer.close()
