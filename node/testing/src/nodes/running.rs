@@ -4,6 +4,7 @@ use super::host::{Spawner, run_on};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_core::coordinator::group::questions::{DescribeGroups, Expire, Skip};
+use highwater_core::coordinator::registry::OFFSETS_TOPIC;
 use highwater_core::coordinator::{Question, partition_for};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_protocol::messages::{DescribeGroupsRequest, DescribedRebalance};
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// A description waits until it is committed. Clients must not wait long for the timeline's sake.
 const DESCRIPTION_MAX: Duration = Duration::from_millis(200);
 /// Longer than a worker's way to its next turn.

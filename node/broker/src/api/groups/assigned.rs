@@ -10,7 +10,7 @@ use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext, Matches};
 use highwater_core::coordinator::group::questions::{
-    ConsumerDescribe, ConsumerHeartbeat, StreamsDescribe, StreamsHeartbeat,
+    ConsumerDescribe, ConsumerHeartbeat, Described, StreamsDescribe, StreamsHeartbeat,
 };
 use highwater_core::coordinator::registry::OFFSETS;
 use highwater_core::security::Resource;
@@ -139,9 +139,9 @@ fn gather<Q, G: Send + 'static>(
     broker: &Access,
     order: Vec<String>,
     question: fn(Vec<String>) -> Q,
-    then: impl FnOnce(Vec<(String, Result<G, ErrorCode>)>) + Send + 'static,
+    then: impl FnOnce(Described<G>) + Send + 'static,
 ) where
-    Q: Question<Answer = Vec<(String, Result<G, ErrorCode>)>>,
+    Q: Question<Answer = Described<G>>,
 {
     let (asked, refused) = by_partition(broker, Describe, order.clone());
     let refused = refused.into_iter().map(|(id, code)| (id, Err(code))).collect();
