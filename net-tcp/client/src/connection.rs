@@ -221,7 +221,8 @@ impl Connection {
         let room =
             timeout(self.shared.options.request_max, room.acquire_many_owned(u32::from(!is_login(R::KEY))))
                 .await;
-        let room = room.map_err(|_| ClientError::TimedOut)?.map_err(|_| ClientError::Closed)?;
+        let room = room.map_err(|_| ClientError::TimedOut)?;
+        let room = room.map_err(|_| self.shared.closed())?;
         let (waiting, answer) = oneshot::channel();
         {
             let mut calls = self.shared.calls();
@@ -312,6 +313,11 @@ impl Shared {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// What a caller hears who comes after the end. A refusal by TLS can arrive before the first request has left.
+    fn closed(&self) -> ClientError {
+        self.calls().ended.clone().filter(|cause| !cause.is_retriable()).unwrap_or(ClientError::Closed)
+    }
+
     /// Fails all that wait, and all that come.
     fn end(&self, error: ClientError) {
         let waiting = {
@@ -330,20 +336,21 @@ impl Shared {
 }
 
 /// The connection's task: both directions at once, until one of them ends.
-async fn drive<S: Stream>(stream: S, frames: mpsc::UnboundedReceiver<Bytes>, shared: Arc<Shared>) {
+async fn drive<S: Stream>(stream: S, mut frames: mpsc::UnboundedReceiver<Bytes>, shared: Arc<Shared>) {
     let (reader, writer) = tokio::io::split(stream);
     let error = tokio::select! {
         biased;
         () = shared.overdue.notified() => ClientError::TimedOut,
         error = read(reader, &shared) => error,
-        error = write(writer, frames) => error,
+        error = write(writer, &mut frames) => error,
     };
+    // The queue lives until here, so that nobody finds it closed before the cause is noted.
     shared.end(error);
 }
 
 async fn write<S: Stream>(
     mut writer: WriteHalf<S>,
-    mut frames: mpsc::UnboundedReceiver<Bytes>,
+    frames: &mut mpsc::UnboundedReceiver<Bytes>,
 ) -> ClientError {
     while let Some(frame) = frames.recv().await {
         if let Err(error) = writer.write_all(&frame).await {

@@ -70,6 +70,17 @@ async fn an_answer_that_does_not_come_ends_the_connection() {
 }
 
 #[tokio::test]
+async fn a_refusal_that_ended_the_connection_is_told_to_later_callers() {
+    let answer = || SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState, ..Default::default() };
+    let town = Town::build(1, ApiTable::served(), move |_, _| Some(answer().into()));
+    let connection = connect(&town, ClientOptions::default()).await.unwrap();
+    let login = Login::Plain("ada".into(), "secret".into());
+    let refusal = connection.log_in(&login).await.unwrap_err();
+    assert!(matches!(refusal, ClientError::Security(_)), "{refusal:?}");
+    assert_eq!(connection.send(&HeartbeatRequest::default()).await.unwrap_err(), refusal);
+}
+
+#[tokio::test]
 async fn only_so_many_requests_are_under_way() {
     let town = Town::build(1, ApiTable::served(), |_, _| None);
     let options = ClientOptions {
