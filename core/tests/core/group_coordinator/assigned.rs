@@ -108,6 +108,10 @@ impl Stage {
 
     /// Joins and syncs as a cooperative classic member. As the leader it takes both partitions.
     fn rejoin(&mut self, member: &str, owned: &[i32]) -> (String, i32, Vec<i32>) {
+        self.rejoin_as(member, None, owned)
+    }
+
+    fn rejoin_as(&mut self, member: &str, instance: Option<&str>, owned: &[i32]) -> (String, i32, Vec<i32>) {
         let of_t = |partitions: &[i32]| {
             vec![ConsumerProtocolTopicPartition { topic: "t".into(), partitions: partitions.into() }]
         };
@@ -119,6 +123,7 @@ impl Stage {
         let request = JoinGroupRequest {
             group_id: "g".into(),
             member_id: member.into(),
+            group_instance_id: instance.map(Into::into),
             session_timeout_ms: 45_000,
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol {
@@ -269,6 +274,44 @@ fn a_pattern_finds_new_topics_at_once_and_its_end_moves_the_epoch() {
     for bad in ["a)(b", "(?=a)", "((a{999}){999}){999}"] {
         Matches::find(bad.into(), &stage.environment.image, |_| true).unwrap_err();
     }
+}
+
+/// kafka#20626.
+#[test]
+fn a_classic_member_does_not_inherit_the_pattern_of_the_static_one_that_it_replaces() {
+    let mut stage = Stage::new("t:2,u:3", AssignedGroupConfig::of_consumers);
+    let of_u = |member| ConsumerGroupHeartbeatRequest {
+        subscribed_topic_names: None,
+        subscribed_topic_regex: Some("u".into()),
+        ..beat(member, 0, &[])
+    };
+    assert_eq!(stage.send(&of_u("old@web")).unwrap().1, [0, 1, 2]);
+    let (epoch, _) = stage.send(&of_u("other")).unwrap();
+    stage.beat("old@web", -2, &[], &[]);
+    let (classic, ..) = stage.rejoin_as("", Some("web"), &[]);
+    stage.fail_over();
+    assert_eq!(stage.rejoin_as(&classic, Some("web"), &[]).2, [0, 1], "those of t alone");
+    let again = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..of_u("other") };
+    assert_eq!(stage.send(&again).unwrap().1, [0, 1, 2]);
+}
+
+/// platformatic/kafka#267: the client took a refusal for "nothing is committed", and skipped records.
+#[test]
+fn offsets_are_told_to_a_member_whose_epoch_has_just_moved() {
+    let (mut stage, a, b) = in_a_move();
+    assert_eq!(stage.commit("a", a, 0), ErrorCode::None);
+    assert_eq!(stage.beat("a", a, &[0], &[0]), b);
+    let told = [a, b, b + 1].map(|member_epoch| {
+        let (group_id, member_id) = ("g".into(), Some("a".into()));
+        let answer = stage.ask(OffsetFetch(OffsetFetchRequestGroup {
+            group_id,
+            member_id,
+            member_epoch,
+            topics: None,
+        }));
+        (answer.error_code, answer.topics.len())
+    });
+    assert_eq!(told, [(ErrorCode::None, 1), (ErrorCode::None, 1), (ErrorCode::StaleMemberEpoch, 0)]);
 }
 
 /// kafka#23514.

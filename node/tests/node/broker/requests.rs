@@ -2,8 +2,8 @@
 
 use super::client::Client;
 use super::harness::Serve;
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::*;
+use highwater_protocol::{ErrorCode, Uuid};
 
 async fn delete_records(client: &Client, topic: &str, partition: i32, before: i64) -> (ErrorCode, i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset: before }];
@@ -217,6 +217,24 @@ async fn half_a_producers_identity_is_none() {
         let request = InitProducerIdRequest { producer_id, producer_epoch, ..Default::default() };
         let answer = client.connection.send(&request).await.unwrap();
         assert_eq!((answer.error_code, answer.producer_id), (ErrorCode::InvalidRequest, -1));
+    }
+    broker.stop_cleanly();
+}
+
+/// After a null there, a Java consumer with a pattern never asks for metadata again.
+#[tokio::test]
+async fn java_clients_get_an_empty_name_for_the_id_of_a_topic_that_is_gone() {
+    let broker = Serve::ephemeral().start();
+    let client = Client::connect(broker.address()).await;
+    let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid([7; 16]), name: None }]);
+    let request = MetadataRequest { topics, ..Default::default() };
+    for (software, name) in [("librdkafka", None), ("apache-kafka-java", Some(""))] {
+        let hello =
+            ApiVersionsRequest { client_software_name: software.into(), client_software_version: "1".into() };
+        client.send_in(&hello, 3).await.unwrap();
+        let answer = client.send_in(&request, 12).await.unwrap();
+        let topic = &answer.topics[0];
+        assert_eq!((topic.error_code, topic.name.as_deref()), (ErrorCode::UnknownTopicId, name));
     }
     broker.stop_cleanly();
 }
