@@ -437,7 +437,10 @@ fn damage_and_loss_on_the_disk_are_found() {
 fn a_bench_measures_every_row_and_leaves_nothing_behind() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (broker, other) = (Broker::at(dir.path()), Broker::at(other.path()));
-    let report = broker.json(&format!("bench --seconds 1 --rounds 1 --pid {}", broker.child.id()));
+    let floor = tempfile::tempdir().unwrap();
+    let (pid, floor_dir) = (broker.child.id(), floor.path().display());
+    let report =
+        broker.json(&format!("bench --seconds 1 --rounds 1 --pid {pid} --floor --floor-dir {floor_dir}"));
     let rows = report["rows"].as_array().unwrap();
     let names: Vec<_> = rows.iter().map(|row| row["row"].as_str().unwrap()).collect();
     assert_eq!(names, ["batches", "produce-1", "produce-32", "fetch", "latency"]);
@@ -445,7 +448,9 @@ fn a_bench_measures_every_row_and_leaves_nothing_behind() {
         let median = &row["medians"][0];
         for number in ["mb_per_s", "requests_per_s", "records_per_s", "p50_us", "p99_us"] {
             assert!(median[number].as_f64().unwrap() > 0.0, "{number} in {row}");
+            assert!(row["floor"][number].as_f64().unwrap() > 0.0, "the floor's {number} in {row}");
         }
+        assert!(row["times_floor"][0]["time"].as_f64().unwrap() > 0.0, "{row}");
         assert!(median["cpu_percent"].is_f64(), "{row}");
     }
     let compared =
@@ -454,6 +459,8 @@ fn a_bench_measures_every_row_and_leaves_nothing_behind() {
     for broker in [&broker, &other] {
         assert_eq!(broker.json("topic list")["topics"], serde_json::json!([]));
     }
+    assert_eq!(floor.path().read_dir().unwrap().count(), 0);
+    broker.run(&format!("bench --floor --floor-dir {floor_dir}/none")).fails(2, &["--floor-dir"]);
     broker.run("bench --pid 4294967295").fails(2, &["--pid"]);
 }
 

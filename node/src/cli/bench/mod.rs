@@ -3,6 +3,7 @@
 //! What is measured is the broker, so that the load costs as little as possible: requests are built once and written
 //! to sockets of this thread's own, and answers are looked at only as far as their error codes.
 
+mod floor;
 mod load;
 mod report;
 mod rows;
@@ -14,8 +15,10 @@ use super::output::progress;
 use super::produce::CodecArg;
 use super::{CliError, Output};
 use clap::Args;
-use report::{Report, Sample};
+use highwater_security::SecureDial;
+use report::{Measured, Report};
 use rows::Row;
+use std::path::PathBuf;
 use std::time::Duration;
 use target::Target;
 
@@ -28,6 +31,8 @@ use target::Target;
       two rows, with the CPU time that the broker took
   highwater bench --against 127.0.0.1:9093 --rounds 5
       the same rows turn about on another broker, and the ratio of the medians
+  highwater bench --floor --pid $(pgrep -x highwater)
+      each figure also as a multiple of what this machine needs for the same bytes
 
 Rows: batches (large batches, several in flight), produce-1 and produce-32 (requests of one record, 1 and 32 in \
 flight), fetch (reading back what `batches` wrote), latency (from the send of a record until a waiting fetch has it). \
@@ -64,6 +69,18 @@ pub(super) struct BenchArgs {
     /// The other broker's process
     #[arg(long, value_name = "PID", requires = "against")]
     against_pid: Option<u32>,
+    /// Also measure the floor: a bare program that appends the same bytes to files, and sends them from there
+    #[arg(long)]
+    floor: bool,
+    /// Where the floor writes. Choose a directory on the broker's disk; nothing stays there
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    floor_dir: PathBuf,
+    /// Measure nothing, and serve the floor on this port of 127.0.0.1 for another load generator
+    #[arg(long, value_name = "PORT", conflicts_with_all = ["floor", "rows", "against", "pid"])]
+    serve_floor: Option<u16>,
+    /// For the floor that --floor starts: it must not outlive the command
+    #[arg(long, hide = true, requires = "serve_floor")]
+    until_input_ends: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -80,6 +97,9 @@ struct Shape {
 
 /// Runs every row, `--rounds` times on each broker in turn.
 pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
+    if let Some(port) = args.serve_floor {
+        return floor::serve(port, &args.floor_dir, args.until_input_ends);
+    }
     let (pid, against_pid) = (args.pid, args.against_pid);
     let shape = Shape {
         duration: Duration::from_secs(args.seconds),
@@ -93,6 +113,7 @@ pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     }
     let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
     let dial = args.connect.dial()?;
+    let bare = args.floor.then(|| floor::Process::start(&args.floor_dir)).transpose()?;
     connect::block_on(async {
         let mut targets = vec![
             Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), pid, args.partitions).await?,
@@ -106,7 +127,14 @@ pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
                 }
             }
         }
-        let measured = measure(args.rounds, &rows, &targets, shape);
+        let measured = async {
+            let floor = match &bare {
+                Some(bare) => Some(floor_beside(&targets[0], bare).await?),
+                None => None,
+            };
+            measure(args.rounds, &rows, &targets, floor.as_ref(), shape)
+        }
+        .await;
         let cleaned = clean_up(&targets).await;
         let report = measured?;
         output.print(&report, Report::human)?;
@@ -114,28 +142,45 @@ pub(super) fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-fn measure(rounds: u32, rows: &[Row], targets: &[Target], shape: Shape) -> Result<Report, CliError> {
-    let steps = u64::from(rounds) * (rows.len() * targets.len()) as u64;
-    let bar = progress(Some(steps), "{bar:30} {pos} of {len}, {elapsed}  {msg}");
-    let mut samples: Vec<Vec<Vec<Sample>>> = vec![vec![Vec::new(); targets.len()]; rows.len()];
+/// In a cluster the load goes to the partitions of one broker, so the floor gets as many.
+async fn floor_beside(broker: &Target, bare: &floor::Process) -> Result<Target, CliError> {
+    let partitions = i32::try_from(broker.led.len()).expect("they are some of --partitions");
+    Target::prepare(&SecureDial::default(), (&bare.address, "--floor"), Some(bare.pid()), partitions).await
+}
+
+fn measure(
+    rounds: u32,
+    rows: &[Row],
+    targets: &[Target],
+    floor: Option<&Target>,
+    shape: Shape,
+) -> Result<Report, CliError> {
+    let floor_of = |row: Row| floor.filter(|_| row.has_floor());
+    let steps: usize = rows.iter().map(|row| targets.len() + usize::from(floor_of(*row).is_some())).sum();
+    let bar = progress(Some(u64::from(rounds) * steps as u64), "{bar:30} {pos} of {len}, {elapsed}  {msg}");
+    let sample = |row: Row, target: &Target, name: &str| {
+        let what = format!("{} on {name}", row.name());
+        bar.set_message(what.clone());
+        // The load is written with blocking sockets.
+        let sample = tokio::task::block_in_place(|| row.run(target, shape));
+        bar.inc(1);
+        sample.map_err(|error| error.context(format!("row {what}")))
+    };
+    let begun = |&row| Measured { row, brokers: vec![Vec::new(); targets.len()], floor: Vec::new() };
+    let mut measured: Vec<_> = rows.iter().map(begun).collect();
     for _ in 0..rounds {
-        for (row, of_row) in rows.iter().zip(&mut samples) {
-            for (target, of_target) in targets.iter().zip(of_row) {
-                bar.set_message(format!("{} on {}", row.name(), target.address));
-                // The load is written with blocking sockets.
-                let sample = tokio::task::block_in_place(|| row.run(target, shape));
-                of_target.push(
-                    sample.map_err(|error| {
-                        error.context(format!("row {} on {}", row.name(), target.address))
-                    })?,
-                );
-                bar.inc(1);
+        for of_row in &mut measured {
+            for (target, samples) in targets.iter().zip(&mut of_row.brokers) {
+                samples.push(sample(of_row.row, target, &target.address)?);
+            }
+            if let Some(floor) = floor_of(of_row.row) {
+                of_row.floor.push(sample(of_row.row, floor, "the floor")?);
             }
         }
     }
     bar.finish_and_clear();
     let addresses = targets.iter().map(|target| target.address.clone()).collect();
-    Ok(Report::new(rounds, addresses, rows, &samples))
+    Ok(Report::new(rounds, addresses, &measured))
 }
 
 async fn clean_up(targets: &[Target]) -> Result<(), CliError> {

@@ -89,39 +89,106 @@ struct RowReport {
     /// The first broker's number by the second's: requests per second, or latency for the row of that name.
     #[serde(skip_serializing_if = "Option::is_none")]
     ratio: Option<f64>,
+    /// The medians of the floor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    floor: Option<Sample>,
+    /// In the order of the brokers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    times_floor: Vec<Multiples>,
+}
+
+/// What a broker takes, divided by what the floor takes. None where that is not known.
+#[derive(Debug, PartialEq, Serialize)]
+struct Multiples {
+    /// For as many records.
+    time: Option<f64>,
+    p50: Option<f64>,
+    p99: Option<f64>,
+    /// For as many records.
+    cpu: Option<f64>,
+}
+
+/// All rounds of one row.
+pub(super) struct Measured {
+    pub(super) row: Row,
+    /// In the order of the brokers.
+    pub(super) brokers: Vec<Vec<Sample>>,
+    pub(super) floor: Vec<Sample>,
+}
+
+fn divided(one: f64, by: f64) -> Option<f64> {
+    Some(one / by).filter(|ratio| ratio.is_finite())
+}
+
+impl Multiples {
+    fn of(broker: &Sample, floor: &Sample) -> Self {
+        let cpu =
+            |sample: &Sample| divided(sample.cpu_percent.filter(|cpu| *cpu > 0.0)?, sample.records_per_s);
+        Self {
+            time: divided(floor.records_per_s, broker.records_per_s),
+            p50: divided(broker.p50_us, floor.p50_us),
+            p99: divided(broker.p99_us, floor.p99_us),
+            cpu: cpu(broker).zip(cpu(floor)).and_then(|(broker, floor)| divided(broker, floor)),
+        }
+    }
+}
+
+impl RowReport {
+    fn new(Measured { row, brokers, floor }: &Measured) -> Self {
+        let medians: Vec<_> = brokers.iter().map(|samples| Sample::median(samples)).collect();
+        let number = |sample: &Sample| match row {
+            Row::Latency => sample.p50_us,
+            Row::Batches | Row::Fetch | Row::Transactions | Row::ReadCommitted => sample.mb_per_s,
+            Row::Produce1 | Row::Produce32 => sample.requests_per_s,
+        };
+        let ratio = match medians.as_slice() {
+            [first, second] => divided(number(first), number(second)),
+            _ => None,
+        };
+        let floor = (!floor.is_empty()).then(|| Sample::median(floor));
+        let times_floor = medians.iter().filter_map(|broker| Some(Multiples::of(broker, &floor?))).collect();
+        Self { row: row.name(), medians, ratio, floor, times_floor }
+    }
 }
 
 impl Report {
-    pub(super) fn new(rounds: u32, brokers: Vec<String>, rows: &[Row], samples: &[Vec<Vec<Sample>>]) -> Self {
-        let row = |(row, of_row): (&Row, &Vec<Vec<Sample>>)| {
-            let medians: Vec<_> = of_row.iter().map(|samples| Sample::median(samples)).collect();
-            let number = |sample: &Sample| match row {
-                Row::Latency => sample.p50_us,
-                Row::Batches | Row::Fetch | Row::Transactions | Row::ReadCommitted => sample.mb_per_s,
-                Row::Produce1 | Row::Produce32 => sample.requests_per_s,
-            };
-            let ratio = match medians.as_slice() {
-                [first, second] => Some(number(first) / number(second)).filter(|ratio| ratio.is_finite()),
-                _ => None,
-            };
-            RowReport { row: row.name(), medians, ratio }
-        };
-        Self { rounds, brokers, rows: rows.iter().zip(samples).map(row).collect() }
+    pub(super) fn new(rounds: u32, brokers: Vec<String>, measured: &[Measured]) -> Self {
+        Self { rounds, brokers, rows: measured.iter().map(RowReport::new).collect() }
     }
 
     pub(super) fn human(&self) -> String {
+        let mut out = self.figures();
+        if self.rounds > 1 {
+            out.push_str(&format!("medians of {} rounds", self.rounds));
+            out.push_str(if self.brokers.len() > 1 { ", turn about\n" } else { "\n" });
+        }
+        if self.brokers.len() > 1 {
+            out.push_str(
+                "ratio: the first broker's MB/s, requests/s (produce-*) or median latency (latency) by the second's\n",
+            );
+        }
+        if self.rows.iter().any(|row| row.floor.is_some()) {
+            out.push_str(&self.multiples());
+        }
+        out
+    }
+
+    fn figures(&self) -> String {
         let mut table =
             table(["ROW", "BROKER", "MB/S", "REQUESTS/S", "RECORDS/S", "P50 US", "P99 US", "CPU %", "RATIO"]);
         align_right(&mut table, &[2, 3, 4, 5, 6, 7, 8]);
         for row in &self.rows {
-            for (i, (broker, sample)) in self.brokers.iter().zip(&row.medians).enumerate() {
+            let brokers = self.brokers.iter().map(String::as_str).zip(&row.medians);
+            for (i, (broker, sample)) in
+                brokers.chain(row.floor.iter().map(|floor| ("floor", floor))).enumerate()
+            {
                 let name = if i == 0 { row.row } else { "" };
                 let cpu = sample.cpu_percent.map_or_else(|| "-".to_owned(), |cpu| format!("{cpu:.0}"));
                 let ratio =
                     row.ratio.filter(|_| i == 0).map_or_else(String::new, |ratio| format!("{ratio:.2}"));
                 table.add_row([
                     name.to_owned(),
-                    broker.clone(),
+                    broker.to_owned(),
                     format!("{:.1}", sample.mb_per_s),
                     format!("{:.0}", sample.requests_per_s),
                     format!("{:.0}", sample.records_per_s),
@@ -132,17 +199,24 @@ impl Report {
                 ]);
             }
         }
-        let mut out = text(&table);
-        if self.rounds > 1 {
-            out.push_str(&format!("medians of {} rounds", self.rounds));
-            out.push_str(if self.brokers.len() > 1 { ", turn about\n" } else { "\n" });
+        text(&table)
+    }
+
+    fn multiples(&self) -> String {
+        let mut table = table(["ROW", "BROKER", "TIME", "P50", "P99", "CPU"]);
+        align_right(&mut table, &[2, 3, 4, 5]);
+        for row in &self.rows {
+            for (i, (broker, times)) in self.brokers.iter().zip(&row.times_floor).enumerate() {
+                let names = [if i == 0 { row.row } else { "" }, broker].map(str::to_owned);
+                let figures = [times.time, times.p50, times.p99, times.cpu]
+                    .map(|times| times.map_or_else(|| "-".to_owned(), |times| format!("{times:.2}x")));
+                table.add_row(names.into_iter().chain(figures));
+            }
         }
-        if self.brokers.len() > 1 {
-            out.push_str(
-                "ratio: the first broker's MB/s, requests/s (produce-*) or median latency (latency) by the second's\n",
-            );
-        }
-        out
+        let lacks_cpu =
+            self.rows.iter().flat_map(|row| &row.medians).any(|sample| sample.cpu_percent.is_none());
+        let hint = if lacks_cpu { "A broker's CPU time needs --pid or --against-pid.\n" } else { "" };
+        format!("\nMultiples of the floor, for as many records; less is better:\n{}{hint}", text(&table))
     }
 }
 
@@ -190,10 +264,26 @@ mod tests {
         assert_eq!(Sample::median(&first).requests_per_s, 20.0);
         assert_eq!(Sample::median(&first[..2]).requests_per_s, 505.0);
         let second = vec![sample(10.0, 10.0); 3];
-        let samples = [vec![first.clone(), second.clone()], vec![first, second]];
+        let measured =
+            |row| Measured { row, brokers: vec![first.clone(), second.clone()], floor: Vec::new() };
         let brokers = vec!["a:1".to_owned(), "b:2".to_owned()];
-        let report = Report::new(3, brokers, &[Row::Produce1, Row::Latency], &samples);
+        let report = Report::new(3, brokers, &[Row::Produce1, Row::Latency].map(measured));
         assert_eq!((report.rows[0].ratio, report.rows[1].ratio), (Some(2.0), Some(0.5)));
+    }
+
+    #[test]
+    fn multiples_of_the_floor_are_for_as_many_records_and_unknown_without_cpu_time() {
+        let sample = |records_per_s, p50_us, cpu_percent| Sample {
+            records_per_s,
+            p50_us,
+            cpu_percent,
+            ..Sample::default()
+        };
+        let floor = sample(1000.0, 10.0, Some(50.0));
+        let expected = Multiples { time: Some(2.0), p50: Some(3.0), p99: None, cpu: Some(4.0) };
+        assert_eq!(Multiples::of(&sample(500.0, 30.0, Some(100.0)), &floor), expected);
+        assert_eq!(Multiples::of(&sample(500.0, 30.0, None), &floor).cpu, None);
+        assert_eq!(Multiples::of(&sample(500.0, 30.0, Some(0.0)), &floor).cpu, None, "less than one tick");
     }
 
     #[test]

@@ -59,6 +59,11 @@ impl Row {
         }
     }
 
+    /// Whether the floor can take this load. It has no transactions.
+    pub(super) const fn has_floor(self) -> bool {
+        !matches!(self, Self::Transactions | Self::ReadCommitted)
+    }
+
     /// Runs it once.
     pub(super) fn run(self, target: &Target, shape: Shape) -> Result<Sample, CliError> {
         match self {

@@ -12,6 +12,10 @@ use highwater_protocol::{ErrorCode, Uuid};
 use highwater_security::SecureDial;
 use std::time::SystemTime;
 
+/// Long runs must not fill the disk: a partition keeps so much, in segments of this size.
+pub(super) const RETENTION_BYTES: u64 = 4 << 30;
+pub(super) const SEGMENT_BYTES: u64 = 256 << 20;
+
 /// Everything that a row needs to know of a broker.
 pub(super) struct Target {
     pub(super) cluster: Client,
@@ -41,15 +45,16 @@ impl Target {
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
         let name = format!("highwater-bench-{}-{nanos}", std::process::id());
         let failed = |error| CliError::call(format!("no topic for the load on {address}"), &error);
-        let config =
-            |name: &str, value: &str| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
+        let config = |name: &str, value: u64| CreatableTopicConfig {
+            name: name.into(),
+            value: Some(value.to_string()),
+        };
         let topic = CreatableTopic {
             name: name.clone(),
             num_partitions: partitions,
             replication_factor: 1,
             assignments: Vec::new(),
-            // Long runs must not fill the disk.
-            configs: vec![config("retention.bytes", "4294967296"), config("segment.bytes", "268435456")],
+            configs: vec![config("retention.bytes", RETENTION_BYTES), config("segment.bytes", SEGMENT_BYTES)],
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 15_000, validate_only: false };
         let answer = cluster.send_to_controller(&request).await.map_err(failed)?;

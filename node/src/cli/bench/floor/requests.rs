@@ -1,0 +1,230 @@
+//! The requests that the floor answers: those that a load generator needs to write to a topic and read it.
+
+use super::Part;
+use super::log::{Log, Stretch};
+use bytes::Bytes;
+use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
+use highwater_protocol::messages::{
+    ApiVersionsResponse, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse, FindCoordinatorResponse,
+    InitProducerIdResponse, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopicResponse, MetadataRequest, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic, PartitionData, PartitionProduceResponse,
+};
+use highwater_protocol::produce::{ProduceResponseWriter, ProduceView};
+use highwater_protocol::topics::TopicRef;
+use highwater_protocol::{
+    ApiKey, ErrorCode, Features, IncomingRequest, RequestBody, ResponseHeader, api_versions_response,
+};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const NODE: i32 = 1;
+const PARTITIONS_MAX: i32 = 10_000;
+/// The timestamp by which ListOffsets asks for a partition's first offset.
+const EARLIEST: i64 = -2;
+
+/// What is served, up to the last version that knows a topic by its name alone. librdkafka compresses with lz4 only for
+/// brokers that have FindCoordinator.
+const SERVED: [(ApiKey, i16); 9] = [
+    (ApiKey::Produce, 12),
+    (ApiKey::Fetch, 12),
+    (ApiKey::ListOffsets, 5),
+    (ApiKey::Metadata, 9),
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::ApiVersions, 4),
+    (ApiKey::CreateTopics, 6),
+    (ApiKey::DeleteTopics, 5),
+    (ApiKey::InitProducerId, 4),
+];
+
+type Partition = Arc<Mutex<Log>>;
+
+pub(super) struct Floor {
+    address: SocketAddr,
+    dir: PathBuf,
+    topics: Mutex<BTreeMap<String, Vec<Partition>>>,
+    /// How many fetches wait for `appended`.
+    waiting: Mutex<usize>,
+    appended: Condvar,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Floor {
+    pub(super) fn new(address: SocketAddr, dir: &Path) -> Self {
+        let (topics, waiting, appended) = Default::default();
+        Self { address, dir: dir.to_owned(), topics, waiting, appended }
+    }
+
+    /// The answer to a request, with its length before it.
+    pub(super) fn answer(&self, frame: &Bytes) -> io::Result<Vec<Part>> {
+        let IncomingRequest { header, body, .. } =
+            IncomingRequest::decode(frame).map_err(io::Error::other)?;
+        let to = header.response();
+        let frame = match body {
+            RequestBody::Produce(request) => return self.produce(to, &request),
+            RequestBody::Fetch(request) => return self.fetch(to, &request),
+            RequestBody::ApiVersions(_) => to.frame(&versions(to.version)),
+            RequestBody::Metadata(request) => to.frame(&self.metadata(request)),
+            RequestBody::CreateTopics(request) => to.frame(&self.create(request)),
+            RequestBody::DeleteTopics(request) => to.frame(&self.delete(request)),
+            RequestBody::ListOffsets(request) => to.frame(&self.offsets(request)),
+            RequestBody::InitProducerId(_) => {
+                to.frame(&InitProducerIdResponse { producer_id: 0, ..Default::default() })
+            }
+            RequestBody::FindCoordinator(_) => to.frame(&FindCoordinatorResponse {
+                error_code: ErrorCode::CoordinatorNotAvailable,
+                ..Default::default()
+            }),
+            other => return Err(io::Error::other(format!("it does not serve {:?}", other.key()))),
+        };
+        Ok(vec![frame.map_err(io::Error::other)?.into()])
+    }
+
+    fn partition(&self, topic: TopicRef<'_>, index: i32) -> Option<Partition> {
+        let TopicRef::Name(name) = topic else { return None };
+        lock(&self.topics).get(name)?.get(usize::try_from(index).ok()?).cloned()
+    }
+
+    fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<Part>> {
+        let mut writer = ProduceResponseWriter::new(to, request.partitions().count());
+        for asked in request.partitions() {
+            let mut answer = PartitionProduceResponse { index: asked.partition.index, ..Default::default() };
+            match self.partition(asked.topic, answer.index).zip(asked.partition.records) {
+                Some((log, batch)) => answer.base_offset = lock(&log).append(&self.dir, &batch)?,
+                None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
+            }
+            writer.topic(asked.topic, 1);
+            writer.partition(&answer);
+        }
+        if *lock(&self.waiting) > 0 {
+            self.appended.notify_all();
+        }
+        let frame = writer.finish(0, &Vec::new()).map_err(io::Error::other)?;
+        Ok(if request.acks == 0 { Vec::new() } else { vec![frame.into()] })
+    }
+
+    fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<Part>> {
+        let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
+        // Held while reading, so that no append is missed.
+        let mut waiting = lock(&self.waiting);
+        let found = loop {
+            let (found, left) = (self.read(request), deadline.saturating_duration_since(Instant::now()));
+            if left.is_zero() || found.iter().any(|(_, _, stretch)| stretch.is_some()) {
+                break found;
+            }
+            *waiting += 1;
+            waiting = self.appended.wait_timeout(waiting, left).unwrap_or_else(PoisonError::into_inner).0;
+            *waiting -= 1;
+        };
+        drop(waiting);
+        let mut writer = FetchResponseWriter::new(to, 0, ErrorCode::None, 0, found.len());
+        for (topic, data, stretch) in found {
+            writer.topic(topic, 1);
+            writer.partition(&data, stretch.map(Part::Stretch));
+        }
+        writer.finish(&Vec::new()).map_err(io::Error::other)
+    }
+
+    fn read<'a>(&self, request: &'a FetchView) -> Vec<(TopicRef<'a>, PartitionData, Option<Stretch>)> {
+        let mut found = Vec::new();
+        for asked in request.partitions() {
+            let (topic, asked) = (asked.topic, asked.partition);
+            let mut data = PartitionData { partition_index: asked.partition, ..Default::default() };
+            let stretch = match self.partition(topic, asked.partition).as_deref().map(lock) {
+                Some(log) => {
+                    (data.high_watermark, data.last_stable_offset) = (log.end(), log.end());
+                    log.read(asked.fetch_offset, asked.partition_max_bytes.try_into().unwrap_or(0))
+                }
+                None => {
+                    data.error_code = ErrorCode::UnknownTopicOrPartition;
+                    None
+                }
+            };
+            found.push((topic, data, stretch));
+        }
+        found
+    }
+
+    fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
+        let topics = lock(&self.topics);
+        let names: Vec<String> = match request.topics {
+            Some(named) => named.into_iter().filter_map(|topic| topic.name).collect(),
+            None => topics.keys().cloned().collect(),
+        };
+        let partition = |partition_index| MetadataResponsePartition {
+            partition_index,
+            leader_id: NODE,
+            replica_nodes: vec![NODE],
+            isr_nodes: vec![NODE],
+            ..Default::default()
+        };
+        let topic = |name: String| {
+            let count = topics.get(&name).map_or(0, Vec::len);
+            let error_code = if count == 0 { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::None };
+            let partitions = (0..).take(count).map(partition).collect();
+            MetadataResponseTopic { error_code, name: Some(name), partitions, ..Default::default() }
+        };
+        let (host, port) = (self.address.ip().to_string(), self.address.port().into());
+        MetadataResponse {
+            brokers: vec![MetadataResponseBroker { node_id: NODE, host, port, rack: None }],
+            controller_id: NODE,
+            topics: names.into_iter().map(topic).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn create(&self, request: CreateTopicsRequest) -> CreateTopicsResponse {
+        let mut answer = CreateTopicsResponse::default();
+        for topic in request.topics {
+            let partitions = (0..topic.num_partitions.clamp(1, PARTITIONS_MAX)).map(|_| Partition::default());
+            lock(&self.topics).insert(topic.name.clone(), partitions.collect());
+            answer.topics.push(CreatableTopicResult { name: topic.name, ..Default::default() });
+        }
+        answer
+    }
+
+    fn delete(&self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+        let mut answer = DeleteTopicsResponse::default();
+        for name in request.topic_names {
+            lock(&self.topics).remove(&name);
+            answer.responses.push(DeletableTopicResult { name: Some(name), ..Default::default() });
+        }
+        answer
+    }
+
+    fn offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let mut answer = ListOffsetsResponse::default();
+        for topic in request.topics {
+            let partitions = topic.partitions.iter().map(|asked| self.offset(&topic.name, asked)).collect();
+            answer.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+        }
+        answer
+    }
+
+    fn offset(&self, topic: &str, asked: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
+        let partition_index = asked.partition_index;
+        let mut answer = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
+        match self.partition(TopicRef::Name(topic), partition_index).as_deref().map(lock) {
+            Some(log) => answer.offset = if asked.timestamp == EARLIEST { log.start() } else { log.end() },
+            None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
+        }
+        answer
+    }
+}
+
+fn versions(version: i16) -> ApiVersionsResponse {
+    let mut answer = api_versions_response(version, &Features::default());
+    answer.api_keys.retain_mut(|api| {
+        let served = SERVED.iter().find(|(key, _)| key.code() == api.api_key);
+        served.inspect(|(_, version_max)| api.max_version = api.max_version.min(*version_max)).is_some()
+    });
+    answer
+}
