@@ -1,4 +1,6 @@
 //! Walks through the records of a batch, plain or compressed, and trusts no length in it.
+//!
+//! The steps over one record are inlined by force. A call for each number costs more than the number.
 
 use super::compression::Decoder;
 use super::varint::{self, VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
@@ -29,20 +31,27 @@ pub(super) trait ByteSource {
     fn may_hold(&self, n: u64) -> bool;
 
     /// A 64-bit varint.
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, Fault> {
         self.raw_varint(VARLONG_BYTES_MAX).map(varint::unzigzag)
     }
 
     /// A 32-bit varint.
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, Fault> {
         let value = varint::unzigzag(self.raw_varint(VARINT_BYTES_MAX)?);
         i32::try_from(value).map_err(|_| Fault::Format("a number has more than 32 bits"))
     }
 
     /// A varint's bits, before zig-zag is undone.
+    #[inline(always)]
     fn raw_varint(&mut self, bytes_max: usize) -> Result<u64, Fault> {
-        let mut raw = 0;
-        for i in 0..bytes_max {
+        let first = self.byte()?;
+        if first < 0x80 {
+            return Ok(first.into());
+        }
+        let mut raw = u64::from(first & 0x7f);
+        for i in 1..bytes_max {
             let byte = self.byte()?;
             raw |= u64::from(byte & 0x7f) << (7 * i);
             if byte < 0x80 {
@@ -62,6 +71,7 @@ pub(super) struct Slice<'a> {
 const ENDS_EARLY: Fault = Fault::Format("the records end early");
 
 impl ByteSource for Slice<'_> {
+    #[inline(always)]
     fn byte(&mut self) -> Result<u8, Fault> {
         let byte = *self.bytes.get(self.at).ok_or(ENDS_EARLY)?;
         self.at += 1;
@@ -107,6 +117,7 @@ impl<'a, W: AsMut<[u8]> + AsRef<[u8]>> Stream<'a, W> {
     }
 
     /// Refills an empty window; false at the end of the stream.
+    #[cold]
     fn fill(&mut self) -> Result<bool, Fault> {
         debug_assert_eq!(self.at, self.end, "the window is refilled only when all of it was taken");
         self.passed += self.end as u64;
@@ -139,6 +150,7 @@ impl<'a, W: AsMut<[u8]> + AsRef<[u8]>> Stream<'a, W> {
 }
 
 impl<W: AsMut<[u8]> + AsRef<[u8]>> ByteSource for Stream<'_, W> {
+    #[inline(always)]
     fn byte(&mut self) -> Result<u8, Fault> {
         if self.at == self.end && !self.fill()? {
             return Err(ENDS_EARLY);
@@ -184,6 +196,7 @@ pub(super) struct RecordShape {
 }
 
 /// Passes over one record and checks that each of its lengths fits into the one before.
+#[inline(always)]
 pub(super) fn pass_record<S: ByteSource>(source: &mut S) -> Result<RecordShape, Fault> {
     let size = source.varint()?;
     let Ok(size) = u64::try_from(size) else {
@@ -215,6 +228,7 @@ pub(super) fn pass_record<S: ByteSource>(source: &mut S) -> Result<RecordShape, 
 }
 
 /// Passes over a nullable byte field inside a record that ends at `end`; false if it is null.
+#[inline(always)]
 fn pass_bytes<S: ByteSource>(source: &mut S, end: u64) -> Result<bool, Fault> {
     match source.varint()? {
         -1 => Ok(false),

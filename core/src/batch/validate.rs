@@ -253,6 +253,7 @@ impl RecordCheck<'_> {
         }
     }
 
+    #[inline(always)]
     fn record(&mut self, index: i32, shape: &RecordShape) {
         if self.rules.is_compacted && !shape.has_key {
             return self.errors.push(index, false, || "a record of a compacted topic needs a key".into());
@@ -279,6 +280,7 @@ struct RecordErrors {
 }
 
 impl RecordErrors {
+    #[cold]
     fn push(&mut self, index: i32, is_timestamp: bool, message: impl FnOnce() -> String) {
         self.is_timestamp |= is_timestamp;
         let listed = self.errors.last().is_some_and(|last| last.index == index);
