@@ -16,6 +16,7 @@ use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
 use crate::requests::creation::Creations;
 use crate::requests::fetches::FetchHub;
+use crate::requests::scratches::Scratches;
 use crate::requests::throttle::Throttles;
 use crate::runtime::Runtime;
 use crate::runtime::background::{Bell, Running, Worker, Workers};
@@ -63,6 +64,7 @@ pub struct Node {
     membership: Arc<Membership>,
     desk: Arc<Desk>,
     fetches: Arc<FetchHub>,
+    scratches: Scratches,
     forwarder: Arc<Forwarder>,
     shares: Arc<Shares>,
     creations: Arc<Creations>,
@@ -173,6 +175,7 @@ impl Node {
                     replication.clone(),
                 ),
                 fetches: FetchHub::new(sessions, seed),
+                scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
                 gate: Gate::new(view.clone(), counters.clone()),
                 random: AtomicU64::new(seed),
@@ -323,6 +326,11 @@ impl Node {
     /// The fetch sessions.
     pub const fn fetches(&self) -> &Arc<FetchHub> {
         &self.fetches
+    }
+
+    /// Memory for checking compressed batches.
+    pub(crate) const fn scratches(&self) -> &Scratches {
+        &self.scratches
     }
 
     /// Requests that are with the active controller.

@@ -11,7 +11,7 @@ use crate::partition::settings::batch_rules;
 use crate::partition::{Partition, Waiter};
 use crate::requests::gathering::{Answer, Gathering};
 use bytes::Bytes;
-use highwater_core::batch::{BatchError, Rules, Scratch, ValidBatch, validate_with};
+use highwater_core::batch::{BatchError, Rules, ValidBatch};
 use highwater_core::client::producer::DISK_IS_FULL;
 use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::ids::BrokerId;
@@ -51,7 +51,6 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
         return refuse_all(call, request, &Refusal::NoTransactions);
     }
     let mut answers = Answers::begin(request, call.broker.id());
-    let mut scratch = Scratch::new();
     let mut bytes = 0;
     let mut waiting: Option<Arc<Gathering<Pending>>> = None;
     for asked in request.partitions() {
@@ -62,7 +61,7 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
             pending.expect_one();
             Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
         };
-        let done = match prepare(&call, &asked, transaction.is_some(), &mut scratch) {
+        let done = match prepare(&call, &asked, transaction.is_some()) {
             Ok((partition, batch)) => {
                 match transaction.filter(|_| batch.header().attributes.is_transactional()) {
                     Some(transaction) => partition.produce_in(transaction, batch, acks, waiter),
@@ -118,7 +117,6 @@ fn prepare(
     call: &Call<'_>,
     asked: &InTopic<'_, PartitionProduceData>,
     takes_transactional: bool,
-    scratch: &mut Scratch,
 ) -> Result<(Arc<Partition>, ValidBatch), Refusal> {
     let found = call.partition(Write, asked.topic, asked.partition.index);
     let partition = found.map_err(Refusal::Code)?;
@@ -130,9 +128,8 @@ fn prepare(
     }
     let rules = batch_rules(&partition.config(), call.broker.clock().timestamp(), call.responder.version());
     let bytes = asked.partition.records.clone().unwrap_or_default();
-    let batch =
-        validate_with(scratch, bytes, &Rules { takes_transactional, ..rules }).map_err(Refusal::Batch)?;
-    Ok((partition, batch))
+    let batch = call.broker.scratches().validate(bytes, &Rules { takes_transactional, ..rules });
+    Ok((partition, batch.map_err(Refusal::Batch)?))
 }
 
 /// Answers every partition with one error; without acks the connection ends instead, as Kafka's does.

@@ -6,4 +6,5 @@ pub mod fetches;
 pub(crate) mod gathering;
 pub mod left;
 pub(crate) mod listing;
+pub(crate) mod scratches;
 pub mod throttle;

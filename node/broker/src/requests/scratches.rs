@@ -1,0 +1,31 @@
+//! Memory for checking compressed batches, kept from request to request.
+//!
+//! A zstd decoder allocates megabytes before its first byte. One for each connection would cost that much for every idle
+//! producer, so the node lends them out. It never has more than it has threads that check at the same moment.
+
+use bytes::Bytes;
+use highwater_core::batch::{
+    BatchError, BatchHeader, Codec, Rules, Scratch, ValidBatch, validate, validate_with,
+};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Those that nobody uses now.
+#[derive(Debug, Default)]
+pub(crate) struct Scratches(Mutex<Vec<Scratch>>);
+
+impl Scratches {
+    /// Checks a produced batch. No lock is held meanwhile, and a plain batch takes none.
+    pub(crate) fn validate(&self, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
+        if BatchHeader::parse(&bytes).is_ok_and(|header| header.attributes.codec() == Ok(Codec::None)) {
+            return validate(bytes, rules);
+        }
+        let mut scratch = self.lock().pop().unwrap_or_default();
+        let checked = validate_with(&mut scratch, bytes, rules);
+        self.lock().push(scratch);
+        checked
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Scratch>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
