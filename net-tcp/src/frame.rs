@@ -343,6 +343,10 @@ impl FrameReader {
         if self.buf.is_empty() && self.claim.is_some() && self.is_memory_short() {
             self.shrink();
         }
+        if self.buf.is_empty() {
+            // Back to the buffer's beginning while that is free: a frame that does not fit behind the last one is moved there.
+            let _ = self.buf.try_reclaim(self.buf.capacity() + 1);
+        }
         let have = self.buf.len();
         let room = self.buf.capacity() - have;
         let is_dropping = self.is_dropping();

@@ -8,7 +8,7 @@
 //! A session's cold reads are bounded by a reply's size; what exceeds that waits its turn.
 
 use crate::storage::log::ReadPlan;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use highwater_core::fetch::Slot;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::PartitionAnswer;
@@ -89,17 +89,17 @@ const fn position(answer: &PartitionAnswer) -> Position {
     (answer.leader_epoch, answer.offset)
 }
 
-/// The bytes of a plan if all of them are in memory.
-pub(super) fn read_cached(plan: &ReadPlan) -> io::Result<Option<Bytes>> {
-    let mut bytes = BytesMut::zeroed(plan.bytes);
+/// Fills `bytes` with those of a plan; false if not all of them are in memory.
+pub(super) fn read_cached(plan: &ReadPlan, bytes: &mut [u8]) -> io::Result<bool> {
     let mut filled = 0;
     for region in &plan.regions {
         if !region.read_cached_into(&mut bytes[filled..filled + region.len])? {
-            return Ok(None);
+            return Ok(false);
         }
         filled += region.len;
     }
-    Ok(Some(bytes.freeze()))
+    assert_eq!(filled, bytes.len(), "nothing stays of what the buffer held before");
+    Ok(true)
 }
 
 #[cfg(test)]

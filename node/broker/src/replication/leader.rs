@@ -301,7 +301,8 @@ impl Partitions<'_> {
             return read.map(|bytes| Some(bytes.slice(..bytes.len().min(plan.bytes))));
         }
         if plan.is_checked()
-            && let Some(bytes) = cold::read_cached(&plan)?
+            && let Some(bytes) =
+                self.hub.buffers.filled(plan.bytes, |bytes| cold::read_cached(&plan, bytes))?
         {
             return Ok(Some(bytes));
         }

@@ -12,6 +12,7 @@
 //! and other cells bring. Partitions have none. What a partition follows, and the ISR that it wants as a leader, comes
 //! from its cell as a delivery ([`ReplicaWatcher`]).
 
+mod buffers;
 mod cold;
 mod follower;
 mod isr;
@@ -69,6 +70,7 @@ pub struct Replication {
     throttles: ReplicationThrottles,
     /// Reads of batches that are not in memory, for followers.
     cold: Arc<Jobs>,
+    buffers: buffers::Buffers,
     counters: ReplicationCounters,
 }
 
@@ -98,6 +100,7 @@ impl Replication {
                 isr: isr::Proposals::default(),
                 throttles: ReplicationThrottles::new(),
                 cold: Arc::new(Jobs::new()),
+                buffers: buffers::Buffers::default(),
                 counters: ReplicationCounters::default(),
             }
         });

@@ -1,0 +1,84 @@
+//! Buffers for the batches that go to followers. A new one would have to be zeroed before the kernel fills it.
+//!
+//! The batches are copied, not sent from their file: a reply may wait in a queue while its log is cut and written anew.
+
+use super::lock;
+use bytes::Bytes;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex};
+
+/// Smaller ones cost next to nothing, and larger ones are rare.
+const KEPT_BYTES: RangeInclusive<usize> = 32 << 10..=2 << 20;
+const KEPT_MAX: usize = 8;
+
+/// Those that no reply uses now.
+#[derive(Clone, Default)]
+pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
+
+/// The beginning of a buffer, which goes back when the reply has left.
+struct Lent {
+    buffer: Vec<u8>,
+    len: usize,
+    home: Buffers,
+}
+
+impl Buffers {
+    /// So many bytes, if `fill` says that it has written all of them.
+    pub(super) fn filled(
+        &self,
+        len: usize,
+        fill: impl FnOnce(&mut [u8]) -> io::Result<bool>,
+    ) -> io::Result<Option<Bytes>> {
+        let kept = if KEPT_BYTES.contains(&len) { lock(&self.0).pop() } else { None };
+        let buffer = kept.filter(|buffer| buffer.len() >= len).unwrap_or_else(|| vec![0; len]);
+        let mut lent = Lent { buffer, len, home: self.clone() };
+        Ok(fill(&mut lent.buffer[..len])?.then(|| Bytes::from_owner(lent)))
+    }
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer[..self.len]
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        if KEPT_BYTES.contains(&self.buffer.len()) {
+            let mut kept = lock(&self.home.0);
+            if kept.len() < KEPT_MAX {
+                kept.push(std::mem::take(&mut self.buffer));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_is_used_again_once_its_bytes_are_gone_and_shows_nothing_of_them() {
+        let buffers = Buffers::default();
+        let of = |byte: u8, len: usize| {
+            let fill = |buffer: &mut [u8]| {
+                buffer.fill(byte);
+                Ok(true)
+            };
+            buffers.filled(len, fill).unwrap().unwrap()
+        };
+        let first = of(1, 100_000);
+        let (place, part) = (first.as_ptr(), first.slice(..10));
+        drop(first);
+        let second = of(2, 100_000);
+        assert_eq!(part, [1; 10][..], "a part of the first is still in use");
+        drop(part);
+        let third = of(3, 50_000);
+        assert!(third.as_ptr() == place && third == vec![3; 50_000] && second == vec![2; 100_000]);
+
+        drop((0..20).map(|_| of(4, 100_000)).collect::<Vec<_>>());
+        assert_eq!(lock(&buffers.0).len(), KEPT_MAX);
+        assert_eq!(buffers.filled(100_000, |_| Ok(false)).unwrap(), None);
+    }
+}
