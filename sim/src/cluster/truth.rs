@@ -48,7 +48,7 @@ pub(crate) struct Truth {
     newest: Option<Arc<MetadataImage>>,
     /// Whose process ran when it last looked, by node.
     incarnations: BTreeMap<i32, [u8; 8]>,
-    /// The logs that were damaged when it last looked.
+    /// The logs that were damaged when it last looked, and those that have not been in sync since they were.
     damaged: BTreeSet<(i32, PartitionKey)>,
 }
 
@@ -127,7 +127,12 @@ impl Truth {
         }
         let incarnations = machines.iter().map(|machine| (machine.id(), machine.incarnation())).collect();
         let before = std::mem::replace(&mut self.incarnations, incarnations);
+        let is_refilled = |(node, key): &(i32, PartitionKey)| {
+            let state = self.newest.as_ref().and_then(|image| state_of(image, *key));
+            state.is_none_or(|state| state.isr.contains(&BrokerId(*node)))
+        };
         let damaged = std::mem::replace(&mut self.damaged, world.history().damaged.clone());
+        self.damaged.extend(damaged.iter().filter(|log| !is_refilled(log)));
         look_at_acks(world, machines, &seen, &before, &damaged, min_isr);
     }
 
@@ -410,7 +415,7 @@ pub(crate) fn state_of(image: &MetadataImage, key: PartitionKey) -> Option<&Part
 /// down or frozen may hold it: nobody can say. Nor of one whose present process the metadata do not know as active: its
 /// leader counts what the last one held, though a power cut may have taken that since. Nor of one whose process is not that
 /// of `before`: what the last one had synced and answered for, this one has yet to sync again. Nor of a log that was
-/// `damaged` at the last look: it may have been set aside since, with the record.
+/// `damaged`: it may have been set aside with the record, and a leader that was paused still counts what it held.
 fn look_at_acks(
     world: &World,
     machines: &[Machine],
