@@ -95,6 +95,10 @@ const SILENT: &[Reason] = &[
         "the transaction's coordinator refuses an old epoch first, and other producers take a new id",
         &[Guard::ProducerEpochNotStale],
     ),
+    (
+        "members name the last epoch that they were told, which lost answers leave valid; the core's tests name older ones",
+        &[Guard::MemberEpoch],
+    ),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (
