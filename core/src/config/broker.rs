@@ -35,6 +35,8 @@ pub struct BrokerConfig {
     pub socket_receive_buffer_bytes: i32,
     /// `highwater.busy.poll.us`
     pub busy_poll_micros: u64,
+    /// `highwater.fetch.pacing`
+    pub paces_fetches: bool,
     /// `max.connections`
     pub connections_max: i32,
     /// `max.connections.per.ip`
@@ -218,6 +220,7 @@ impl BrokerConfig {
             socket_send_buffer_bytes: read.int("socket.send.buffer.bytes"),
             socket_receive_buffer_bytes: read.int("socket.receive.buffer.bytes"),
             busy_poll_micros: u64::try_from(read.long("highwater.busy.poll.us")).unwrap_or(0),
+            paces_fetches: read.boolean("highwater.fetch.pacing"),
             connections_max: read.int("max.connections"),
             connections_per_ip_max: read.int("max.connections.per.ip"),
             connections_per_ip_overrides: read

@@ -129,6 +129,11 @@ impl Page<'_> {
             "Pauses of producers that sent more than the disk can write",
             pauses,
         )?;
+        self.counter(
+            "highwater_fetch_pauses",
+            "Fetches that were held back so that their consumer's queue does not overflow",
+            counters.fetch_pauses.load(Relaxed),
+        )?;
         let letters = counters.dead_letters.load(Relaxed);
         self.counter(
             "highwater_dead_letters",

@@ -67,6 +67,8 @@ pub struct ConnState {
     pub software: Option<(String, String)>,
     /// What the client has produced while the device could not keep up.
     pace: Pace,
+    /// Whether the client pauses when it is served too fast.
+    fetch_pace: fetch::FetchPace,
     /// Fetches that wait; they end with the connection.
     fetches: Vec<Arc<fetch::Pending>>,
     /// The same of share groups.
@@ -83,6 +85,7 @@ impl Default for ConnState {
             session: None,
             software: None,
             pace: Pace::default(),
+            fetch_pace: fetch::FetchPace::default(),
             fetches: Vec::new(),
             share_fetches: Vec::new(),
             share_sessions: Vec::new(),

@@ -1,4 +1,4 @@
-//! How fast one connection may produce while the device cannot keep up.
+//! Holds one connection to a rate: a producer while the device cannot keep up, or a consumer that overfills its own queue.
 
 use highwater_core::time::Instant;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::harness::{PATIENCE, Serve};
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Longer than any test's patience: a fetch that waits this long fails it.
 const FOR_EVER_MS: i32 = 600_000;
@@ -105,5 +105,41 @@ async fn an_unknown_topic_does_not_keep_a_fetch_from_waiting_for_another() {
     client.delete_topic("gone").await;
     let answer = waiting.answer().await.unwrap();
     assert_ne!(answer.responses[0].partitions[0].error_code, ErrorCode::None);
+    broker.stop_cleanly();
+}
+
+/// As librdkafka does when its queue is full.
+#[tokio::test]
+async fn a_consumer_that_pauses_after_a_burst_is_paced_and_no_other() {
+    let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
+    let (pausing, steady) =
+        (Client::connect(broker.address()).await, Client::connect(broker.address()).await);
+    steady.create_topic("t", 1, &[]).await;
+    for _ in 0..20 {
+        steady.append("t", 0, &[&[0; 64 << 10]]).await.unwrap();
+    }
+    let request = fetch(&["t"], |_, _| {});
+    let burst = async |client: &Client| {
+        for _ in 0..8 {
+            assert!(told(&answered(client, &request).await)[0].2 > 0);
+        }
+    };
+    let held_back = || {
+        let page = broker.page("/metrics").1;
+        page.lines()
+            .find_map(|line| line.strip_prefix("highwater_fetch_pauses_total ")?.parse::<u64>().ok())
+            .unwrap()
+    };
+    // A burst counts only if the machine is quick enough for it, so there may be several.
+    let deadline = Instant::now() + PATIENCE;
+    while held_back() == 0 {
+        assert!(Instant::now() < deadline, "no fetch was held back");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        burst(&pausing).await;
+    }
+    let before = held_back();
+    // One answer is no burst, however the machine stalls.
+    assert!(told(&answered(&steady, &request).await)[0].2 > 900 << 10);
+    assert_eq!(held_back(), before);
     broker.stop_cleanly();
 }

@@ -5,9 +5,11 @@
 //! Records never pass through here: a partition answers with stretches of its segment files, which the connection
 //! sends when the peer can take them.
 
+mod pace;
 mod pending;
 mod response;
 
+pub(super) use pace::FetchPace;
 pub(super) use pending::Pending;
 pub(super) use response::{FetchPiece, send_pieces};
 
@@ -19,7 +21,9 @@ use highwater_core::replica::Isolation;
 use highwater_protocol::fetch::FetchView;
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, messages};
+use pending::Progress;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The first version whose requests name topics by id (KIP-516).
 const IDS_SINCE: i16 = 13;
@@ -49,17 +53,29 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         Err(code) => return response::send_error(call.responder, code),
     };
     let rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty()).map(Arc::from);
+    let paced_bytes_max = call.conn.state.fetch_pace.asked(now).unwrap_or(usize::MAX);
+    let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
     let wanted = FetchWanted {
         isolation,
         // Whoever tells its rack knows how to be sent to a follower, and how to ask one (KIP-392).
         from_follower: call.responder.version() >= RACKS_SINCE,
-        broker_bytes_max: call.broker.fetch_bytes_max(),
+        broker_bytes_max: call.broker.fetch_bytes_max().min(paced_bytes_max.max(bytes_min)),
         request_bytes_max: request.max_bytes,
         bytes_min: request.min_bytes,
         deadline: call.deadline(request.max_wait_ms),
     };
     let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller);
-    if !pending.advance() {
+    let progress = pending.advance();
+    match progress {
+        Progress::Full { bytes } if call.broker.broker_config().paces_fetches => {
+            if let Some(pause) = call.conn.state.fetch_pace.is_behind(now, bytes) {
+                call.broker.counters().fetch_pauses.fetch_add(1, Relaxed);
+                call.conn.pause = call.conn.pause.max(Some(pause));
+            }
+        }
+        _ => call.conn.state.fetch_pace.has_caught_up(),
+    }
+    if progress == Progress::Waits {
         pending.arm_deadline(wanted.deadline);
         call.conn.state.remember_fetch(pending);
     }

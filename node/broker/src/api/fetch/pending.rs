@@ -24,6 +24,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 pub(crate) struct Pending {
     broker: Access,
     isolation: Isolation,
+    /// What the answer may have in all.
+    bytes_max: usize,
     /// Where the consumer stands, if it tells.
     rack: Option<Arc<str>>,
     caller: Caller,
@@ -39,6 +41,18 @@ struct Inner {
     responder: Option<Responder>,
 }
 
+/// Where a fetch stands after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    Waits,
+    /// The step has answered with as much as the limits allow.
+    Full {
+        bytes: usize,
+    },
+    /// It was answered otherwise.
+    Over,
+}
+
 type Step = FetchStep<Arc<Partition>, Records, Watch>;
 
 impl Pending {
@@ -52,33 +66,43 @@ impl Pending {
     ) -> Arc<Self> {
         let (isolation, session) = (wanted.isolation, home.session().cloned());
         let inner = Mutex::new(Inner { cell: FetchCell::new(home, wanted), responder: Some(responder) });
-        Arc::new_cyclic(|me| Self { broker, isolation, rack, caller, session, me: me.clone(), inner })
+        let bytes_max = usize::try_from(wanted.request_bytes_max).unwrap_or(0).min(wanted.broker_bytes_max);
+        Arc::new_cyclic(|me| Self {
+            broker,
+            isolation,
+            bytes_max,
+            rack,
+            caller,
+            session,
+            me: me.clone(),
+            inner,
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads what has news and answers if that is enough. Whether the fetch is over.
-    pub(super) fn advance(&self) -> bool {
+    /// Reads what has news and answers if that is enough.
+    pub(super) fn advance(&self) -> Progress {
         self.step(|cell| cell.advance(&mut &*self, self.me.clone()))
     }
 
-    /// Takes a step under the lock, and carries it out without. Whether the fetch is over.
-    fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Records>) -> Step) -> bool {
+    /// Takes a step under the lock, and carries it out without.
+    fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Records>) -> Step) -> Progress {
         let mut inner = self.lock();
         let step = step(&mut inner.cell);
         let responder = inner.responder.take_if(|_| step.reply.is_some());
-        let is_over = inner.responder.is_none();
+        let mut progress = if inner.responder.is_none() { Progress::Over } else { Progress::Waits };
         drop(inner);
         unwatch(step.unwatch);
         match responder.zip(step.reply) {
-            Some((responder, Ok(reply))) => self.send(responder, reply),
+            Some((responder, Ok(reply))) => progress = self.send(responder, reply),
             Some((responder, Err(code))) => response::send_error(responder, code),
             None => {}
         }
         step.watch.into_iter().for_each(|watch| self.watch(watch));
-        is_over
+        progress
     }
 
     /// Sets a watch. No lock is held: it may fire at once.
@@ -104,7 +128,7 @@ impl Pending {
         self.broker.timers().arm(deadline, me);
     }
 
-    fn send(&self, responder: Responder, mut reply: FetchReply<Records>) {
+    fn send(&self, responder: Responder, mut reply: FetchReply<Records>) -> Progress {
         let bytes = reply.answers.iter().flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
         let throttle =
             self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), || {
@@ -114,9 +138,22 @@ impl Pending {
                     .flat_map(|(_, outcome)| outcome)
                     .for_each(|read| read.records = Records::default());
             });
+        let is_full = throttle.is_zero() && self.is_full(&reply);
         let readable_from =
             |wanted: &FetchPartition| self.find(wanted).ok()?.readable_from(wanted.fetch_offset);
         response::send(responder, reply, readable_from, self.isolation == Isolation::ReadCommitted, throttle);
+        if is_full { Progress::Full { bytes } } else { Progress::Over }
+    }
+
+    /// Whether a reply has reached the limit of a partition, or that of all.
+    fn is_full(&self, reply: &FetchReply<Records>) -> bool {
+        let mut total = 0;
+        reply.answers.iter().any(|(wanted, outcome)| {
+            let there = outcome.as_ref().map_or(0, |read| read.bytes_there);
+            total += there;
+            let limit = usize::try_from(wanted.partition_bytes_max).unwrap_or(0);
+            there > 0 && (there >= limit || total >= self.bytes_max)
+        })
     }
 
     /// Whether the answer has left, or nobody waits for it.

@@ -1,0 +1,229 @@
+//! The pace for a consumer that is served faster than it can use its records.
+//!
+//! librdkafka fetches into a queue. Once that is full it stops asking for a second (`fetch.queue.backoff.ms`), although its
+//! application empties the queue in a tenth of that time. So the faster a broker is, the less such a consumer reads.
+//!
+//! ```text
+//!  not paced  ███·········███·········███·········     a burst and its pause are a cycle
+//!  paced      ███·········▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄
+//! ```
+//!
+//! A broker sees only the pause. What the application can take lies between the rate of the burst and that of the whole cycle,
+//! so the pace starts between the two, and rises until the next pause. Only a consumer that is behind is ever held back. One
+//! that pauses for reasons of its own reads less under a pace, and is then left alone.
+
+use crate::api::pace::Pace;
+use highwater_core::time::Instant;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// A shorter silence costs little. A longer one is no back-off.
+const PAUSE: RangeInclusive<Duration> = Duration::from_millis(250)..=Duration::from_secs(5);
+/// A pause is at least so many times the usual distance of two fetches. A slow network makes none.
+const PAUSE_TURNS_MIN: u32 = 8;
+/// A smaller burst fills no queue.
+const BURST_BYTES_MIN: f64 = (4 << 20) as f64;
+/// A pace starts at no more than this part of the rate that led to the pause.
+const CUT: f64 = 0.75;
+/// After this time it has risen to that rate again.
+const RECOVERY: Duration = Duration::from_secs(12);
+/// It ends after this time without a pause.
+const LIFETIME: Duration = Duration::from_secs(60);
+/// How long a consumer is left alone whom a pace did not help.
+const TRUCE: Duration = Duration::from_secs(30);
+/// Answers stay large enough to be worth this time, since timers count in milliseconds.
+const TURN_MIN: Duration = Duration::from_millis(10);
+
+/// What one connection's fetches have shown.
+#[derive(Debug, Default)]
+pub(in crate::api) struct FetchPace {
+    burst: Option<Burst>,
+    limit: Option<Limit>,
+    owed: Pace,
+    left_alone_until: Instant,
+}
+
+/// Full answers in a row.
+#[derive(Debug)]
+struct Burst {
+    began: Instant,
+    /// From when the next fetch was welcome.
+    ended: Instant,
+    answers: u32,
+    bytes: f64,
+}
+
+/// Rates are in bytes a second.
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    since: Instant,
+    first_rate: f64,
+    /// The rate that led to the pause.
+    failed_rate: f64,
+    /// What the consumer read in a cycle without a pace.
+    free_rate: f64,
+    /// The time that an answer is to be worth: no less than its way there and back takes.
+    turn: Duration,
+}
+
+impl Limit {
+    fn rate(&self, now: Instant) -> f64 {
+        let recovered = now.since(self.since).div_duration_f64(RECOVERY);
+        self.first_rate * (self.failed_rate / self.first_rate).powf(recovered)
+    }
+}
+
+impl FetchPace {
+    /// A fetch has come. The most bytes that its answer is to have, if the consumer is paced.
+    pub(super) fn asked(&mut self, now: Instant) -> Option<usize> {
+        self.limit.take_if(|limit| now.since(limit.since) > LIFETIME);
+        if let Some(burst) = self.burst.take_if(|burst| now.since(burst.ended) >= *PAUSE.start()) {
+            self.paused(now, &burst);
+        }
+        self.limit.map(|limit| (limit.rate(now) * limit.turn.as_secs_f64()) as usize)
+    }
+
+    /// The fetch was answered at once with so many bytes, and there are more. How long the next one is to wait.
+    pub(super) fn is_behind(&mut self, now: Instant, bytes: usize) -> Option<Duration> {
+        let worth = self.limit.map(|limit| Duration::from_secs_f64(bytes as f64 / limit.rate(now)));
+        let wait = worth.and_then(|worth| self.owed.brought(now, worth));
+        let burst = self.burst.get_or_insert(Burst { began: now, ended: now, answers: 0, bytes: 0.0 });
+        burst.ended = now + wait.unwrap_or_default();
+        burst.answers = burst.answers.saturating_add(1);
+        burst.bytes += bytes as f64;
+        wait
+    }
+
+    /// The fetch has got all there is, or waits for more.
+    pub(super) const fn has_caught_up(&mut self) {
+        self.burst = None;
+    }
+
+    fn paused(&mut self, now: Instant, burst: &Burst) {
+        let (busy, pause) = (burst.ended.since(burst.began), now.since(burst.ended));
+        // Without a pace, a burst ends with the beginning of its last turn.
+        let turns = burst.answers - u32::from(self.limit.is_none());
+        let Some(turn) = busy.checked_div(turns).filter(|turn| !turn.is_zero()) else { return };
+        if !PAUSE.contains(&pause) || burst.bytes < BURST_BYTES_MIN {
+            return;
+        }
+        let burst_rate = burst.bytes / f64::from(burst.answers) / turn.as_secs_f64();
+        let cycle_rate = burst.bytes / (busy + pause).as_secs_f64();
+        let (failed_rate, free_rate, turn) = match self.limit.take() {
+            Some(limit) if cycle_rate < limit.free_rate => return self.left_alone_until = now + TRUCE,
+            Some(limit) => (limit.rate(burst.ended).min(burst_rate / CUT), limit.free_rate, limit.turn),
+            // A pause that takes less than a third of the time is not worth a pace.
+            None if now < self.left_alone_until || pause < busy / 2 || pause < turn * PAUSE_TURNS_MIN => {
+                return;
+            }
+            None => (burst_rate, cycle_rate, TURN_MIN.max(turn * 2)),
+        };
+        let first_rate = (failed_rate * cycle_rate).sqrt().min(failed_rate * CUT);
+        self.limit = Some(Limit { since: now, first_rate, failed_rate, free_rate, turn });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: f64 = 1e6;
+    const SECONDS: f64 = 120.0;
+
+    /// A consumer with a long way to go. After each answer `pause` is given the time and the answer's bytes, and says for how
+    /// long the consumer does not ask. Returns the MB that it reads in a second.
+    fn reads(is_paced: bool, network: Network, mut pause: impl FnMut(f64, f64) -> f64) -> f64 {
+        let (mut pace, mut time, mut total) = (FetchPace::default(), 0.0, 0.0);
+        while time < SECONDS {
+            let now = Instant::ZERO + Duration::from_secs_f64(time);
+            let bytes = pace.asked(now).filter(|_| is_paced).unwrap_or(usize::MAX).min(6 << 20);
+            let wait = pace.is_behind(now, bytes).filter(|_| is_paced).unwrap_or_default();
+            let arrives = time + network.round_trip + bytes as f64 / network.rate;
+            time = (arrives + pause(arrives, bytes as f64)).max(time + wait.as_secs_f64());
+            total += bytes as f64;
+        }
+        total / time / MB
+    }
+
+    #[derive(Clone, Copy)]
+    struct Network {
+        round_trip: f64,
+        rate: f64,
+    }
+
+    const NEAR: Network = Network { round_trip: 0.000_2, rate: 1500.0 * MB };
+    const FAR: Network = Network { round_trip: 0.04, rate: 1500.0 * MB };
+
+    /// librdkafka, whose application takes `rate` MB a second from a queue of `size` MB.
+    fn queue(rate: f64, size: f64) -> impl FnMut(f64, f64) -> f64 {
+        let (mut queued, mut before) = (0.0_f64, 0.0);
+        move |time, bytes| {
+            queued = (queued - (time - std::mem::replace(&mut before, time)) * rate).max(0.0) + bytes / MB;
+            ((queued - size) / rate).max(0.0).ceil()
+        }
+    }
+
+    #[test]
+    fn a_consumer_whose_queue_overflows_gets_most_of_what_it_can_take() {
+        for (rate, size) in [(150.0, 64.0), (400.0, 64.0), (800.0, 64.0), (40.0, 11.0), (100.0, 11.0)] {
+            let (free, paced) = (reads(false, NEAR, queue(rate, size)), reads(true, NEAR, queue(rate, size)));
+            assert!(
+                free < 0.5 * rate && paced > 0.75 * rate,
+                "it takes {rate}: {free} without a pace, {paced} with"
+            );
+        }
+    }
+
+    #[test]
+    fn nobody_else_loses_by_a_pace() {
+        let each = |size: f64, seconds: f64| {
+            let mut gathered = 0.0;
+            move |_, bytes: f64| {
+                gathered += bytes / MB;
+                if gathered < size {
+                    return 0.0;
+                }
+                gathered = 0.0;
+                seconds
+            }
+        };
+        for network in [NEAR, FAR] {
+            let kept =
+                |name: &str, free: f64, paced: f64| assert!(paced > 0.95 * free, "{name}: {paced} of {free}");
+            for rate in [5.0, 50.0, 100.0, 5000.0] {
+                let [free, paced] = [false, true].map(|is_paced| reads(is_paced, network, queue(rate, 64.0)));
+                kept(&format!("a queue that is emptied at {rate}"), free, paced);
+            }
+            for (size, seconds) in [(1.0, 0.5), (12.0, 0.3), (200.0, 1.0), (1000.0, 3.0), (5000.0, 0.5)] {
+                let [free, paced] =
+                    [false, true].map(|is_paced| reads(is_paced, network, each(size, seconds)));
+                kept(&format!("{seconds} s of work for {size} MB"), free, paced);
+            }
+        }
+    }
+
+    /// Ten full answers in 100 ms. Returns when they end.
+    fn burst(pace: &mut FetchPace) -> Instant {
+        let at = |turn: u64| Instant::ZERO + Duration::from_millis(10 * turn);
+        for turn in 0..10 {
+            assert_eq!((pace.asked(at(turn)), pace.is_behind(at(turn), 6 << 20)), (None, None));
+        }
+        at(10)
+    }
+
+    #[test]
+    fn a_pause_at_the_end_of_the_log_sets_no_pace() {
+        let mut pace = FetchPace::default();
+        let end = burst(&mut pace);
+        pace.has_caught_up();
+        assert_eq!(pace.asked(end + Duration::from_secs(1)), None);
+    }
+
+    #[test]
+    fn a_pace_ends_by_itself() {
+        let mut pace = FetchPace::default();
+        let again = burst(&mut pace) + Duration::from_secs(1);
+        assert!(pace.asked(again).is_some_and(|bytes| bytes < 6 << 20));
+        assert_eq!(pace.asked(again + LIFETIME + Duration::from_secs(1)), None);
+    }
+}
