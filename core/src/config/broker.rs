@@ -37,6 +37,8 @@ pub struct BrokerConfig {
     pub busy_poll_micros: u64,
     /// `highwater.fetch.pacing`
     pub paces_fetches: bool,
+    /// `highwater.time.slice.us`
+    pub time_slice_micros: u64,
     /// `max.connections`
     pub connections_max: i32,
     /// `max.connections.per.ip`
@@ -221,6 +223,7 @@ impl BrokerConfig {
             socket_receive_buffer_bytes: read.int("socket.receive.buffer.bytes"),
             busy_poll_micros: u64::try_from(read.long("highwater.busy.poll.us")).unwrap_or(0),
             paces_fetches: read.boolean("highwater.fetch.pacing"),
+            time_slice_micros: u64::try_from(read.long("highwater.time.slice.us")).unwrap_or(0),
             connections_max: read.int("max.connections"),
             connections_per_ip_max: read.int("max.connections.per.ip"),
             connections_per_ip_overrides: read

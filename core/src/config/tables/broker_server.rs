@@ -54,6 +54,10 @@ definitions! {
     "highwater.peer.listener", String, Some("127.0.0.1:0"), Valid::Any, High, ReadOnly, Implemented,
         "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Whoever reaches \
          it can act as a node, unless highwater.peer.tls is required.";
+    "highwater.time.slice.us", Long, Some("100"), Valid::Between(0, 100_000), Low, ReadOnly, Implemented,
+        "Time slice in microseconds that the threads for requests ask of Linux 6.12 and later. With a \
+         short one they wake sooner on a busy machine, and get no more CPU time. The kernel gives at \
+         least 100; 0 keeps its default.";
     "kafka.metrics.polling.interval.secs", Int, Some("10"), Valid::AtLeast(1), Low, ReadOnly, Accepted,
         "Seconds between two readings of metrics by the plug-ins in kafka.metrics.reporters.";
     "kafka.metrics.reporters", List, Some(""), Valid::Any, Low, ReadOnly, Accepted,

@@ -296,6 +296,40 @@ pub fn cpu_time() -> io::Result<Duration> {
     Ok(part(usage.ru_utime) + part(usage.ru_stime))
 }
 
+/// Asks for time slices of this length for the calling thread. Since Linux 6.12 a thread with shorter slices runs sooner after it
+/// wakes, and gets no more time in all (Documentation/scheduler/sched-eevdf.rst). Older kernels take the call and ignore it.
+#[cfg(target_os = "linux")]
+pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
+    let mut attributes = scheduling()?;
+    // Whoever chose another policy for the process has a reason.
+    if attributes.sched_policy != libc::SCHED_OTHER as u32 {
+        return Ok(());
+    }
+    attributes.sched_runtime = u64::try_from(slice.as_nanos()).unwrap_or(u64::MAX);
+    // SAFETY: `attributes` is live, and the kernel has written its size into it.
+    check_size(|| unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) as isize })
+        .map(drop)
+}
+
+/// How the calling thread is scheduled.
+#[cfg(target_os = "linux")]
+fn scheduling() -> io::Result<libc::sched_attr> {
+    // SAFETY: it consists of integers.
+    let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
+    let size = size_of::<libc::sched_attr>();
+    // SAFETY: `attributes` has room for `size` bytes.
+    check_size(|| unsafe {
+        libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) as isize
+    })?;
+    Ok(attributes)
+}
+
+/// Threads choose their time slices on Linux only.
+#[cfg(not(target_os = "linux"))]
+pub fn ask_for_time_slice(_slice: Duration) -> io::Result<()> {
+    Ok(())
+}
+
 /// Copies from a file to a socket inside the kernel; answers how many bytes went. `WouldBlock` if the socket is full.
 #[cfg(target_os = "linux")]
 pub fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>, from: u64, len: usize) -> io::Result<usize> {
@@ -356,6 +390,20 @@ fn check_size(mut call: impl FnMut() -> isize) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_time_slice_leaves_the_priority_as_it_was() {
+        // SAFETY: takes an integer only. On Linux it concerns the calling thread alone.
+        let nice = unsafe { libc::nice(1) };
+        let before = scheduling().unwrap();
+        ask_for_time_slice(Duration::from_micros(200)).unwrap();
+        let after = scheduling().unwrap();
+        assert_eq!((after.sched_nice, after.sched_policy), (nice, before.sched_policy));
+        // A kernel that knows no such slices tells 0.
+        let has_slices = before.sched_runtime > 0 && before.sched_policy == libc::SCHED_OTHER as u32;
+        assert_eq!(after.sched_runtime, if has_slices { 200_000 } else { before.sched_runtime });
+    }
 
     #[test]
     fn the_limit_of_open_files_rises_where_the_upper_limit_is_refused() {

@@ -28,6 +28,7 @@ use highwater_broker::broker::Broker;
 use highwater_broker::config::{HostPort, NodeConfig};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
+use highwater_broker::runtime::os;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError};
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
@@ -123,6 +124,14 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         if let Some(workers) = workers {
             builder.worker_threads(workers);
+        }
+        if config.broker.time_slice_micros > 0 {
+            let slice = std::time::Duration::from_micros(config.broker.time_slice_micros);
+            builder.on_thread_start(move || {
+                if let Err(error) = os::ask_for_time_slice(slice) {
+                    tracing::debug!(%error, "the kernel refuses highwater.time.slice.us");
+                }
+            });
         }
         let built = builder.enable_all().thread_name(name).build();
         built.map_err(|error| CliError::new(format!("threads cannot be started: {error}")))
