@@ -218,6 +218,8 @@ guards! {
     OffsetStable,
     /// Compaction keeps a marker while records of its transaction are in the log (ST-09).
     MarkerOutlivesRecords,
+    /// Compaction keeps each batch that its producer may send again, not only the newest (ST-10).
+    RetainedBatchesStay,
 
     // -- quorum
     /// A vote, a voter and an announcement mean a disk, not only a node id (CQ-09, KIP-853).

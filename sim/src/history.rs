@@ -5,6 +5,7 @@ use crate::check::sharing::{Ledger, Reign};
 use crate::client::TopicInfo;
 use bytes::Bytes;
 use highwater_broker::node::Node;
+use highwater_core::ids::{ProducerId, Sequence};
 use highwater_protocol::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -191,6 +192,8 @@ pub struct History {
     pub partitions: BTreeMap<PartitionKey, PartitionHistory>,
     /// The same for partitions of compacted topics.
     pub kept: BTreeMap<PartitionKey, KeptRecords>,
+    /// The last sequence that each producer has used in a partition of a compacted topic.
+    pub(crate) sequences: BTreeMap<(PartitionKey, ProducerId), Sequence>,
     /// Committed offsets, by group and partition.
     pub registers: BTreeMap<(String, i32), Register>,
     /// How far groups came that read, by group and partition.

@@ -527,16 +527,21 @@ pub fn check_node(world: &World, node: &Node) {
         }
         let topic = partition.topic();
         let dump = LogDump::of(&partition);
-        let producers = partition.inspect(|replica, log| log::producers_match_scan(topic, replica, log));
+        let is_compacted = COMPACTED.contains(&&**topic);
+        let last_sent = |id| world.history().sequences.get(&(key(&partition), id)).copied();
+        let producers = partition.inspect(|replica, log| match is_compacted {
+            true => log::last_batches_are_in_scan(topic, replica, log, last_sent),
+            false => log::producers_match_scan(topic, replica, log),
+        });
         let groups = coordinator::state_is_the_logs_replay(&partition);
         let mut history = world.history();
         history.judge("O24", groups);
-        if COMPACTED.contains(&&**topic) {
-            continue;
-        }
         match producers {
             Ok(verdict) => history.judge("O15", verdict),
             Err(broken) => history.complain("panic", format_args!("{topic}: {broken}")),
+        }
+        if is_compacted {
+            continue;
         }
         match dump {
             Ok(dump) => {

@@ -6,9 +6,9 @@
 
 use super::transactions::{Aborted, AbortedIndex};
 use crate::batch::{BatchHeader, Content, Marker, Serial};
-use crate::guard;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
+use crate::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -108,6 +108,21 @@ pub struct EndedTransaction {
     pub last_offset: Offset,
     /// Whether it was committed or aborted.
     pub marker: Marker,
+}
+
+/// Batches that no producer's state remembers, but that become its newest again if the log is cut.
+#[derive(Clone, Debug, Default)]
+pub struct Predecessors {
+    /// The sequence that follows each of them.
+    next: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+}
+
+impl Predecessors {
+    /// Whether this batch is one of them.
+    pub fn contains(&self, batch: &BatchHeader) -> bool {
+        let next = (batch.producer_epoch, batch.last_sequence().plus(1));
+        !batch.attributes.is_control() && self.next.get(&batch.producer_id) == Some(&next)
+    }
 }
 
 /// The producers of one partition.
@@ -239,10 +254,30 @@ impl Producers {
         self.markers.get(&id).copied()
     }
 
-    /// The last offsets of the batches from which this state follows. Compaction keeps them.
+    /// The last offsets of each producer's newest batch and newest marker.
     pub fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         let markers = self.markers.values().map(|marker| marker.offset);
         self.producers.values().filter_map(Producer::last_offset).chain(markers)
+    }
+
+    /// The last offsets of the batches from which this state follows. Compaction keeps them: a replica that reads its state
+    /// from the log has to recognise each batch that may be sent again, not only the newest (ST-10).
+    pub fn retained_offsets(&self) -> impl Iterator<Item = Offset> {
+        let older = planted!(RetainedBatchesStay, 0, RETAINED_BATCHES_MAX - 1);
+        let batches = self.producers.values().flat_map(move |it| it.batches.iter().rev().skip(1).take(older));
+        batches.map(|batch| batch.last_offset).chain(self.last_offsets())
+    }
+
+    /// What compaction has to keep, too, while the log may be cut at `committed`.
+    ///
+    /// A cut can take all the remembered batches of a producer. It takes no older one, which was acknowledged before the
+    /// newest was sent. The batch right before them then tells which sequence comes next.
+    pub fn predecessors(&self, committed: Offset) -> Predecessors {
+        let next = self.producers.iter().filter_map(|(id, producer)| {
+            let oldest = producer.batches.front().filter(|oldest| oldest.last_offset >= committed)?;
+            Some((*id, (producer.epoch, oldest.base_sequence)))
+        });
+        Predecessors { next: next.collect() }
     }
 
     /// The aborted transactions of the log. A [snapshot](Producers::snapshot) leaves them out.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
 use highwater_core::batch::{self, BatchHeader, HEADER_BYTES};
-use highwater_core::ids::{Offset, ProducerId};
+use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
 use highwater_protocol::ErrorCode;
 use std::collections::BTreeMap;
@@ -216,6 +216,39 @@ pub fn producers_match_scan(topic: &str, replica: &Replica, log: &Log) -> Result
         let of_the_log = producer.batches.iter().filter(|b| b.last_offset >= start).count();
         if of_the_log > 0 && scanned.iter().all(|(scanned, _)| scanned != *id) {
             return Err(format!("{topic}: producer {id} wrote nothing to the log and is {producer:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// O15 for a compacted log: a full scan gives each batch that a producer may send again.
+///
+/// `last_sent` gives a producer's last sequence. A replica that lacks that batch may have lost it in a cut, and then remembers
+/// older ones which compaction was free to drop.
+pub fn last_batches_are_in_scan(
+    topic: &str,
+    replica: &Replica,
+    log: &Log,
+    last_sent: impl Fn(ProducerId) -> Option<Sequence>,
+) -> Result<(), String> {
+    if log.pending().is_some() || log.poisoned().is_some() {
+        return Ok(());
+    }
+    let scanned = scan(log).map_err(|error| format!("{topic}: {error}"))?;
+    for (id, producer) in replica.producers().iter() {
+        let Some(last) = last_sent(id) else { continue };
+        let mut next = last.plus(1);
+        for batch in producer.batches.iter().rev() {
+            if batch.last_sequence.plus(1) != next || batch.last_offset < log.log_start() {
+                break;
+            }
+            let there = scanned.get(id).into_iter().flat_map(|it| &it.batches);
+            if !there.map(|it| it.base_offset).any(|offset| offset == batch.base_offset) {
+                return Err(format!(
+                    "{topic}: producer {id} may send {batch:?} again, and a scan does not give it"
+                ));
+            }
+            next = batch.base_sequence;
         }
     }
     Ok(())

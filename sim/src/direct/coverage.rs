@@ -25,6 +25,7 @@ const SILENT: &[Reason] = &[
             Guard::FollowerAheadOfAppend,
             Guard::ReplicaPositionTaken,
             Guard::ProducersRebuilt,
+            Guard::RetainedBatchesStay,
             Guard::LogStartInsideBatch,
             Guard::WatchBehindGap,
             Guard::DecisionOfPresentRules,

@@ -165,6 +165,9 @@ impl Producer {
         if self.keys.is_none() {
             return history.partition(key).sent.extend(values.iter().cloned());
         }
+        if let Some(session) = &self.session {
+            history.sequences.insert((key, session.id), Sequence(session.sequences[&partition] - 1));
+        }
         let kept = history.kept.entry(key).or_default();
         for number in (first..).take(values.len()).filter(|number| self.is_tombstone(*number)) {
             kept.sends_tombstone(&self.key(number), number);

@@ -207,6 +207,12 @@ fn a_marker_that_is_cleaned_before_its_records_is_noticed() {
     );
 }
 
+/// ST-10.
+#[test]
+fn a_cleaner_that_keeps_only_a_producers_newest_batch_is_noticed() {
+    found_by("RetainedBatchesStay", &ClusterPlan { keeps: true, ..plan(Profile::None, 4) }, &["O15"]);
+}
+
 /// OF-05 (KAFKA-13636).
 #[test]
 fn an_offset_that_expires_in_a_rebalance_is_noticed() {

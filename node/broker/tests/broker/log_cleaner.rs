@@ -2,13 +2,15 @@
 
 use highwater_broker::storage::disk::{RealDisk, Submitted};
 use highwater_broker::storage::log::{
-    CleaningRules, CleaningStep, DataDir, DataDirConfig, FileRegion, Log, LogConfig, LogContext,
+    Cleaning, CleaningRules, CleaningStep, DataDir, DataDirConfig, FileRegion, Log, LogConfig, LogContext,
 };
-use highwater_core::batch::{Builder, Codec, records, stamp};
+use highwater_core::batch::{BatchHeader, Builder, Codec, Content, records, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId,
     TopicPartition,
 };
+use highwater_core::replica::Producers;
+use highwater_core::replica::producers::Verdict;
 use highwater_core::time::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,7 +66,12 @@ fn rules(log: &Log) -> CleaningRules {
 
 /// One whole pass, in small steps; whether there was anything to do.
 fn clean_with(log: &mut Log, rules: CleaningRules, now: i64) -> bool {
-    let Some(mut cleaning) = log.plan_cleaning(rules, Timestamp(now)) else { return false };
+    let Some(cleaning) = log.plan_cleaning(rules, Timestamp(now)) else { return false };
+    carry_out(log, cleaning);
+    true
+}
+
+fn carry_out(log: &mut Log, mut cleaning: Cleaning) {
     loop {
         match cleaning.step(100).unwrap() {
             CleaningStep::More => {}
@@ -73,7 +80,6 @@ fn clean_with(log: &mut Log, rules: CleaningRules, now: i64) -> bool {
         }
     }
     log.finish_cleaning(cleaning);
-    true
 }
 
 fn clean(log: &mut Log, now: i64) -> bool {
@@ -224,6 +230,65 @@ fn markers_and_the_last_batches_of_producers_stay() {
     let seen: Vec<_> = batches.iter().map(|b| (b.base_offset.0, b.last_offset().0, b.record_count)).collect();
     assert_eq!(seen[..3], [(0, 0, 0), (1, 1, 1), (3, 4, 2)], "emptied, marker, data: {seen:?}");
     assert_eq!((batches[0].producer_id, batches[0].base_sequence), (ProducerId(4), Sequence(9)));
+}
+
+/// Twelve batches of one producer, each in a segment of its own. Only the first has a key that nothing replaces.
+fn numbered_batches(log: &mut Log) -> Vec<BatchHeader> {
+    for sequence in 0..12 {
+        let mut builder =
+            Builder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(sequence));
+        builder.push(Timestamp(1), Some(if sequence == 0 { b"a" } else { b"k" }), Some(b"old"), &[]);
+        put_batch(log, builder);
+        put(log, Codec::None, &[("k", Some("new"))]);
+        log.roll(Timestamp(0)).unwrap();
+    }
+    log.batches_from(Offset(0))
+        .map(|batch| batch.unwrap().header)
+        .filter(BatchHeader::has_producer_id)
+        .collect()
+}
+
+fn producers_of(log: &Log) -> Producers {
+    let mut producers = Producers::new();
+    for batch in log.batches_from(Offset(0)) {
+        producers.observe(&batch.unwrap().header, Content::Records);
+    }
+    producers
+}
+
+/// The producer has heard of none of its last five batches. Any number of them may be committed, and the others may be cut.
+#[test]
+fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
+    for committed in 7..=12 {
+        let temp = tempfile::tempdir().unwrap();
+        let (_dir, mut log) = open(temp.path(), compacted());
+        let sent = numbered_batches(&mut log);
+        let bound = sent.get(committed).map_or(log.end(), |batch| batch.base_offset);
+        let producers = producers_of(&log);
+        let rules =
+            CleaningRules { bound, producer_offsets: producers.retained_offsets().collect(), ..rules(&log) };
+        let cleaning = log.plan_cleaning(rules, Timestamp(0)).expect("all of it is dirty");
+        carry_out(&mut log, cleaning.with_predecessors(producers.predecessors(bound)));
+        log.truncate_to(bound, Timestamp(0)).unwrap();
+
+        let rebuilt = producers_of(&log);
+        for batch in &sent[7..committed] {
+            let Ok(Verdict::Duplicate(first)) = rebuilt.check(batch) else {
+                panic!("{committed} are committed, and {batch:?} is not recognised");
+            };
+            assert_eq!(first.base_offset, batch.base_offset);
+        }
+        if let Some(next) = sent.get(committed) {
+            assert_eq!(rebuilt.check(next), Ok(Verdict::Append), "{committed} are committed");
+        }
+        let headers = log.batches_from(Offset(0)).map(|batch| batch.unwrap().header);
+        let emptied = headers.filter(|header| header.has_producer_id() && header.record_count == 0);
+        assert_eq!(
+            emptied.count(),
+            (committed - 7).max(1),
+            "no other batch of the producer stays for nothing"
+        );
+    }
 }
 
 /// Its clients would try the codec on nothing, and stop there for ever.

@@ -9,8 +9,8 @@
 //! lock:    log.finish_cleaning(cleaning)
 //! ```
 //! What stays whatever its keys: [markers](super::markers) that are still needed (ST-09), everything at or above the
-//! bound (high watermark, last stable offset, active segment), and the last batch of each copy
-//! and of each live producer, emptied, so that end offsets and sequences are never lost (ST-10). Tombstones stay
+//! bound (high watermark, last stable offset, active segment), the last batch of each copy
+//! and the last batches of each live producer, emptied, so that end offsets and sequences are never lost (ST-10). Tombstones stay
 //! for `delete.retention.ms` behind the first pass that saw them as newest; the batch says until when (KIP-534).
 //!
 //! A copy is written as `.cleaned`, synced, renamed to `<base>-<end>.swap`; from then on a crash completes the
@@ -29,6 +29,7 @@ use super::{CleanedTransactions, Log, LogConfig};
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, Builder, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::replica::Predecessors;
 use highwater_core::time::Timestamp;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,7 @@ const WRITE_BYTES: usize = 1 << 20;
 pub struct CleaningRules {
     /// Nothing at or above is touched: the lower of high watermark and last stable offset.
     pub bound: Offset,
-    /// The last offset of each live idempotent producer: its batch stays, if only emptied.
+    /// The last offsets of the batches that live idempotent producers are known by: they stay, if only emptied.
     pub producer_offsets: BTreeSet<Offset>,
     /// How many keys a pass remembers; more need another pass.
     pub keys_max: usize,
@@ -102,6 +103,7 @@ pub struct Cleaning {
     context: LogContext,
     config: LogConfig,
     transactions: CleanedTransactions,
+    predecessors: Predecessors,
     rules: CleaningRules,
     now: Timestamp,
     generation: u64,
@@ -169,6 +171,7 @@ impl Log {
             copy: None,
             stats: CleaningStats::default(),
             transactions: CleanedTransactions::default(),
+            predecessors: Predecessors::default(),
             rules,
             now,
         })
@@ -311,6 +314,12 @@ impl Cleaning {
     #[must_use]
     pub fn with_transactions(self, transactions: CleanedTransactions) -> Self {
         Self { transactions, ..self }
+    }
+
+    /// Tells the pass which further batches of producers stay, before its first step.
+    #[must_use]
+    pub fn with_predecessors(self, predecessors: Predecessors) -> Self {
+        Self { predecessors, ..self }
     }
 
     /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
@@ -504,7 +513,9 @@ impl Cleaning {
         bytes: &Bytes,
         is_last: bool,
     ) -> Result<Option<(BatchHeader, Bytes)>, String> {
-        let must_stay = is_last || self.rules.producer_offsets.contains(&header.last_offset());
+        let must_stay = is_last
+            || self.rules.producer_offsets.contains(&header.last_offset())
+            || self.predecessors.contains(header);
         let is_needless_marker = self.transactions.observe(header) && !must_stay;
         if (header.attributes.is_control() && !is_needless_marker) || header.base_offset >= self.map_end {
             return Ok(Some((*header, bytes.clone())));
