@@ -38,7 +38,7 @@ pub use header::{Attributes, BatchHeader, HeaderError, TimestampType, crc_holds,
 pub use records::{Header, Record, Records, records, whole_batches};
 pub use replicated::{ReplicatedError, replicated};
 pub use stamp::{StampedBatch, stamp};
-pub use validate::{Recompression, Rules, ValidBatch, validate, validate_with};
+pub use validate::{Recompression, Rules, ValidBatch, validate, validate_borrowing, validate_with};
 
 /// The bytes of a batch before its records.
 pub const HEADER_BYTES: usize = 61;

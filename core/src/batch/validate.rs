@@ -112,11 +112,23 @@ pub fn validate(bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
 
 /// [`validate`] with memory kept from batch to batch, for callers that see many compressed ones.
 pub fn validate_with(scratch: &mut Scratch, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
+    validate_borrowing(move || scratch, bytes, rules)
+}
+
+/// [`validate_with`] for callers that share such memory: it is asked for only if the batch is compressed.
+pub fn validate_borrowing<'a>(
+    borrow: impl FnOnce() -> &'a mut Scratch,
+    bytes: Bytes,
+    rules: &Rules,
+) -> Result<ValidBatch, BatchError> {
     let header = check_header(&bytes, rules)?;
     let codec = header.attributes.codec().map_err(BatchError::UnknownCodec)?;
     let records = bytes.slice(HEADER_BYTES..);
-    let checked = check_records(scratch, codec, &records, &header, rules);
-    scratch.trim();
+    let mut scratch = (codec != Codec::None).then(borrow);
+    let checked = check_records(scratch.as_deref_mut(), codec, &records, &header, rules);
+    if let Some(scratch) = scratch {
+        scratch.trim();
+    }
     let max_timestamp = checked?;
     let batch = match rules.recompression {
         Recompression::To(target) if target.codec != codec => {
@@ -198,9 +210,9 @@ fn check_flags(header: &BatchHeader, rules: &Rules) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Walks the records, decompressing through the scratch's window if need be, and gives their largest timestamp.
+/// Walks the records and gives their largest timestamp. Compressed ones come with a scratch, and pass through its window.
 fn check_records(
-    scratch: &mut Scratch,
+    scratch: Option<&mut Scratch>,
     codec: Codec,
     records: &Bytes,
     header: &BatchHeader,
@@ -208,16 +220,14 @@ fn check_records(
 ) -> Result<Timestamp, BatchError> {
     let mut check =
         RecordCheck { header, rules, max_timestamp: Timestamp::NONE, errors: RecordErrors::default() };
-    let walked = if codec == Codec::None {
-        check.walk(&mut Slice { bytes: records, at: 0 })
-    } else if codec == Codec::Lz4 && !lz4_frame::is_readable(records) {
-        Err((0, Fault::Decompression))
-    } else {
-        let limit = rules.decompressed_bytes_max.min(DECOMPRESSED_BYTES_MAX);
-        match scratch.decoder(codec, records.clone()) {
+    let limit = rules.decompressed_bytes_max.min(DECOMPRESSED_BYTES_MAX);
+    let walked = match scratch {
+        None => check.walk(&mut Slice { bytes: records, at: 0 }),
+        Some(_) if codec == Codec::Lz4 && !lz4_frame::is_readable(records) => Err((0, Fault::Decompression)),
+        Some(scratch) => match scratch.decoder(codec, records.clone()) {
             Err(_) => Err((0, Fault::Decompression)),
             Ok((decoder, window)) => check.walk(&mut Stream::new(decoder, window, limit)),
-        }
+        },
     };
     walked.map_err(|(index, fault)| match fault {
         Fault::Format(fault) => BatchError::Records { index, fault },

@@ -4,9 +4,7 @@
 //! producer, so the node lends them out. It never has more than it has threads that check at the same moment.
 
 use bytes::Bytes;
-use highwater_core::batch::{
-    BatchError, BatchHeader, Codec, Rules, Scratch, ValidBatch, validate, validate_with,
-};
+use highwater_core::batch::{BatchError, Rules, Scratch, ValidBatch, validate_borrowing};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Those that nobody uses now.
@@ -16,12 +14,11 @@ pub(crate) struct Scratches(Mutex<Vec<Scratch>>);
 impl Scratches {
     /// Checks a produced batch. No lock is held meanwhile, and a plain batch takes none.
     pub(crate) fn validate(&self, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
-        if BatchHeader::parse(&bytes).is_ok_and(|header| header.attributes.codec() == Ok(Codec::None)) {
-            return validate(bytes, rules);
+        let mut lent = None;
+        let checked = validate_borrowing(|| lent.insert(self.lock().pop().unwrap_or_default()), bytes, rules);
+        if let Some(scratch) = lent {
+            self.lock().push(scratch);
         }
-        let mut scratch = self.lock().pop().unwrap_or_default();
-        let checked = validate_with(&mut scratch, bytes, rules);
-        self.lock().push(scratch);
         checked
     }
 
