@@ -23,9 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 #[derive(Debug)]
 pub(crate) struct Pending {
     broker: Access,
-    isolation: Isolation,
-    /// What the answer may have in all.
-    bytes_max: usize,
+    wanted: FetchWanted,
     /// Where the consumer stands, if it tells.
     rack: Option<Arc<str>>,
     caller: Caller,
@@ -64,19 +62,9 @@ impl Pending {
         responder: Responder,
         caller: Caller,
     ) -> Arc<Self> {
-        let (isolation, session) = (wanted.isolation, home.session().cloned());
+        let session = home.session().cloned();
         let inner = Mutex::new(Inner { cell: FetchCell::new(home, wanted), responder: Some(responder) });
-        let bytes_max = usize::try_from(wanted.request_bytes_max).unwrap_or(0).min(wanted.broker_bytes_max);
-        Arc::new_cyclic(|me| Self {
-            broker,
-            isolation,
-            bytes_max,
-            rack,
-            caller,
-            session,
-            me: me.clone(),
-            inner,
-        })
+        Arc::new_cyclic(|me| Self { broker, wanted, rack, caller, session, me: me.clone(), inner })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -112,7 +100,8 @@ impl Pending {
             None => Waker::Fetch(self.me.clone(), place),
         });
         // A partition that has just gone offline answers the next read with its error.
-        let Ok(token) = partition.watch(beyond, self.isolation, Waiter::Fetch(waker.clone(), 0)) else {
+        let Ok(token) = partition.watch(beyond, self.wanted.isolation, Waiter::Fetch(waker.clone(), 0))
+        else {
             return waker.wake(0);
         };
         let watch = (Arc::downgrade(&partition), token);
@@ -138,22 +127,17 @@ impl Pending {
                     .flat_map(|(_, outcome)| outcome)
                     .for_each(|read| read.records = Records::default());
             });
-        let is_full = throttle.is_zero() && self.is_full(&reply);
+        let is_full = throttle.is_zero() && reply.reaches_limit(&self.wanted);
         let readable_from =
             |wanted: &FetchPartition| self.find(wanted).ok()?.readable_from(wanted.fetch_offset);
-        response::send(responder, reply, readable_from, self.isolation == Isolation::ReadCommitted, throttle);
+        response::send(
+            responder,
+            reply,
+            readable_from,
+            self.wanted.isolation == Isolation::ReadCommitted,
+            throttle,
+        );
         if is_full { Progress::Full { bytes } } else { Progress::Over }
-    }
-
-    /// Whether a reply has reached the limit of a partition, or that of all.
-    fn is_full(&self, reply: &FetchReply<Records>) -> bool {
-        let mut total = 0;
-        reply.answers.iter().any(|(wanted, outcome)| {
-            let there = outcome.as_ref().map_or(0, |read| read.bytes_there);
-            total += there;
-            let limit = usize::try_from(wanted.partition_bytes_max).unwrap_or(0);
-            there > 0 && (there >= limit || total >= self.bytes_max)
-        })
     }
 
     /// Whether the answer has left, or nobody waits for it.
