@@ -109,6 +109,8 @@ struct Level {
 struct Updated {
     dry_run: bool,
     changes: Vec<Updating>,
+    /// Levels that `upgrade` left out because some node does not know them, as FEATURE=LEVEL.
+    held_back: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -148,7 +150,9 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
             let before = before(&feature);
             Updating { feature, before, level }
         });
-        Ok(Updated { dry_run: args.dry_run, changes: changes.filter(|c| c.before != c.level).collect() })
+        let changes = changes.filter(|c| c.before != c.level).collect();
+        let held_back = if args.levels.is_empty() { held_back(&present) } else { Vec::new() };
+        Ok(Updated { dry_run: args.dry_run, changes, held_back })
     })?;
     output.print(&updated, changed)
 }
@@ -223,6 +227,17 @@ fn newest(present: &Features) -> Result<Vec<(String, i16)>, CliError> {
     Ok(behind.collect())
 }
 
+/// The levels of this release that some node does not know. Another kind of cluster has other levels to come.
+fn held_back(present: &Features) -> Vec<String> {
+    let of = |name: &str| present.features.iter().find(|feature| feature.feature == name);
+    if of(FORMAT_FEATURE).is_none() {
+        return Vec::new();
+    }
+    let newest = |name: &str| of(name).and_then(|feature| feature.known).map_or(0, |(_, newest)| newest);
+    let unknown = BROUGHT.iter().filter(|(name, level, _)| *level > newest(name));
+    unknown.map(|(name, level, _)| format!("{name}={level}")).collect()
+}
+
 async fn update(
     client: &Client,
     levels: &[(String, i16)],
@@ -284,9 +299,14 @@ fn changed(updated: &Updated) -> String {
         true => format!("{feature} could go from level {before} to {level}\n"),
         false => format!("{feature} went from level {before} to {level}\n"),
     };
-    match updated.changes.is_empty() {
-        true => "every level is as it should be\n".to_owned(),
-        false => updated.changes.iter().map(line).collect(),
+    let lines: String = updated.changes.iter().map(line).collect();
+    match updated.held_back.join(", ") {
+        held if !held.is_empty() => format!(
+            "{lines}not raised, because a node runs an older release: {held}\n  \
+             upgrade every node, then run this command again\n"
+        ),
+        _ if lines.is_empty() => "every level is as it should be\n".to_owned(),
+        _ => lines,
     }
 }
 
@@ -330,6 +350,30 @@ mod tests {
         assert_eq!(of(&[answer(7, 1, (2, 2)), answer(9, 1, (0, 1))]).1, None);
         let silent = ApiVersionsResponse { finalized_features_epoch: 1, ..Default::default() };
         assert_eq!(of(&[answer(7, 1, (1, 2)), silent]).1, None, "it knows nothing of the feature");
+    }
+
+    #[test]
+    fn an_upgrade_names_the_levels_that_an_older_node_holds_back() {
+        let said = |heard: &[ApiVersionsResponse]| {
+            let present = Features { features: together(heard), unheard: Vec::new() };
+            changed(&Updated { dry_run: false, changes: Vec::new(), held_back: held_back(&present) })
+        };
+        let supported_features = highwater_broker::start::features::of(&Default::default()).supported;
+        let new = ApiVersionsResponse { supported_features, ..Default::default() };
+        let without = |name: &str| {
+            let mut other = new.clone();
+            other.supported_features.retain(|feature| feature.name != name);
+            other
+        };
+        assert_eq!(said(std::slice::from_ref(&new)), "every level is as it should be\n");
+        let mixed = said(&[new.clone(), without(GROUP_VERSION)]);
+        assert!(
+            mixed.starts_with("not raised, because a node runs an older release: group.version=1\n"),
+            "{mixed}"
+        );
+        let mut kafka = without(FORMAT_FEATURE);
+        kafka.supported_features.retain(|feature| feature.name != STREAMS_VERSION);
+        assert_eq!(said(&[kafka]), "every level is as it should be\n");
     }
 
     /// Whoever adds a level says what it brings.
