@@ -1,6 +1,7 @@
 //! DescribeGroups, ListGroups, DeleteGroups: groups as operators see them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
@@ -15,6 +16,7 @@ use super::questions::Described;
 use super::share::ShareGroup;
 use super::{Group, GroupEvent, GroupReply, Groups, Turn, records};
 use crate::ids::Token;
+use crate::metadata::MetadataImage;
 
 /// From this version a group that is not there is an error; before, it is dead (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
@@ -61,6 +63,22 @@ impl Turn<'_> {
         let answer =
             DescribeGroupsResponse { groups: described.collect(), ..DescribeGroupsResponse::default() };
         self.plan.reply_committed(token, GroupReply::DescribeGroups(answer));
+    }
+
+    /// Lends the names of topics to groups that have none yet.
+    pub(super) fn name_topics(
+        &mut self,
+        groups: &mut Groups,
+        token: Token,
+        ids: &[String],
+        image: &Arc<MetadataImage>,
+    ) {
+        for id in ids {
+            if let Some(group) = groups.get_mut::<AssignedGroup>(id) {
+                group.borrow_names(image);
+            }
+        }
+        self.plan.reply_now(token, GroupReply::NameTopics(()));
     }
 
     /// Plans a ConsumerGroupDescribe.

@@ -357,6 +357,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::StreamsHeartbeat(context, request) => {
                 turn.streams_heartbeat(groups, token, &context, &request);
             }
+            GroupRequest::NameTopics(ids, image) => turn.name_topics(groups, token, &ids, &image),
             GroupRequest::ConsumerDescribe(ids) => turn.describe_consumer_groups(groups, token, &ids),
             GroupRequest::StreamsDescribe(ids) => turn.describe_streams_groups(groups, token, &ids),
             GroupRequest::ShareGroupDescribe(request) => turn.describe_share_groups(groups, token, request),

@@ -1,6 +1,8 @@
 //! What the group coordinator is asked, and what it answers. A question about several groups names those of one
 //! partition only.
 
+use std::sync::Arc;
+
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ConsumerGroupDescribeResponseDescribedGroup, ConsumerGroupHeartbeatRequest, DeleteGroupsResponse,
@@ -17,6 +19,7 @@ use super::share::ShareContext;
 use super::{DeletedTopic, GroupCoordinator, JoinContext};
 use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
+use crate::metadata::MetadataImage;
 
 /// Groups by their ids, or why each cannot be described.
 pub type Described<G> = Vec<(String, Result<G, ErrorCode>)>;
@@ -66,6 +69,8 @@ questions! {
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsAnswer;
     /// Streams groups are described.
     StreamsDescribe(group_ids: Vec<String>) -> Described<DescribedStreamsGroup>;
+    /// These groups are about to be described. They log topics by id, and a new coordinator has no names before a member asks.
+    NameTopics(group_ids: Vec<String>, image: Arc<MetadataImage>) -> ();
     /// A test is about to skip this time. Members keep real time, so it must not count against them.
     Skip(time: std::time::Duration) -> ();
     /// A test ends a member's session. Was it a member?

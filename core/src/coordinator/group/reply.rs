@@ -37,7 +37,7 @@ impl GroupReply {
             Self::DeleteGroups(answer) => {
                 delete_refusal(answer.results.into_iter().map(|result| result.group_id), error_code)
             }
-            Self::TopicsDeleted(()) | Self::Skip(()) | Self::Expire(_) => self,
+            Self::TopicsDeleted(()) | Self::NameTopics(()) | Self::Skip(()) | Self::Expire(_) => self,
             Self::ShareHeartbeat(_) => share::refusal(error_code, None),
             Self::ShareGroupDescribe(answer) => {
                 describe_share_refusal(answer.groups.into_iter().map(|group| group.group_id), error_code)
@@ -94,6 +94,7 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         }
         GroupRequest::DeleteGroups(asked) => delete_refusal(asked.into_iter(), error_code),
         GroupRequest::TopicsDeleted(_) => GroupReply::TopicsDeleted(()),
+        GroupRequest::NameTopics(..) => GroupReply::NameTopics(()),
         GroupRequest::Skip(_) => GroupReply::Skip(()),
         GroupRequest::Expire(..) => GroupReply::Expire(false),
         GroupRequest::ShareHeartbeat(..) => share::refusal(error_code, None),

@@ -191,6 +191,20 @@ fn in_a_move() -> (Stage, i32, i32) {
 }
 
 #[test]
+fn a_new_coordinator_never_describes_members_without_their_partitions() {
+    let (mut stage, ..) = in_a_move();
+    stage.fail_over();
+    let partitions = |stage: &mut Stage| {
+        let (_, group) = stage.ask(ConsumerDescribe(vec!["g".into()])).remove(0);
+        let topics = group?.members.into_iter().flat_map(|member| member.assignment.topic_partitions);
+        Ok(topics.map(|topic| (topic.topic_name, topic.partitions)).collect::<Vec<_>>())
+    };
+    assert_eq!(partitions(&mut stage), Err(ErrorCode::CoordinatorLoadInProgress));
+    stage.ask(NameTopics(vec!["g".into()], stage.environment.image.clone()));
+    assert_eq!(partitions(&mut stage), Ok(vec![("t".to_owned(), vec![0])]));
+}
+
+#[test]
 fn a_partition_waits_for_its_old_owner_also_after_a_fail_over() {
     let (mut stage, a, b) = in_a_move();
     stage.fail_over();

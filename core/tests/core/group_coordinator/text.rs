@@ -314,6 +314,7 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
         | GroupReply::ConsumerDescribe(_)
+        | GroupReply::NameTopics(())
         | GroupReply::Skip(())
         | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)

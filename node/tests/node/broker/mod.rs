@@ -14,6 +14,7 @@ mod doors;
 mod fetching;
 mod formation;
 mod forwarding;
+mod groups;
 mod growth;
 pub(crate) mod harness;
 mod image;

@@ -1,5 +1,7 @@
 //! Groups that the broker assigns, as operators see them.
 
+use std::sync::Arc;
+
 use highwater_protocol::messages::{
     ConsumerGroupDescribeResponseAssignment as Assignment,
     ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup,
@@ -14,6 +16,7 @@ use super::membership::BACK_SOON;
 use super::records::{Kind, Role, Unit};
 use super::{AssignedGroup, Member, by_source};
 use crate::ids::TopicId;
+use crate::metadata::MetadataImage;
 use crate::time::Instant;
 
 impl Member {
@@ -38,11 +41,28 @@ impl AssignedGroup {
         self.header.epoch - i32::from(!self.target.is_current && !self.is_empty())
     }
 
+    pub(in super::super) fn borrow_names(&mut self, image: &Arc<MetadataImage>) {
+        if self.environment.is_none() && !self.is_empty() {
+            self.borrowed_names = Some(image.clone());
+        }
+    }
+
+    fn image(&self) -> Option<&MetadataImage> {
+        self.environment.as_ref().map(|environment| &*environment.image).or(self.borrowed_names.as_deref())
+    }
+
+    /// Without the names of topics, members would seem to have no partitions.
+    fn check_names(&self) -> Result<(), ErrorCode> {
+        if self.is_empty() || self.image().is_some() {
+            Ok(())
+        } else {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
+    }
+
     /// The partitions that are read for these units.
     pub(super) fn named<'a>(&self, units: impl IntoIterator<Item = &'a Unit>) -> Vec<TopicPartitions> {
-        let Some(image) = self.environment.as_ref().map(|environment| &environment.image) else {
-            return Vec::new();
-        };
+        let Some(image) = self.image() else { return Vec::new() };
         let mut named = Vec::new();
         for (source, partitions) in by_source(units, Role::Active) {
             let own = image
@@ -78,6 +98,7 @@ impl AssignedGroup {
         if self.header.kind != Kind::Consumer {
             return Err(ErrorCode::GroupIdNotFound);
         }
+        self.check_names()?;
         let member = |(id, member): (&String, &Member)| ConsumerMember {
             member_id: id.clone(),
             instance_id: member.profile.instance_id.clone(),
@@ -105,6 +126,9 @@ impl AssignedGroup {
 
     /// For our own commands, which ask for groups of all types with DescribeGroups.
     pub(in super::super) fn described(&self, now: Instant) -> DescribedGroup {
+        if let Err(error_code) = self.check_names() {
+            return DescribedGroup { group_id: self.id.clone(), error_code, ..Default::default() };
+        }
         let member = |(id, member): (&String, &Member)| DescribedGroupMember {
             member_id: id.clone(),
             group_instance_id: member.profile.instance_id.clone(),

@@ -58,6 +58,7 @@ impl AssignedGroup {
             application,
             id: _,
             environment: _,
+            borrowed_names: _,
             patterns: _,
             target: _,
             history: _,

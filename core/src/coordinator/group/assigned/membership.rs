@@ -239,7 +239,7 @@ impl Turn<'_> {
         group.application.touch();
         if group.is_empty() {
             group.history.settle(self.now.wall);
-            (group.environment, group.patterns, group.target) = Default::default();
+            (group.environment, group.borrowed_names, group.patterns, group.target) = Default::default();
         }
     }
 

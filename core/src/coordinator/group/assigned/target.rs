@@ -38,6 +38,7 @@ impl AssignedGroup {
             self.target.is_current &=
                 self.environment.as_ref().is_some_and(|known| known.config == environment.config);
             self.environment = Some(environment.clone());
+            self.borrowed_names = None;
         }
     }
 
@@ -46,8 +47,9 @@ impl AssignedGroup {
         let votes = |name: &&str| {
             self.members.values().filter(|it| it.profile.assignor.as_deref() == Some(name)).count()
         };
-        let offered = self.environment.iter().flat_map(|environment| &environment.config.assignors);
-        offered.copied().rev().max_by_key(votes).unwrap_or(AssignedGroupConfig::UNIFORM)
+        let all = [AssignedGroupConfig::UNIFORM, AssignedGroupConfig::RANGE];
+        let offered = self.environment.as_ref().map_or(&all[..], |environment| &environment.config.assignors);
+        offered.iter().copied().rev().max_by_key(votes).unwrap_or(AssignedGroupConfig::UNIFORM)
     }
 
     /// The topics that members read, each with its partitions and readers. `None` while the topics of a pattern are not known.

@@ -1,6 +1,6 @@
 //! Requests of groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
 
-use super::{by_partition, sort_as_asked};
+use super::{by_partition, name_topics, sort_as_asked};
 use crate::api::doors::Operation::{Describe, Read};
 use crate::api::doors::{Access, Coordinator, lacks};
 use crate::api::{Call, Responder};
@@ -151,6 +151,7 @@ fn gather<Q, G: Send + 'static>(
     });
     for (partition, group_ids) in asked {
         let part = gathering.clone();
+        name_topics(broker, &partition, &group_ids);
         partition.ask(question(group_ids), move |groups| part.complete(groups));
     }
 }
