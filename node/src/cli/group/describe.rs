@@ -6,12 +6,13 @@ use super::super::{CliError, Output};
 use super::describe_share;
 use crate::report::client::Client;
 use crate::report::datetime;
-use crate::report::groups::describe::{Group, describe};
+use crate::report::groups::describe::{Group, Member, describe};
 use crate::report::groups::lag;
 use crate::report::transactions::holds::HeldBy;
 use clap::Args;
 use highwater_core::time::Timestamp;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -91,6 +92,19 @@ fn towards<T: std::fmt::Display + PartialEq>(present: &T, target: Option<T>) -> 
         .map_or_else(|| present.to_string(), |target| format!("{present} -> {target}"))
 }
 
+/// Better names for members, by their ids. A member of KIP-848 has a random id; its client id says more, if no other has it.
+fn names(members: &[Member]) -> BTreeMap<&str, &str> {
+    let mut of_client = BTreeMap::<&str, Vec<&str>>::new();
+    for Member { member, client, .. } in members {
+        of_client.entry(client).or_default().push(member);
+    }
+    let named = of_client.into_iter().filter_map(|(client, ids)| match ids[..] {
+        [id] if !id.starts_with(client) => Some((id, client)),
+        _ => None,
+    });
+    named.collect()
+}
+
 fn human(group: &Group) -> String {
     let members = count(group.members.len() as u64, "member", "members");
     let behind = match group.lag {
@@ -109,6 +123,8 @@ fn human(group: &Group) -> String {
         let mut table =
             table(["TOPIC", "PARTITION", "COMMITTED", "HIGH WATERMARK", "LAG", "MEMBER", "TIME BEHIND"]);
         align_right(&mut table, &[1, 2, 3, 4, 6]);
+        let names = if group.group_type == "classic" { BTreeMap::new() } else { names(&group.members) };
+        let name = |id| names.get(id).copied().unwrap_or(id);
         for p in &group.partitions {
             let or_dash = |n: Option<i64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
             table.add_row([
@@ -117,7 +133,7 @@ fn human(group: &Group) -> String {
                 or_dash(p.committed_offset),
                 or_dash(p.high_watermark),
                 or_dash(p.lag),
-                towards(&p.member.as_deref().unwrap_or("-"), p.target_member.as_deref()),
+                towards(&p.member.as_deref().map_or("-", name), p.target_member.as_deref().map(name)),
                 lag::duration(p.lag_seconds),
             ]);
         }
@@ -148,4 +164,30 @@ fn human(group: &Group) -> String {
         out.push_str(&text(&table));
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_called_by_its_client_id_where_that_tells_it_from_the_others() {
+        let members = [
+            ("6v7l", "web-1"),
+            ("b+Bz", "rdkafka"),
+            ("Xl9h", "rdkafka"),
+            ("F9p3", ""),
+            ("web-3-bc5b", "web-3"),
+        ];
+        let members = members.map(|(member, client)| Member {
+            member: member.to_owned(),
+            instance: None,
+            client: client.to_owned(),
+            host: String::new(),
+            partitions: 0,
+            target_partitions: None,
+            awaited_seconds: None,
+        });
+        assert_eq!(names(&members), BTreeMap::from([("6v7l", "web-1")]));
+    }
 }
