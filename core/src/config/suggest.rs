@@ -2,17 +2,26 @@
 
 /// The candidate with the smallest edit distance to `name`, if it is near enough to be meant.
 pub(super) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let is_end_of = |candidate: &str| {
+        name.contains('.') && candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'))
+    };
     // A third of the letters wrong is another word. Long names are cut, the cost is quadratic.
     let name: Vec<char> = name.chars().take(NAME_CHARS_MAX).map(normal).collect();
     let limit = (name.len() / 3).clamp(1, 6);
     candidates
-        .map(|candidate| (distance(&name, candidate, limit), candidate))
+        .map(|candidate| match is_end_of(candidate) {
+            true => (MISSING_PREFIX, candidate),
+            false => (distance(&name, candidate, limit), candidate),
+        })
         .filter(|(distance, _)| *distance <= limit)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
 }
 
 const NAME_CHARS_MAX: usize = 80;
+
+/// How far off a name is that lacks only its first words, as `retention.ms` for `log.retention.ms`. A typo is nearer.
+const MISSING_PREFIX: usize = 2;
 
 /// People write `_` and `-` for `.`, and capitals; neither counts as a difference.
 fn normal(c: char) -> char {
@@ -58,6 +67,13 @@ mod tests {
         for (name, expect) in cases {
             assert_eq!(nearest(name, names.into_iter()), expect, "{name}");
         }
+    }
+
+    #[test]
+    fn a_name_without_its_first_word_finds_the_first_that_ends_so() {
+        let names = ["consumer.session.timeout.ms", "share.session.timeout.ms"];
+        assert_eq!(nearest("session.timeout.ms", names.into_iter()), Some(names[0]));
+        assert_eq!(nearest("ms", names.into_iter()), None);
     }
 
     #[test]

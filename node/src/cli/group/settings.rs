@@ -11,6 +11,7 @@ use serde::Serialize;
 /// Flags of `highwater group alter`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
+  highwater group alter billing --config consumer.session.timeout.ms=60000
   highwater group alter billing --config share.delivery.count.limit=8
   highwater group alter billing --config errors.deadletterqueue.topic.name=dlq.billing
   highwater group alter billing --unset share.delivery.count.limit
