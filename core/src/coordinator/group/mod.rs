@@ -202,33 +202,48 @@ impl std::fmt::Display for GroupEvent {
         match self {
             Self::RebalanceStarted { group_id, state, generation, members, member_id, cause } => write!(
                 f,
-                "group {group_id} rebalances from {state}, generation {generation}, {members} members: \
-                 {member_id} {cause}"
+                "group {group_id} rebalances from {state}, generation {generation}, {}: \
+                 {member_id} {cause}",
+                Members(*members)
             ),
             Self::Stabilized { group_id, generation, members, leader } => {
                 write!(
                     f,
-                    "group {group_id} is stable, generation {generation}, {members} members, leader {leader}"
+                    "group {group_id} is stable, generation {generation}, {}, leader {leader}",
+                    Members(*members)
                 )
             }
             Self::Emptied { group_id, generation } => {
                 write!(f, "group {group_id} is empty, generation {generation}")
             }
             Self::Changed { group_id, epoch, members, cause } => {
-                write!(f, "group {group_id} has {members} members, epoch {epoch}: {cause}")
+                write!(f, "group {group_id} has {}, epoch {epoch}: {cause}", Members(*members))
             }
             Self::Settled { group_id, epoch, members } => {
-                write!(f, "group {group_id} is stable, epoch {epoch}, {members} members")
+                write!(f, "group {group_id} is stable, epoch {epoch}, {}", Members(*members))
             }
             Self::Deleted { group_id } => write!(f, "group {group_id} was deleted"),
             Self::ShareChanged { group_id, epoch, members, member_id, cause } => {
-                write!(f, "share group {group_id} has {members} members, epoch {epoch}: {member_id} {cause}")
+                write!(
+                    f,
+                    "share group {group_id} has {}, epoch {epoch}: {member_id} {cause}",
+                    Members(*members)
+                )
             }
             Self::ShareCreated { group_id } => {
                 write!(f, "share group {group_id} was created: somebody set where it begins")
             }
             Self::Expired { group_id } => write!(f, "group {group_id} expired with its last offset"),
         }
+    }
+}
+
+/// A number of members, in words.
+struct Members(usize);
+
+impl std::fmt::Display for Members {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.0, if self.0 == 1 { "member" } else { "members" })
     }
 }
 

@@ -13,6 +13,15 @@ export function number(n) {
 }
 
 /**
+ * A figure with its noun: "1 group", "2 groups".
+ * @param {number | bigint | null | undefined} n
+ * @param {string} noun
+ */
+export function counted(n, noun) {
+  return `${number(n)} ${noun}${Number(n) === 1 ? "" : "s"}`;
+}
+
+/**
  * A figure that may not be known.
  * @param {number | bigint | null | undefined} n
  */

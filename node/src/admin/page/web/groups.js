@@ -6,7 +6,7 @@
 import { spark } from "./chart.js";
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
-import { duration, known, number } from "./format.js";
+import { counted, duration, known, number } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 
@@ -42,7 +42,7 @@ export function openGroups(main, _, params) {
   const onLook = (/** @type {any} */ look) => {
     tell(look.trouble);
     list.fill(look.total, look.from, look.groups.map(row));
-    total.textContent = `${number(look.total)} groups`;
+    total.textContent = counted(look.total, "group");
   };
   const again = () => {
     list.element.scrollTop = 0;

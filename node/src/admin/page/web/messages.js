@@ -5,7 +5,7 @@
 
 import { about, command } from "./command.js";
 import { h, show } from "./dom.js";
-import { number } from "./format.js";
+import { counted, number } from "./format.js";
 import { ask, follow } from "./live.js";
 import { entry } from "./record.js";
 
@@ -60,7 +60,7 @@ export function openMessages(main, _, params) {
       const isFiltered = key.value || header.value || contains.value;
       show(
         status,
-        `${number(found.records.length)} records`,
+        counted(found.records.length, "record"),
         isFiltered && ` of ${number(found.read)} read`,
         next && " · ",
         next && h("button", { type: "button", onclick: () => find(next) }, "Read on"),

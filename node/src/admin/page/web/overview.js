@@ -6,7 +6,7 @@
 import { chart } from "./chart.js";
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
-import { bytes, duration, known, number, short } from "./format.js";
+import { bytes, counted, duration, known, number, short } from "./format.js";
 import { follow } from "./live.js";
 import { figure, staleness } from "./parts.js";
 
@@ -60,7 +60,7 @@ function late({ group, lag, lag_seconds: seconds, more_seconds: more }) {
   const link = h("a", { href: `#/group/${encodeURIComponent(group)}` }, group);
   if (lag === null) return h("li", null, link, h("span", { class: "quiet" }, " unknown: it has committed nothing yet, or its broker does not answer"));
   const trend = more >= 1 ? h("span", { class: "late" }, `, ${duration(more)} more within a minute`) : more <= -1 && h("span", { class: "quiet" }, ", catching up");
-  return h("li", null, link, ` ${seconds === null ? "for an unknown time" : duration(seconds)}, ${number(lag)} records`, trend);
+  return h("li", null, link, ` ${seconds === null ? "for an unknown time" : duration(seconds)}, ${counted(lag, "record")}`, trend);
 }
 
 /**
@@ -68,10 +68,9 @@ function late({ group, lag, lag_seconds: seconds, more_seconds: more }) {
  * @param {any} look
  */
 function otherGroups({ more_late_groups: more, left_groups: left }) {
-  const groups = (/** @type {number} */ count) => (count === 1 ? "1 group" : `${number(count)} groups`);
   return [
-    more > 0 && h("p", null, h("a", { href: "#/groups?members=true" }, `${groups(more)} more`)),
-    left > 0 && h("p", { class: "quiet" }, "Not shown: ", h("a", { href: "#/groups?members=false" }, `${groups(left)} without members`)),
+    more > 0 && h("p", null, h("a", { href: "#/groups?members=true" }, `${counted(more, "group")} more`)),
+    left > 0 && h("p", { class: "quiet" }, "Not shown: ", h("a", { href: "#/groups?members=false" }, `${counted(left, "group")} without members`)),
   ];
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { h } from "./dom.js";
-import { duration, number } from "./format.js";
+import { counted, duration } from "./format.js";
 
 /**
  * Says that a node cannot know how things are, and since when.
@@ -21,7 +21,7 @@ export function staleness({ stale_seconds: seconds }) {
  */
 export function behind({ lag, lag_seconds: seconds }) {
   if (lag === null) return "How far it is behind is unknown";
-  return `${seconds === null ? "An unknown time" : duration(seconds)} and ${number(lag)} records behind`;
+  return `${seconds === null ? "An unknown time" : duration(seconds)} and ${counted(lag, "record")} behind`;
 }
 
 /**

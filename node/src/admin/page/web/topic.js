@@ -5,7 +5,7 @@
 
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
-import { bytes, number, short } from "./format.js";
+import { bytes, counted, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 import { staleness } from "./parts.js";
@@ -62,7 +62,7 @@ export function openTopic(main, name) {
     show(
       summary,
       staleness(look),
-      h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)} · ${number(look.total)} ${look.total === 1 ? "partition" : "partitions"}`),
+      h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)} · ${counted(look.total, "partition")}`),
       h("p", { class: "chips" }, look.groups.length > 0 ? look.groups.map(reader) : h("span", { class: "quiet" }, "No group has read it.")),
       look.settings["errors.deadletterqueue.group.enable"] === "true" && h("p", null, h("a", { href: `#/letters/${encodeURIComponent(name)}` }, "Its dead letters"), ", with where they come from and why."),
       h("p", { class: "chips" }, settings.length > 0 ? settings : h("span", { class: "quiet" }, "It has the settings of its brokers.")),

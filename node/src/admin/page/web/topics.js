@@ -5,7 +5,7 @@
 
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
-import { bytes, duration, known, number, short } from "./format.js";
+import { bytes, counted, duration, known, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 import { behind, staleness } from "./parts.js";
@@ -65,7 +65,7 @@ export function openTopics(main) {
     problem.hidden = !stale;
     show(problem, stale);
     list.fill(look.total, look.from, look.topics.map(row));
-    total.textContent = `${number(look.total)} topics`;
+    total.textContent = counted(look.total, "topic");
   };
   const onProblem = (/** @type {string} */ why) => {
     problem.hidden = false;
