@@ -33,7 +33,7 @@ fn the_simulation_passes_and_is_not_empty() {
          replaces the flags of .cargo/sim.toml; unset it"
     );
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ lies in the workspace");
-    let mut cargo = Command::new(env!("CARGO"))
+    let mut cargo = without_package_variables(Command::new(env!("CARGO")))
         .current_dir(root)
         .args(["sim", "--", "--test-threads=2"])
         .env_remove("RUSTFLAGS")
@@ -51,6 +51,18 @@ fn the_simulation_passes_and_is_not_empty() {
     assert!(status.success(), "cargo sim failed\n{results}\n{progress}");
     let ran: u64 = results.lines().filter_map(passed).sum();
     assert!(ran > 0, "cargo sim ran no test: the simulation was compiled out\n{results}\n{progress}");
+}
+
+/// Cargo describes this package to its tests in the environment. The build script of `ring` watches the same variables: with them,
+/// all that a plain `cargo sim` has built on top of `ring` would be built again.
+fn without_package_variables(mut command: Command) -> Command {
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|prefix| text.starts_with(prefix)) {
+            command.env_remove(&name);
+        }
+    }
+    command
 }
 
 /// All that a process writes. Each line is shown at once: building and running the simulation takes minutes, and the test
