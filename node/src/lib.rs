@@ -2,12 +2,9 @@
 //!
 //! The broker's modules are also here, under the names that programs know them by.
 
-pub mod admin;
 pub mod cli;
-pub mod platform;
-mod random;
-mod report;
 
+pub use highwater_admin as admin;
 pub use highwater_broker::config::text;
 pub use highwater_broker::partition::settings;
 pub use highwater_broker::registration::producer_ids;
@@ -20,6 +17,7 @@ pub use highwater_broker::{
     api, broker, config, controller, forward, node, partition, registration, registry, replicas, replication,
     share, view,
 };
+pub use highwater_platform as platform;
 pub use platform::sendfile;
 
 /// The store of what can be rebuilt, and its form on sled.

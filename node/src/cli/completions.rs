@@ -1,8 +1,9 @@
 //! `highwater completions`: what a shell needs to complete the command line.
 
-use super::{Cli, CliError};
+use super::Cli;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use highwater_report::CliError;
 use std::io::Write;
 
 /// Flags of `highwater completions`.

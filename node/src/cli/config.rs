@@ -2,12 +2,13 @@
 
 mod running;
 
-use super::output::{note, table, text};
-use super::settings::{self, SettingsArgs};
-use super::{CliError, Output};
-use crate::platform::Keys;
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_broker::config::{Explanation, TopicSetting, explain, group_settings, topic_settings};
+use highwater_cli_common::Output;
+use highwater_cli_common::output::{note, table, text};
+use highwater_cli_common::settings::{self, SettingsArgs};
+use highwater_platform::Keys;
+use highwater_report::CliError;
 use serde::Serialize;
 use std::path::Path;
 

@@ -1,17 +1,18 @@
 //! `highwater format`: makes a data directory for a node that is to be started later, as Kafka's `kafka-storage format`.
 //! `highwater random-uuid`: an id for a cluster, or for a directory.
 
-use super::settings::{self, SettingsArgs};
-use super::{CliError, Output};
-use crate::random::random;
 use clap::{ArgGroup, Args};
 use highwater_broker::config::NodeConfig;
 use highwater_broker::controller::InitialController;
 use highwater_broker::start::founding::as_no_flag;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
+use highwater_cli_common::Output;
+use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_core::ids::DirectoryId;
 use highwater_protocol::Uuid;
+use highwater_report::CliError;
+use highwater_report::random::random;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,12 +1,13 @@
 //! `highwater health`: for health checks that can run a program and nothing else, as in a container without a shell.
 
-use super::connect::block_on;
 use super::serve::usual_port;
-use super::settings::{self, SettingsArgs};
-use super::{CliError, Output};
-use crate::platform::Keys;
 use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::block_on;
+use highwater_cli_common::settings::{self, SettingsArgs};
+use highwater_platform::Keys;
+use highwater_report::CliError;
 use highwater_security::{Socket, Tls};
 use serde::Serialize;
 use std::io;

@@ -1,42 +1,33 @@
 //! The command line: for people first, `--json` for machines.
 
 mod acl;
-mod alter;
-mod bench;
-mod client_settings;
 mod cluster;
 mod completions;
 mod config;
-mod connect;
-mod consume;
 mod demo;
 mod dev;
 mod dlq;
-mod escapes;
 mod format;
 mod group;
 mod habits;
-mod hangup;
 mod health;
 mod hostname;
 mod log;
-mod output;
-mod produce;
 mod secure;
 pub mod serve;
-mod settings;
 mod sim;
 mod test;
 mod topic;
 mod txn;
 mod user;
-mod waiting;
 mod work;
 
-pub use crate::report::CliError;
-pub use output::Output;
+pub use highwater_cli_common::Output;
+pub use highwater_report::CliError;
 
 use clap::{Parser, Subcommand};
+use highwater_cli_common::output;
+use highwater_cli_records::{bench, consume, produce};
 use std::process::ExitCode;
 
 /// Highwater: a Kafka-compatible streaming broker in one binary.

@@ -1,12 +1,11 @@
 //! `highwater user`: the users of SCRAM.
 
-use super::connect::ConnectArgs;
-use super::output::{table, text};
 use super::secure::files::{self, Folder, Identity};
-use super::{CliError, Output};
-use crate::report::client::Client;
 use clap::{Args, Subcommand};
 use highwater_broker::config::text::{Legacy, decode};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{table, text};
 use highwater_client::random_text;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
@@ -14,6 +13,8 @@ use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, ScramCredentialDeletion,
     ScramCredentialUpsertion,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};

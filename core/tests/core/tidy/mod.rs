@@ -170,12 +170,6 @@ fn handlers_do_not_know_the_node() {
 }
 
 #[test]
-fn the_page_and_reports_do_not_know_the_command_line() {
-    let is_below = |s: &Source| production(s, &["node/src/admin", "node/src/report"]);
-    assert_none("what both print belongs into node/src/report", &offences(is_below, &["crate::cli"]));
-}
-
-#[test]
 fn unsafe_lives_in_one_file() {
     let crates = ["core", "net-tcp", "node", "sim"];
     let found: Vec<_> = offences(|s| production(s, &crates), &["unsafe {", "unsafe fn", "unsafe impl"])

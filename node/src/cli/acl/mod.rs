@@ -3,13 +3,14 @@
 mod explain;
 mod selection;
 
-use super::connect::ConnectArgs;
-use super::output::{table, text};
-use super::{CliError, Output};
-use crate::report::client::Client;
 use clap::{Args, Subcommand};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{table, text};
 use highwater_core::security::{Acl, AclFilter, Permission};
 use highwater_protocol::messages::{AclCreation, CreateAclsRequest, DeleteAclsRequest};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use selection::Selection;
 use serde_json::{Value, json};
 

@@ -1,10 +1,10 @@
 //! The flags that say who may do what to what.
 
-use crate::cli::CliError;
 use clap::Args;
 use highwater_core::security::{
     Acl, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
 };
+use highwater_report::CliError;
 
 /// Users, operations and resources. Each flag may be repeated.
 #[derive(Debug, Args)]

@@ -1,14 +1,15 @@
 //! `highwater cluster drain`, `undrain` and `decommission`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{count, note};
-use super::super::{CliError, Output, alter};
 use super::spread::Aim;
 use super::state::{self, DRAINED, accept, until_none_left};
 use super::{NodeArg, leaders, quorum, reassign, voters};
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{count, note};
+use highwater_cli_common::{Output, alter};
 use highwater_protocol::messages::UnregisterBrokerRequest;
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::time::Duration;
 

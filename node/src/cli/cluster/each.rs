@@ -1,9 +1,9 @@
 //! What every broker says for itself, and who says nothing.
 
-use super::super::CliError;
 use super::state;
-use crate::report::client::Client;
 use highwater_core::ids::BrokerId;
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use std::future::Future;
 use std::time::Duration;
 

@@ -1,18 +1,19 @@
 //! `highwater cluster elect`: another leader for a partition (KIP-183), also one that misses records (KIP-460).
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, note, table, text};
-use super::super::{CliError, Output};
 use super::state::{self, LOOK_INTERVAL, Partition, accept};
-use crate::report::client::Client;
-use crate::report::offsets::{Place, Scope};
 use clap::{ArgGroup, Args, ValueEnum};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest,
     DescribeTopicPartitionsResponsePartition, ElectLeadersRequest, ElectLeadersRequestTopicPartitions,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::offsets::{Place, Scope};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,18 +1,19 @@
 //! `highwater cluster features`: what the nodes of a cluster may say and write since all of them know it (KIP-584).
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, note, table, text};
-use super::super::{CliError, Output};
 use super::each::{Heard, each_broker};
 use super::state::accept;
-use crate::report::client::Client;
 use clap::{Args, ValueEnum};
 use highwater_broker::start::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, note, table, text};
 use highwater_core::metadata::FORMAT_FEATURE;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, FeatureUpdateKey, UpdateFeaturesRequest,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -2,13 +2,13 @@
 //!
 //! Nothing is copied unasked. `cluster under-replicated` and `add-voter` name them, and `cluster reassign --internal` raises them.
 
-use super::super::CliError;
-use super::super::output::{count, note};
 use super::reassign;
 use super::spread::{Aim, Move, Places};
 use super::state::{self, Partition};
-use crate::report::client::Client;
+use highwater_cli_common::output::{count, note};
 use highwater_core::coordinator::registry::CoordinatorTopic;
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 
 /// The command that raises them.

@@ -1,14 +1,15 @@
 //! `highwater cluster leaders` and `rebalance-leaders`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, table, text};
-use super::super::{CliError, Output};
 use super::lead::{self, Led};
 use super::spread::Move;
 use super::state::{self, Partition};
 use super::{elect, reassign};
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -20,8 +20,9 @@ mod voters;
 
 pub(super) use each::{Heard, each_broker};
 
-use super::{CliError, Output};
 use clap::{Args, Subcommand};
+use highwater_cli_common::Output;
+use highwater_report::CliError;
 
 /// Commands about a cluster.
 #[derive(Debug, Subcommand)]

@@ -1,11 +1,12 @@
 //! `highwater cluster nodes`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, table, text};
-use super::super::{CliError, Output};
 use super::quorum::{self, Role};
 use super::state::{self, Partition};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, table, text};
+use highwater_report::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater cluster nodes`.

@@ -1,16 +1,17 @@
 //! `highwater cluster under-replicated`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, table, text};
-use super::super::{CliError, Output};
 use super::internal::{self, REMEDY, Short};
 use super::state::{self, Look, Partition, until_none_left};
 use super::{quorum, reassign};
-use crate::report::client::Client;
-use crate::report::error::error_text;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, table, text};
 use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::error::error_text;
 use serde::Serialize;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Plans of reassignments as Kafka's tool writes them: the JSON alone, or all that `--generate` or `--execute` printed.
 
-use super::super::CliError;
-use super::super::output::note;
 use super::spread::Move;
 use highwater_broker::config::text::{self, Legacy};
+use highwater_cli_common::output::note;
+use highwater_report::CliError;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,11 +1,10 @@
 //! `highwater cluster quorum`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, table, text};
-use super::super::{CliError, Output};
 use super::state::{self, Partition};
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, table, text};
 use highwater_client::ClientError;
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_protocol::messages::{
@@ -13,6 +12,8 @@ use highwater_protocol::messages::{
     DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState,
 };
 use highwater_protocol::{ErrorCode, Uuid};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::timeout;

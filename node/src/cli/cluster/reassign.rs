@@ -1,8 +1,5 @@
 //! `highwater cluster reassign`: replicas to other brokers (KIP-455).
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, note, table, text};
-use super::super::{CliError, Output};
 use super::internal;
 use super::leaders;
 use super::partitions::ids;
@@ -10,13 +7,17 @@ use super::plan;
 use super::spread::{Aim, Move, Places, spread};
 use super::state::{self, Partition, accept, until_none_left};
 use super::throttle::Throttled;
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
     ReassignablePartition, ReassignableTopic,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,14 +1,15 @@
 //! The cluster as its brokers tell of it: brokers and partitions. What every command of this family looks at.
 
-use super::super::output::{note, progress};
-use super::super::waiting::{Outlook, Rarely, listed, stale};
-use super::super::{CliError, alter};
-use crate::report::client::Client;
+use highwater_cli_common::alter;
+use highwater_cli_common::output::{note, progress};
+use highwater_cli_common::waiting::{Outlook, Rarely, listed, stale};
 use highwater_core::ids::BrokerId;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeConfigsRequest, DescribeConfigsResource,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! The throttle of moves (KIP-73): rates of brokers, and the lists of topics that say which replicas they are for.
 
-use super::super::CliError;
-use super::super::alter::{BROKER, TOPIC, alter, resource, set, unset};
 use super::spread::Move;
 use super::state::{Partition, accept};
-use crate::report::client::Client;
+use highwater_cli_common::alter::{BROKER, TOPIC, alter, resource, set, unset};
 use highwater_protocol::messages::IncrementalAlterConfigsRequestResource;
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rates of a broker.

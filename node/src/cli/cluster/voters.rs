@@ -1,18 +1,19 @@
 //! `highwater cluster add-voter`, `remove-voter` and `replace` (KIP-853)
 
-use super::super::connect::ConnectArgs;
-use super::super::output::note;
-use super::super::waiting::listed;
-use super::super::{CliError, Output};
 use super::NodeArg;
 use super::internal;
 use super::quorum::{self, Member, Quorum, Role};
 use super::state::{self, Partition, accept, until_none_left};
-use crate::report::client::Client;
 use clap::Args;
 use highwater_broker::config::HostPort;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::note;
+use highwater_cli_common::waiting::listed;
 use highwater_protocol::Uuid;
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,13 +1,11 @@
 //! `highwater config get`, `set` and `unset`: settings of running brokers, topics and groups (KIP-226, KIP-339).
 
-use super::super::alter::{self, BROKER, TOPIC, parse_setting};
 use super::super::cluster::{Heard, each_broker};
-use super::super::connect::ConnectArgs;
-use super::super::output::{note, table, text};
-use super::super::{CliError, Output};
-use crate::report::client::Client;
-use crate::report::groups::settings::GROUP;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::alter::{self, BROKER, TOPIC, parse_setting};
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{note, table, text};
 use highwater_core::config::{
     self as known, Class, ConfigSource, Definition, Update, broker_synonyms, topic_synonyms,
 };
@@ -17,6 +15,9 @@ use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     IncrementalAlterConfigsRequestAlterableConfig,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::groups::settings::GROUP;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,10 @@
 //! The demo's cluster: three processes in a directory that goes with the demo.
 
-use super::super::CliError;
 use super::super::dev::{Layout, NodeProcess, is_serving, metadata};
 use super::super::serve::EphemeralDir;
 use super::traffic::TOPIC;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_report::CliError;
 use std::net::TcpListener;
 use std::process::Child;
 use std::sync::{Mutex, PoisonError};
@@ -111,7 +111,7 @@ impl Nodes {
         let Some(dir) = self.dir.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
         for id in self.layout.ids() {
             if let Err(error) = self.kill(id) {
-                super::super::output::note(error);
+                highwater_cli_common::output::note(error);
             }
         }
         for child in self.children.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {

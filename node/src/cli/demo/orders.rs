@@ -1,20 +1,20 @@
 //! Orders, and a kitchen that works on them: a share group that runs a command for each order. One order cannot be read. It
 //! ends among the dead letters, until somebody mends the kitchen and sends it back.
 
-use super::super::CliError;
 use super::super::group::set_group_settings;
-use super::super::output::note;
-use crate::report::client::{Client, Route};
-use crate::report::groups::describe::describe;
-use crate::report::groups::describe_share::Sharing;
-use crate::report::letters::reading::first_left;
-use crate::report::letters::redrive::Redrive;
-use crate::report::letters::topics::LETTERS_TOPIC;
-use crate::report::offsets::{self, Place};
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
+use highwater_cli_common::output::note;
 use highwater_client::{Producer, ProducerOptions};
 use highwater_core::client::producer::NewRecord;
+use highwater_report::CliError;
+use highwater_report::client::{Client, Route};
+use highwater_report::groups::describe::describe;
+use highwater_report::groups::describe_share::Sharing;
+use highwater_report::letters::reading::first_left;
+use highwater_report::letters::redrive::Redrive;
+use highwater_report::letters::topics::LETTERS_TOPIC;
+use highwater_report::offsets::{self, Place};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

@@ -1,19 +1,18 @@
 //! Riders who say where they are, and the groups that listen: one draws the map, the other works out arrivals.
 
-use super::super::CliError;
-use super::super::connect::reach;
-use super::super::output::note;
 use super::city::{City, Rider};
 use super::ledger::{Figures, Tally};
 use super::pauses::{Pauses, PausesLook};
-use crate::report::client::{Client, Route};
-use crate::report::datetime;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
+use highwater_cli_common::connect::reach;
+use highwater_cli_common::output::note;
 use highwater_client::{
     ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Producer, ProducerOptions, Reset,
 };
 use highwater_core::client::producer::NewRecord;
+use highwater_report::client::{Client, Route};
+use highwater_report::{CliError, datetime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,18 +1,18 @@
 //! The demo's page: the town as the group `map` sees it, and what can be done to the cluster.
 
-use super::super::CliError;
 use super::city::City;
 use super::ledger::Figures;
 use super::nodes::Nodes;
 use super::orders::{self, Orders};
 use super::pauses::PausesLook;
 use super::traffic::{CONSUMERS, Known, TOPIC, Traffic, TrafficLook};
-use crate::admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use highwater_admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
+use highwater_report::CliError;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

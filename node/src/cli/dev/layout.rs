@@ -7,10 +7,10 @@
 //! DIR/1/out, log    what it prints, and its log
 //! ```
 
-use super::super::CliError;
 use super::super::serve::PAGE_PORTS_BEHIND;
 use highwater_broker::config::Loader;
 use highwater_core::config::{BROKER, Class};
+use highwater_report::CliError;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;

@@ -12,12 +12,13 @@ pub(super) use process::NodeProcess;
 pub(super) use verbs::{NodeArgs, run as run_node};
 pub(super) use view::{is_serving, metadata};
 
-use super::connect::block_on;
-use super::hangup::Hangup;
-use super::output::note;
-use super::{CliError, Output};
 use clap::Args;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::block_on;
+use highwater_cli_common::hangup::Hangup;
+use highwater_cli_common::output::note;
+use highwater_report::CliError;
 use process::Pid;
 use serde::Serialize;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! One node's process: started, found again by whoever has the directory, and told to stop.
 
-use super::super::CliError;
 use super::layout::Layout;
 use highwater_broker::runtime::os::{self, ProcessSignal};
+use highwater_report::CliError;
 use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;

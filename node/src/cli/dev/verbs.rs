@@ -1,14 +1,15 @@
 //! `highwater dev-node`: what can be done to one node of a local cluster. Each verb succeeds where nothing is left
 //! to do, and acts only on processes that the directory names and that began when it says.
 
-use super::super::connect::block_on;
-use super::super::output::note;
-use super::super::{CliError, Output};
 use super::layout::Layout;
 use super::process::{NodeProcess, Pid};
 use super::view;
 use clap::{Args, Subcommand};
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::block_on;
+use highwater_cli_common::output::note;
+use highwater_report::CliError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -285,10 +286,10 @@ fn status(layout: &Layout) -> Status {
 }
 
 fn human(status: &Status) -> String {
-    let mut table = super::super::output::table(["NODE", "ADDRESS", "PROCESS"]);
+    let mut table = highwater_cli_common::output::table(["NODE", "ADDRESS", "PROCESS"]);
     for node in &status.nodes {
         let pid = node.pid.map_or_else(|| "not running".to_owned(), |pid| pid.to_string());
         table.add_row([node.id.to_string(), node.address.clone(), pid]);
     }
-    super::super::output::text(&table)
+    highwater_cli_common::output::text(&table)
 }

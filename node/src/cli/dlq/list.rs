@@ -1,10 +1,11 @@
 //! `highwater dlq list`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, table, text};
-use super::super::{CliError, Output};
-use crate::report::letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, table, text};
+use highwater_report::CliError;
+use highwater_report::letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
 use serde::Serialize;
 
 /// Flags of `highwater dlq list`.

@@ -4,8 +4,9 @@ mod list;
 mod redrive;
 mod show;
 
-use super::{CliError, Output};
 use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_report::CliError;
 
 /// What to do with dead letters.
 #[derive(Debug, Subcommand)]

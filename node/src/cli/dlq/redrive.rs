@@ -1,10 +1,11 @@
 //! `highwater dlq redrive`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{note, progress};
-use super::super::{CliError, Output};
-use crate::report::letters::redrive::Redrive;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{note, progress};
+use highwater_report::CliError;
+use highwater_report::letters::redrive::Redrive;
 
 /// Flags of `highwater dlq redrive`.
 #[derive(Debug, Args)]

@@ -1,14 +1,14 @@
 //! `highwater dlq show`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{json_line, note, plain};
-use super::super::{CliError, Output};
-use crate::report::datetime;
-use crate::report::letters::memory::Memory;
-use crate::report::letters::reading::{Letter, Reading, Selection, Story};
-use crate::report::letters::sent::Sent;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{json_line, note, plain};
 use highwater_core::ids::PartitionIndex;
+use highwater_report::letters::memory::Memory;
+use highwater_report::letters::reading::{Letter, Reading, Selection, Story};
+use highwater_report::letters::sent::Sent;
+use highwater_report::{CliError, datetime};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -1,11 +1,12 @@
 //! `highwater group delete`
 
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
-use crate::report::groups::committed;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use highwater_report::CliError;
+use highwater_report::groups::committed;
 use serde::Serialize;
 
 /// Flags of `highwater group delete`.

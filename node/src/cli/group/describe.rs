@@ -1,16 +1,16 @@
 //! `highwater group describe`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, note, table, text};
-use super::super::{CliError, Output};
 use super::describe_share;
-use crate::report::client::Client;
-use crate::report::datetime;
-use crate::report::groups::describe::{Group, Member, describe};
-use crate::report::groups::lag;
-use crate::report::transactions::holds::HeldBy;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_core::time::Timestamp;
+use highwater_report::client::Client;
+use highwater_report::groups::describe::{Group, Member, describe};
+use highwater_report::groups::lag;
+use highwater_report::transactions::holds::HeldBy;
+use highwater_report::{CliError, datetime};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};

@@ -1,9 +1,9 @@
 //! What `highwater group describe` prints of a share group.
 
-use super::super::output::{align_right, count, table, text};
-use crate::report::groups::describe::Group;
-use crate::report::groups::describe_share::Sharing;
-use crate::report::groups::lag::duration;
+use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_report::groups::describe::Group;
+use highwater_report::groups::describe_share::Sharing;
+use highwater_report::groups::lag::duration;
 
 /// What people read of it.
 pub(super) fn human(group: &Group, sharing: &Sharing) -> String {

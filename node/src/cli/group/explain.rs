@@ -1,12 +1,12 @@
 //! `highwater group explain`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::count;
-use super::super::{CliError, Output};
-use crate::report::datetime;
-use crate::report::groups::describe::{Group, Rebalance, describe};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::count;
 use highwater_core::time::Timestamp;
+use highwater_report::groups::describe::{Group, Rebalance, describe};
+use highwater_report::{CliError, datetime};
 use serde::Serialize;
 
 /// Flags of `highwater group explain`.

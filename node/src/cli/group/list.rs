@@ -1,11 +1,12 @@
 //! `highwater group list`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, note, table, text};
-use super::super::{CliError, Output};
-use crate::report::groups::lag;
-use crate::report::groups::list::{ListedGroup, listing};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, note, table, text};
+use highwater_report::CliError;
+use highwater_report::groups::lag;
+use highwater_report::groups::list::{ListedGroup, listing};
 use serde::Serialize;
 
 /// Flags of `highwater group list`.

@@ -13,8 +13,9 @@ mod targets;
 
 pub(super) use settings::set_all as set_group_settings;
 
-use super::{CliError, Output};
 use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_report::CliError;
 
 /// What to do with groups.
 #[derive(Debug, Subcommand)]

@@ -1,14 +1,14 @@
 //! Moving a share group to other offsets (AlterShareGroupOffsets, KIP-932).
 
-use super::super::CliError;
-use crate::report::client::Client;
-use crate::report::groups::committed::ask;
-use crate::report::offsets::Place;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::groups::committed::ask;
+use highwater_report::offsets::Place;
 use std::collections::BTreeMap;
 
 /// Lets the group begin at these offsets. One that is not there yet is created.

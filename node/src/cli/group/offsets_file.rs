@@ -4,9 +4,9 @@
 //! A line with the names of the columns allows any order and further columns. Without one a line is TOPIC,PARTITION,OFFSET,
 //! with the group in front if there are several.
 
-use super::super::CliError;
-use crate::report::offsets::Place;
 use highwater_broker::config::text::{self, Legacy};
+use highwater_report::CliError;
+use highwater_report::offsets::Place;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -179,7 +179,7 @@ impl Columns {
             4 => Ok(Self { group: Some(0), topic: 1, partition: 2, offset: 3 }),
             _ => Err(format!(
                 "has {}, not TOPIC,PARTITION,OFFSET; a first line with these names allows more columns, and any order",
-                super::super::output::count(count as u64, "field", "fields")
+                highwater_cli_common::output::count(count as u64, "field", "fields")
             )),
         }
     }

@@ -1,17 +1,18 @@
 //! `highwater group reset-offsets`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, note, table, text};
-use super::super::{CliError, Output};
 use super::targets::{Target, TargetArgs};
 use super::{move_share, offsets_file};
-use crate::report::client::Client;
-use crate::report::groups::commit::commit;
-use crate::report::groups::committed::{self, DEAD, EMPTY};
-use crate::report::groups::share;
-use crate::report::offsets::{Place, Scope};
 use clap::{ArgGroup, Args};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, note, table, text};
 use highwater_core::ids::PartitionIndex;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::groups::commit::commit;
+use highwater_report::groups::committed::{self, DEAD, EMPTY};
+use highwater_report::groups::share;
+use highwater_report::offsets::{Place, Scope};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

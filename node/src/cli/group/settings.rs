@@ -1,11 +1,12 @@
 //! `highwater group alter`: a group's own settings.
 
-use super::super::alter::{ChangeArgs, Changes, alter_one, set};
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
-use crate::report::client::Client;
-use crate::report::groups::settings::GROUP;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::alter::{ChangeArgs, Changes, alter_one, set};
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::groups::settings::GROUP;
 use serde::Serialize;
 
 /// Flags of `highwater group alter`.

@@ -1,11 +1,10 @@
 //! Where `highwater group reset-offsets` moves a group to.
 
-use super::super::CliError;
-use crate::report::client::Client;
-use crate::report::datetime;
-use crate::report::offsets::{self, Place};
 use clap::Args;
 use highwater_core::time::Timestamp;
+use highwater_report::client::Client;
+use highwater_report::offsets::{self, Place};
+use highwater_report::{CliError, datetime};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -1,14 +1,14 @@
 //! `highwater log dump`
 
-use super::super::output::{bytes, json_line};
-use super::super::{CliError, Output};
 use super::places::{LogDir, Place, Segment};
 use super::walk::{Found, Next, Walk};
-use crate::report::datetime;
-use crate::report::record::RecordJson;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::output::{bytes, json_line};
 use highwater_core::batch::{Record, TimestampType, records};
 use highwater_core::ids::Offset;
+use highwater_report::record::RecordJson;
+use highwater_report::{CliError, datetime};
 use serde::Serialize;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;

@@ -5,8 +5,9 @@ mod places;
 mod verify;
 mod walk;
 
-use super::{CliError, Output};
 use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_report::CliError;
 
 /// What to do with data on the disk.
 #[derive(Debug, Subcommand)]

@@ -1,9 +1,9 @@
 //! Which logs and segments a path means.
 
-use super::super::CliError;
 use highwater_broker::runtime::os;
 use highwater_broker::storage::log::parse_dir_name;
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_report::CliError;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd;

@@ -3,8 +3,6 @@
 //! What is behind a log's recovery point was never promised to survive a power cut: damage there is a torn tail,
 //! which the next start cuts off. Everywhere else damage is corruption, and what is missing is, too.
 
-use super::super::output::{align_right, bytes, count, progress, table, text};
-use super::super::{CliError, Output};
 use super::places::{self, Lock, LogDir, Place, Segment};
 use super::walk::{Next, Walk};
 use clap::Args;
@@ -12,8 +10,11 @@ use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
     FoundIndex, IndexFile, METADATA_FILE, RecoveryPoint, RecoveryPoints, decode_partition_metadata,
 };
+use highwater_cli_common::Output;
+use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
 use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use highwater_report::CliError;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! Files with secrets, and the settings of a client in both dialects.
 
-use crate::cli::CliError;
 use highwater_broker::config::text::{self, Legacy};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
+use highwater_report::CliError;
 use serde::Serialize;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};

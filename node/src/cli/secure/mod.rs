@@ -2,14 +2,15 @@
 
 pub(super) mod files;
 
-use super::output::{table, text};
-use super::{CliError, Output};
 use clap::{Args, Subcommand};
 use files::{Folder, Identity, lines};
 use highwater_broker::config::{CLIENT_PORT, HostPort};
+use highwater_cli_common::Output;
+use highwater_cli_common::output::{table, text};
 use highwater_client::random_text;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::sasl::Mechanism;
+use highwater_report::CliError;
 use highwater_security::Authority;
 use std::ops::Range;
 use std::path::PathBuf;

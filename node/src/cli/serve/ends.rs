@@ -1,8 +1,8 @@
 //! What ends a broker from outside: a signal, or the end of whoever started it.
 
-use super::super::hangup::Hangup;
 use super::CliError;
 use highwater_broker::runtime::os;
+use highwater_cli_common::hangup::Hangup;
 use std::os::unix::process::parent_id;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -5,7 +5,7 @@
 //! systemd-tmpfiles away from a broker that runs for weeks (tmpfiles.d(5)).
 
 use super::CliError;
-use crate::random::random;
+use highwater_report::random::random;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -78,7 +78,7 @@ impl Drop for EphemeralDir {
         if let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            super::super::output::note(format!("{} stays: {error}", self.path.display()));
+            highwater_cli_common::output::note(format!("{} stays: {error}", self.path.display()));
         }
     }
 }

@@ -52,12 +52,31 @@ fn wanted() -> String {
         .unwrap_or_else(|| USUAL.to_owned())
 }
 
-/// Filters name the broker's modules as the library `highwater` offers them. Their lines carry the names of their own package.
+/// Filters name modules as the library `highwater` offers them, but a line carries the name of the crate that has its module.
+/// This adds a directive for each place to which a named module may have moved.
 fn with_moved_modules(filter: &str) -> String {
-    const ROOMS: [&str; 6] = ["", "requests::", "runtime::", "start::", "storage::", "upkeep::"];
-    let modules = filter.split(',').filter_map(|directive| directive.strip_prefix("highwater::"));
-    let moved = modules.flat_map(|module| ROOMS.map(|room| format!(",highwater_broker::{room}{module}")));
-    filter.replace("highwater_net_tcp::client", "highwater_client") + &moved.collect::<String>()
+    const MOVES: [(&str, &str); 11] = [
+        ("highwater::", "highwater_broker::"),
+        ("highwater::", "highwater_broker::requests::"),
+        ("highwater::", "highwater_broker::runtime::"),
+        ("highwater::", "highwater_broker::start::"),
+        ("highwater::", "highwater_broker::storage::"),
+        ("highwater::", "highwater_broker::upkeep::"),
+        ("highwater::admin", "highwater_admin"),
+        ("highwater::cli", "highwater_cli_common"),
+        ("highwater::cli", "highwater_cli_records"),
+        ("highwater::platform", "highwater_platform"),
+        ("highwater::report", "highwater_report"),
+    ];
+    let mut extended = filter.replace("highwater_net_tcp::client", "highwater_client");
+    for directive in filter.split(',') {
+        for (old, new) in MOVES {
+            if let Some(rest) = directive.strip_prefix(old) {
+                extended.push_str(&format!(",{new}{rest}"));
+            }
+        }
+    }
+    extended
 }
 
 /// The way to the log. Cheap to clone; clones are the same.
@@ -232,6 +251,11 @@ mod tests {
             with_moved_modules("warn,highwater::log=debug").parse().expect("a filter");
         assert!(filter.would_enable(std::any::type_name::<crate::log::Log>(), &tracing::Level::DEBUG));
         assert!(!filter.would_enable(std::any::type_name::<crate::node::Node>(), &tracing::Level::DEBUG));
+
+        let filter: tracing_subscriber::filter::Targets =
+            with_moved_modules("warn,highwater::admin=debug").parse().expect("a filter");
+        assert!(filter.would_enable(std::any::type_name::<crate::admin::Admin>(), &tracing::Level::DEBUG));
+        assert!(!filter.would_enable(std::any::type_name::<crate::platform::Door>(), &tracing::Level::DEBUG));
     }
 
     #[test]

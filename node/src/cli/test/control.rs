@@ -1,13 +1,13 @@
 //! The admin port of a test cluster: JSON for tests in any language.
 
 use super::CliError;
-use crate::random::random;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
+use highwater_report::random::random;
 use highwater_test::{Cluster, Error, Timeline, Trouble, World};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -7,9 +7,10 @@ mod serve;
 mod trial;
 mod verdict;
 
-use super::output::note;
-use super::{CliError, Output};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::output::note;
+use highwater_report::CliError;
 use highwater_test::{Options, Timeline};
 use std::ffi::OsString;
 use std::num::NonZeroUsize;

@@ -3,8 +3,8 @@
 use super::trial::{Trial, Trials};
 use super::verdict::Verdict;
 use super::{CliError, TestArgs};
-use crate::cli::output::note;
-use crate::report::words::count;
+use highwater_cli_common::output::note;
+use highwater_report::words::count;
 use highwater_test::{Options, Trouble};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

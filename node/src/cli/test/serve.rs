@@ -1,8 +1,8 @@
 //! `highwater test --serve`: a cluster that ends with the fixture that started it.
 
 use super::{CliError, control};
-use crate::cli::output::json_line;
 use crate::cli::serve::Ends;
+use highwater_cli_common::output::json_line;
 use highwater_test::{Cluster, Options};
 use serde_json::json;
 use std::io;

@@ -3,8 +3,8 @@
 use super::search::REPLAYS;
 use super::trial::Trial;
 use super::{CliError, TestArgs};
-use crate::cli::output::note;
-use crate::report::words::count;
+use highwater_cli_common::output::note;
+use highwater_report::words::count;
 use highwater_test::timeline::Finding;
 use highwater_test::{Options, Timeline, Trouble};
 use serde::Serialize;

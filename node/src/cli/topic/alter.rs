@@ -1,12 +1,13 @@
 //! `highwater topic alter`
 
-use super::super::alter::{ChangeArgs, Changes, TOPIC, alter_one};
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
 use super::TIMEOUT_MS;
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::alter::{ChangeArgs, Changes, TOPIC, alter_one};
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreatePartitionsTopic};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 
 /// Flags of `highwater topic alter`.

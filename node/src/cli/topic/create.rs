@@ -1,14 +1,15 @@
 //! `highwater topic create`
 
-use super::super::alter::{advice, parse_setting};
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
 use super::TIMEOUT_MS;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::alter::{advice, parse_setting};
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
 };
+use highwater_report::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater topic create`.

@@ -1,11 +1,12 @@
 //! `highwater topic delete`
 
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
 use super::TIMEOUT_MS;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{DeleteTopicState, DeleteTopicsRequest};
+use highwater_report::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater topic delete`.

@@ -1,17 +1,18 @@
 //! `highwater topic describe`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, note, table, text};
-use super::super::waiting::{Outlook, stale};
-use super::super::{CliError, Output};
-use super::configs::{self, Setting};
-use crate::report::client::Client;
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_cli_common::topic_configs::{self, Setting};
+use highwater_cli_common::waiting::{Outlook, stale};
 use highwater_client::offsets;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{MetadataResponsePartition, MetadataResponseTopic};
+use highwater_report::CliError;
+use highwater_report::client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -148,7 +149,7 @@ async fn describe(
     let starts = told(cluster, name, &topic.partitions, offsets::EARLIEST);
     let ends = told(cluster, name, &topic.partitions, offsets::LATEST);
     let (starts, ends) = tokio::join!(starts, ends);
-    let mut configs = configs::describe(cluster, name).await?;
+    let mut configs = topic_configs::describe(cluster, name).await?;
     configs.retain(|setting| all_configs || setting.is_of_topic());
     let mut partitions: Vec<_> = (topic.partitions.iter())
         .map(|partition| DescribedPartition {

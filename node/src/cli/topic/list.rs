@@ -1,9 +1,10 @@
 //! `highwater topic list`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, table, text};
-use super::super::{CliError, Output};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, table, text};
+use highwater_report::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater topic list`.

@@ -1,14 +1,14 @@
 //! `highwater topic`: create, list, describe, alter and delete topics.
 
 mod alter;
-pub(super) mod configs;
 mod create;
 mod delete;
 mod describe;
 mod list;
 
-use super::{CliError, Output};
 use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_report::CliError;
 
 /// What to do with topics.
 #[derive(Debug, Subcommand)]

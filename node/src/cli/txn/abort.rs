@@ -1,16 +1,17 @@
 //! `highwater txn abort`
 
-use super::super::connect::ConnectArgs;
-use super::super::{CliError, Output};
-use crate::report::client::Client;
-use crate::report::offsets::Scope;
-use crate::report::transactions::holds::{self, Hold};
-use crate::report::transactions::{Transaction, ask, describe, refused};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_client::ClientError;
 use highwater_protocol::messages::{
     EndTxnRequest, InitProducerIdRequest, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::offsets::Scope;
+use highwater_report::transactions::holds::{self, Hold};
+use highwater_report::transactions::{Transaction, ask, describe, refused};
 use serde::Serialize;
 
 /// Flags of `highwater txn abort`.

@@ -1,17 +1,17 @@
 //! `highwater txn describe`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, note, table, text};
-use super::super::{CliError, Output};
-use crate::report::client::Client;
-use crate::report::datetime;
-use crate::report::groups::lag::duration;
-use crate::report::groups::list::{TopicLag, listing};
-use crate::report::transactions::holds::{self, Hold};
-use crate::report::transactions::{Transaction, describe};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, note, table, text};
 use highwater_core::coordinator::registry::OFFSETS_TOPIC;
 use highwater_core::time::Timestamp;
+use highwater_report::client::Client;
+use highwater_report::groups::lag::duration;
+use highwater_report::groups::list::{TopicLag, listing};
+use highwater_report::transactions::holds::{self, Hold};
+use highwater_report::transactions::{Transaction, describe};
+use highwater_report::{CliError, datetime};
 use serde::Serialize;
 
 /// Flags of `highwater txn describe`.

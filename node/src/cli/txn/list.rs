@@ -1,12 +1,13 @@
 //! `highwater txn list`
 
-use super::super::connect::ConnectArgs;
-use super::super::output::{align_right, count, table, text};
-use super::super::{CliError, Output};
-use crate::report::groups::lag::duration;
-use crate::report::transactions::holds::{self, Hold};
-use crate::report::transactions::{Transaction, listing};
 use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_report::CliError;
+use highwater_report::groups::lag::duration;
+use highwater_report::transactions::holds::{self, Hold};
+use highwater_report::transactions::{Transaction, listing};
 use serde::Serialize;
 
 /// Flags of `highwater txn list`.

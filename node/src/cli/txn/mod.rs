@@ -4,10 +4,11 @@ mod abort;
 mod describe;
 mod list;
 
-use super::{CliError, Output};
-use crate::report::client::Client;
-use crate::report::offsets::Place;
 use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::offsets::Place;
 
 /// What to do with transactions.
 #[derive(Debug, Subcommand)]

@@ -1,11 +1,11 @@
 //! Runs a command for a record, and tells what its end means.
 
-use super::super::CliError;
 use super::error_output::{ErrorOutput, LastWords};
 use super::obstacle::{obstacle, refusal};
 use super::variables::Variables;
 use highwater_broker::runtime::os::{self, ProcessSignal};
 use highwater_client::{FailureReason, SharedRecord};
+use highwater_report::CliError;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek, Write};

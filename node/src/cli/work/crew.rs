@@ -1,10 +1,10 @@
 //! Threads that run commands, each for one record at a time.
 
-use super::super::CliError;
 use super::command::{Job, Outcome};
 use super::error_output::ErrorOutput;
 use super::troubles::Task;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_report::CliError;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;

@@ -1,20 +1,20 @@
 //! Takes records, has commands run for them, and tells the group what became of each.
 
-use super::super::CliError;
-use super::super::hangup::Hangup;
-use super::super::output::{count, note};
 use super::attempts::Attempts;
 use super::command::{Hindrance, Outcome};
 use super::crew::Crew;
 use super::troubles::{Next, Task, Troubles};
 use super::{WorkArgs, Worked};
-use crate::random::random;
-use crate::report::client::Client;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_cli_common::hangup::Hangup;
+use highwater_cli_common::output::{count, note};
 use highwater_client::{AcknowledgeType, ClientError, ShareConsumer, ShareOptions, SharedRecord};
 use highwater_core::notices::Notices;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_protocol::Uuid;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::random::random;
 use std::io;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,0 +1,80 @@
+//! The value of a label: what users name their topics and groups, in a form that every reader of metrics takes.
+//!
+//! The encoder writes a value as it is, so that one quote in the name of a group would make the whole page unreadable.
+
+use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
+use std::fmt::{self, Write};
+
+/// Longer values are cut: a group's name may have 32 KiB, and stands in many lines. Names of topics are never as long.
+const BYTES_MAX: usize = 256;
+
+/// Any text as the value of a label.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LabelValue<'a>(pub(crate) &'a str);
+
+impl EncodeLabelValue for LabelValue<'_> {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
+        self.write(encoder)
+    }
+}
+
+impl LabelValue<'_> {
+    fn write(self, to: &mut impl Write) -> fmt::Result {
+        let kept = &self.0[..self.0.floor_char_boundary(BYTES_MAX)];
+        for c in kept.chars() {
+            match c {
+                '\\' => to.write_str("\\\\")?,
+                '"' => to.write_str("\\\"")?,
+                '\n' => to.write_str("\\n")?,
+                // Prometheus takes a zero byte for the end of the page, others take these for the end of a line, and a
+                // terminal obeys them. The value shows their number.
+                c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') => {
+                    write!(to, "\\\\u{{{:x}}}", u32::from(c))?;
+                }
+                c => to.write_char(c)?,
+            }
+        }
+        if kept.len() < self.0.len() {
+            // Names that begin alike are still told apart: the same line twice would be an error.
+            let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, self.0.as_bytes());
+            write!(to, "…{sum:08x}")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(text: &str) -> String {
+        let mut written = String::new();
+        LabelValue(text).write(&mut written).expect("a string takes everything");
+        written
+    }
+
+    #[test]
+    fn any_name_becomes_a_value() {
+        for (name, value) in [
+            ("orders", "orders"),
+            ("", ""),
+            (r#""billing""#, r#"\"billing\""#),
+            (r"a\b", r"a\\b"),
+            (r"a\", r"a\\"),
+            ("two\nlines", r"two\nlines"),
+            ("a\0b\rc\u{1b}[31m\u{85}", r"a\\u{0}b\\u{d}c\\u{1b}[31m\\u{85}"),
+            ("größer 日本 🚲 {x=1}", "größer 日本 🚲 {x=1}"),
+        ] {
+            assert_eq!(written(name), value, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn long_names_are_cut_and_stay_different() {
+        let name = |end: &str| "ü".repeat(200) + end;
+        let (one, other) = (written(&name("1")), written(&name("2")));
+        assert!(one.len() < 300 && one.starts_with(&"ü".repeat(128)), "{one}");
+        assert_ne!(one, other);
+        assert_eq!(written(&"t".repeat(249)), "t".repeat(249), "the longest name of a topic");
+    }
+}

@@ -1,0 +1,246 @@
+//! The admin port: metrics for Prometheus, health for whoever restarts or routes around a broker, and a page for people.
+//!
+//! It is served from the moment its listener is bound, so that a long recovery shows as "not ready" and not as a dead
+//! process. Not a way to administer the cluster: that is Kafka's protocol.
+
+mod health;
+mod label;
+mod lag;
+mod metrics;
+pub mod page;
+mod process;
+
+pub use page::PageSettings;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use highwater_broker::api::NodeService;
+use highwater_broker::node::Node;
+use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Server, TcpListen, contained};
+use highwater_platform::{Keys, TlsListen};
+use lag::GroupLags;
+use metrics::Metrics;
+use page::Viewer;
+use process::Process;
+use prometheus_client::encoding::text;
+use prometheus_client::registry::Registry;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::time::Instant;
+
+/// What the port tells of. Cheap to clone; clones are the same.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    inner: Arc<Inner>,
+    keys: Arc<Keys>,
+    /// Whether the cluster keeps anybody out. The page must not be a way around that.
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    process: Process,
+    stage: Mutex<Stage>,
+}
+
+/// Where the broker is in its life.
+#[derive(Clone, Debug)]
+enum Stage {
+    /// The data directory is being opened, logs are recovered.
+    Starting,
+    /// The node runs, and waits until its cluster counts on it.
+    Joining(Running),
+    /// Clients can use it.
+    Ready(Running),
+    /// The orderly end has begun.
+    Stopping,
+}
+
+/// A node that runs.
+#[derive(Clone, Debug)]
+struct Running {
+    node: Arc<Node>,
+    server: Server<NodeService>,
+    viewer: Arc<Viewer>,
+}
+
+impl Stage {
+    /// The node with its server, while there is one.
+    fn running(&self) -> Option<&Running> {
+        match self {
+            Self::Joining(running) | Self::Ready(running) => Some(running),
+            Self::Starting | Self::Stopping => None,
+        }
+    }
+}
+
+impl Admin {
+    /// For a broker that is about to start. `log_lines_lost` rises with each line that its log lacks.
+    pub fn new(log_lines_lost: Arc<AtomicU64>) -> Self {
+        let process = Process::started(log_lines_lost);
+        Self {
+            inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting) }),
+            keys: Arc::default(),
+            is_closed: false,
+        }
+    }
+
+    /// The same for a node with TLS, logins or ACLs.
+    pub fn secured(self, keys: Arc<Keys>, is_closed: bool) -> Self {
+        Self { keys, is_closed, ..self }
+    }
+
+    /// The node runs, and listens at this address for other nodes.
+    pub fn running(&self, node: &Arc<Node>, server: &Server<NodeService>, peer_port: SocketAddr) {
+        let viewer = Viewer::new(node, peer_port, self.keys.clone());
+        self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
+    }
+
+    /// Its cluster counts on it: clients may come.
+    pub fn ready(&self) {
+        let stage = self.stage();
+        if let Some(running) = stage.running() {
+            self.enter(Stage::Ready(running.clone()));
+        }
+    }
+
+    /// The broker begins to end: no longer ready. Lets go of the node.
+    pub fn stopping(&self) {
+        self.enter(Stage::Stopping);
+    }
+
+    fn enter(&self, stage: Stage) {
+        *self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+    }
+
+    fn stage(&self) -> Stage {
+        self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// What the page looks through, while the node runs.
+    fn viewer(&self) -> Option<Arc<Viewer>> {
+        self.stage().running().map(|running| running.viewer.clone())
+    }
+
+    /// Metrics and health, which need no password.
+    fn probes(&self) -> Router {
+        Router::new()
+            .route("/metrics", get(metrics_page))
+            .route("/livez", get(live_page))
+            .route("/readyz", get(ready_page))
+            .route("/syncz", get(sync_page))
+            .with_state(self.clone())
+    }
+
+    /// Serves everything until the task is aborted.
+    pub async fn serve(self, listener: TcpListen, page: PageSettings) -> io::Result<()> {
+        let page = match self.is_closed && page.password.is_none() {
+            true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
+            false => page::routes(self.clone(), page, listener.local_addr()?),
+        };
+        let router = self.probes().merge(page);
+        let router = router.into_make_service_with_connect_info::<page::Caller>();
+        axum::serve(Patient(TlsListen(listener, self.keys.admin.clone()), AcceptTrouble::default()), router)
+            .await
+    }
+
+    /// Everything that is measured, in Prometheus' text form.
+    async fn metrics(&self) -> Result<String, std::fmt::Error> {
+        let stage = self.stage();
+        let lags = match stage.running() {
+            Some(running) => lag::of_coordinator(&running.node).await,
+            None => GroupLags::new(),
+        };
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(Metrics::new(self.inner.process.clone(), stage, lags)));
+        let mut page = String::new();
+        text::encode(&mut page, &registry)?;
+        Ok(page)
+    }
+}
+
+const NEEDS_PASSWORD: &str = "This cluster has logins or ACLs, and the page shows every record. So it needs a password: set \
+                              highwater.admin.password and restart the node. Metrics and health need none.\n";
+
+/// What a panic in a page is told to have ended.
+const PAGE: &str = "a page of the admin port";
+
+/// A listener that outlives failures of accept.
+struct Patient(TlsListen, AcceptTrouble);
+
+impl axum::serve::Listener for Patient {
+    type Io = highwater_security::Socket;
+    type Addr = std::net::SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
+        loop {
+            match self.0.accept().await {
+                Ok(accepted) => return accepted,
+                Err(error) => {
+                    if let Some(before) = self.1.arises(Instant::now()) {
+                        tracing::warn!(before, "at the admin port {}", AcceptFailure(&error));
+                    }
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<Self::Addr> {
+        self.0.local_addr()
+    }
+}
+
+async fn metrics_page(State(admin): State<Admin>) -> Response {
+    // Nobody but its reader misses a page that panics.
+    contained(PAGE, async {
+        match admin.metrics().await {
+            Ok(page) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response(),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
+        }
+    })
+    .await
+}
+
+async fn live_page() -> &'static str {
+    "ok\n"
+}
+
+async fn ready_page(State(admin): State<Admin>) -> Response {
+    contained(PAGE, async { told(health::service(&admin.stage()).await) }).await
+}
+
+async fn sync_page(State(admin): State<Admin>) -> Response {
+    contained(PAGE, async { told(health::sync(&admin.stage())) }).await
+}
+
+fn told(health: Result<(), String>) -> Response {
+    match health {
+        Ok(()) => "ok\n".into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_broker_that_starts_or_stops_is_not_ready_and_still_tells_of_its_process() {
+        let admin = Admin::new(Arc::new(AtomicU64::new(3)));
+        assert_eq!(health::readiness(&admin.stage()), Err("starting: logs are being opened".to_owned()));
+        let page = admin.metrics().await.expect("a page");
+        assert!(page.contains("highwater_build_info{version="), "{page}");
+        assert!(page.contains("process_start_time_seconds"), "{page}");
+        assert!(page.contains("highwater_log_lines_lost_total 3"), "{page}");
+        assert!(page.ends_with("# EOF\n"), "{page}");
+
+        admin.stopping();
+        assert_eq!(health::readiness(&admin.stage()), Err("shutting down".to_owned()));
+    }
+}

@@ -1,0 +1,590 @@
+//! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
+//! each up to a limit, so that a page does not grow with them.
+
+use crate::label::LabelValue;
+use crate::lag::GroupLags;
+use crate::process::Process;
+use crate::{Running, Stage};
+use highwater_broker::api::NodeService;
+use highwater_broker::node::Node;
+use highwater_broker::storage::integrity::Integrity;
+use highwater_core::coordinator::registry::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::transaction::TransactionCoordinator;
+use highwater_core::metadata::{BrokerState, leader_imbalance};
+use highwater_core::quorum::ReplicaStatus;
+use highwater_core::share::ShareFigures;
+use highwater_net_tcp::{CloseReason, Server};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::info::Info;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// The text form that [`prometheus_client`] writes.
+pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// So many topics, and groups, have a line of their own: those with the highest figures.
+const NAMED_MAX: usize = 200;
+
+/// The name of the sum of those that have no line of their own. Counters have none: one that leaves it would seem
+/// to be a reset.
+const OTHERS: &str = "(others)";
+
+/// One scrape.
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    process: Process,
+    stage: Stage,
+    lags: GroupLags,
+}
+
+impl Metrics {
+    pub(crate) const fn new(process: Process, stage: Stage, lags: GroupLags) -> Self {
+        Self { process, stage, lags }
+    }
+}
+
+impl Collector for Metrics {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut page = Page { encoder };
+        page.build()?;
+        page.process(&self.process)?;
+        if let Some(Running { node, server, viewer }) = self.stage.running() {
+            page.requests(node)?;
+            page.connections(server)?;
+            page.security(node, server, viewer.keys.expiry())?;
+            page.peers(node)?;
+            page.node(node)?;
+            page.cluster(node)?;
+            page.quorum(node)?;
+            page.logs(node)?;
+            page.replication(node)?;
+            page.groups(node)?;
+            page.lags(&self.lags)?;
+            page.share_groups(node)?;
+            page.transactions(node)?;
+            page.disk(node)?;
+        }
+        Ok(())
+    }
+}
+
+struct Page<'a> {
+    encoder: DescriptorEncoder<'a>,
+}
+
+impl Page<'_> {
+    fn build(&mut self) -> fmt::Result {
+        let info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        let metric = self.encoder.encode_descriptor(
+            "highwater_build",
+            "Version of this program",
+            None,
+            MetricType::Info,
+        )?;
+        info.encode(metric)
+    }
+
+    fn process(&mut self, process: &Process) -> fmt::Result {
+        let started = process.start_time_seconds();
+        self.gauge("process_start_time_seconds", "Start of the process, in seconds since 1970", started)?;
+        if let Some(bytes) = process.resident_bytes() {
+            self.gauge("process_resident_memory_bytes", "Memory that the process uses", as_gauge(bytes))?;
+        }
+        if let Some(seconds) = process.cpu_seconds() {
+            self.counter("process_cpu_seconds", "Processor time that the process has used", seconds)?;
+        }
+        if let Some(count) = process.open_fds() {
+            self.gauge("process_open_fds", "Files and sockets that are open", as_gauge(count))?;
+        }
+        let help = "Log lines that were dropped because nobody read them in time";
+        self.counter("highwater_log_lines_lost", help, process.log_lines_lost())
+    }
+
+    fn requests(&mut self, node: &Node) -> fmt::Result {
+        use std::sync::atomic::Ordering::Relaxed;
+        let counters = node.counters();
+        let by_api = counters.requests().map(|(key, count)| (key.name(), count));
+        self.counters("highwater_requests", "Requests that were read", "api", by_api)?;
+        let produced = counters.bytes_in.load(Relaxed);
+        self.counter("highwater_produced_bytes", "Bytes of record batches that producers sent", produced)?;
+        let fetched = counters.bytes_out.load(Relaxed);
+        self.counter("highwater_fetched_bytes", "Bytes of record batches that consumers read", fetched)?;
+        let refused = counters.produce_errors.load(Relaxed);
+        self.counter(
+            "highwater_produce_errors",
+            "Record batches of producers that the broker refused",
+            refused,
+        )?;
+        let pauses = counters.produce_pauses.load(Relaxed);
+        self.counter(
+            "highwater_produce_pauses",
+            "Pauses of producers that sent more than the disk can write",
+            pauses,
+        )?;
+        self.counter(
+            "highwater_fetch_pauses",
+            "Fetches that were held back so that their consumer's queue does not overflow",
+            counters.fetch_pauses.load(Relaxed),
+        )?;
+        let letters = counters.dead_letters.load(Relaxed);
+        self.counter(
+            "highwater_dead_letters",
+            "Records that share groups gave up and that were stored as dead letters",
+            letters,
+        )
+    }
+
+    fn security(&mut self, node: &Node, server: &Server<NodeService>, expiry: Option<i64>) -> fmt::Result {
+        let counters = node.counters();
+        self.counter(
+            "highwater_tls_handshakes_failed",
+            "TLS handshakes of clients that failed",
+            server.counters().handshakes_failed(),
+        )?;
+        self.counter(
+            "highwater_logins_failed",
+            "SASL logins that failed",
+            counters.logins_failed.load(Relaxed),
+        )?;
+        self.counter(
+            "highwater_access_denials",
+            "Operations that ACLs refused",
+            counters.access_denials.load(Relaxed),
+        )?;
+        let help = "End of the node's first certificate to expire, in seconds since 1970";
+
+        expiry.map_or(Ok(()), |expiry| self.gauge("highwater_certificate_expiry_time_seconds", help, expiry))
+    }
+
+    fn connections(&mut self, server: &Server<NodeService>) -> fmt::Result {
+        let seen = server.counters().snapshot();
+        let open = as_gauge(seen.connections_open());
+        self.gauge("highwater_connections_open", "Client connections that are open", open)?;
+        self.counter(
+            "highwater_connections_accepted",
+            "Client connections that were accepted",
+            seen.connections_accepted,
+        )?;
+        let refused = seen.connections_refused;
+        self.counter(
+            "highwater_connections_refused",
+            "Client connections closed at once because of max.connections.per.ip",
+            refused,
+        )?;
+        let throttled = seen.connections_throttled;
+        self.counter(
+            "highwater_connections_throttled",
+            "Client connections closed because their address made too many new ones",
+            throttled,
+        )?;
+        let by_reason = (0..CloseReason::KINDS).map(|kind| (CloseReason::kind_name(kind), seen.closed[kind]));
+        self.counters("highwater_connections_closed", "Client connections that ended", "reason", by_reason)?;
+        self.counter(
+            "highwater_accept_errors",
+            "Connections that could not be accepted, such as for lack of free file descriptors",
+            seen.accept_errors,
+        )?;
+        self.counter("highwater_network_received_bytes", "Bytes read from clients", seen.bytes_in)?;
+        self.counter("highwater_network_sent_bytes", "Bytes written to clients", seen.bytes_out)?;
+        self.counter(
+            "highwater_replies_throttled",
+            "Responses after which a client had to pause because of a quota",
+            seen.throttles,
+        )
+    }
+
+    fn peers(&mut self, node: &Node) -> fmt::Result {
+        let seen = node.peers().counters().snapshot();
+        let open = as_gauge(seen.links_open());
+        self.gauge("highwater_peer_connections_open", "Connections with other nodes that are open", open)?;
+        let made = [("dialed", seen.links_dialed), ("accepted", seen.links_accepted)];
+        self.counters(
+            "highwater_peer_connections_made",
+            "Connections that were made with other nodes",
+            "by",
+            made,
+        )?;
+        let help = "Failed attempts to connect to another node";
+        self.counter("highwater_peer_dials_failed", help, seen.dials_failed)?;
+        let help = "Connections between nodes that either side refused";
+        self.counter("highwater_peer_hellos_refused", help, seen.hellos_refused)?;
+        let help = "Connections with other nodes that ended because of damaged data";
+        self.counter("highwater_peer_frames_corrupt", help, seen.frames_corrupt)?;
+        let frames = [("received", seen.frames_in), ("sent", seen.frames_out)];
+        self.counters("highwater_peer_frames", "Messages between nodes", "direction", frames)?;
+        let not_sent = [("refused", seen.frames_not_sent), ("lost", seen.frames_lost)];
+        let help =
+            "Messages to other nodes that found no room in the queue, or were lost with their connection";
+        self.counters("highwater_peer_frames_not_sent", help, "why", not_sent)?;
+        self.counter("highwater_peer_received_bytes", "Bytes read from other nodes", seen.bytes_in)?;
+        self.counter("highwater_peer_sent_bytes", "Bytes written to other nodes", seen.bytes_out)
+    }
+
+    fn node(&mut self, node: &Node) -> fmt::Result {
+        let (online, offline) = node.registry().counts();
+        let states = [("online", online), ("offline", offline)];
+        self.gauges("highwater_partitions", "Partition replicas of this node", "state", states)?;
+        self.integrity(&node.shell().integrity)?;
+        let (sessions, partitions) = node.fetches().counts();
+        self.gauge("highwater_fetch_sessions", "Fetch sessions of consumers (KIP-227)", as_gauge(sessions))?;
+        let help = "Partitions in the fetch sessions of consumers";
+        self.gauge("highwater_fetch_session_partitions", help, as_gauge(partitions))
+    }
+
+    /// What was found of the records on the disks.
+    fn integrity(&mut self, integrity: &Integrity) -> fmt::Result {
+        let help = "Damaged places found in logs when they were read";
+        self.counter("highwater_log_damages", help, integrity.damages.load(Relaxed))?;
+        let help = "Partitions with records that cannot be read here and that no other replica in sync has";
+        self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost().len()))?;
+        let help = "Bytes of finished segments that were read again to find damage";
+        self.counter("highwater_scrubbed_bytes", help, integrity.scrubbed_bytes.load(Relaxed))?;
+        // Nothing is said of a pass that has not ended yet.
+        let Some(at) = integrity.last_pass() else { return Ok(()) };
+        let help = "When all finished segments had last been read again, in seconds since 1970";
+        self.gauge("highwater_scrub_last_pass_timestamp_seconds", help, at.0 / 1000)
+    }
+
+    /// What leaders here see of their followers, and what goes between brokers.
+    fn replication(&mut self, node: &Node) -> fmt::Result {
+        let (mut leads, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
+        for view in node.registry().all().iter().filter_map(|partition| partition.leader_view()) {
+            leads += 1;
+            under_replicated += usize::from(view.isr < view.replicas);
+            under_min_isr += usize::from(view.isr < view.min_isr);
+            lag_records = lag_records.max(view.lag_records_max);
+        }
+        self.gauge("highwater_leader_partitions", "Partitions that this broker leads", as_gauge(leads))?;
+        let help = "Partitions led by this broker that have a replica out of sync";
+        self.gauge("highwater_under_replicated_partitions", help, as_gauge(under_replicated))?;
+        let help = "Partitions led by this broker that refuse acks=all because too few replicas are in sync";
+        self.gauge("highwater_under_min_isr_partitions", help, as_gauge(under_min_isr))?;
+        let help = "Records that the slowest follower still has to copy from this broker";
+        self.gauge("highwater_replication_lag_records_max", help, lag_records)?;
+        let (followed, following) = node.replication().partitions();
+        let help = "Replicas of this broker that copy from a leader elsewhere";
+        self.gauge("highwater_follower_partitions", help, as_gauge(followed))?;
+        let help = "Replicas elsewhere that copy from this broker";
+        self.gauge("highwater_followed_partitions", help, as_gauge(following))?;
+        let counters = node.replication().counters();
+        let totals = [
+            (
+                "highwater_isr_shrinks",
+                "Times that replicas left the in-sync replicas of a partition",
+                &counters.isr_shrinks,
+            ),
+            (
+                "highwater_isr_expands",
+                "Times that replicas joined the in-sync replicas of a partition",
+                &counters.isr_expands,
+            ),
+            (
+                "highwater_isr_refusals",
+                "Changes of in-sync replicas that the controller refused",
+                &counters.isr_failures,
+            ),
+            (
+                "highwater_replication_sent_bytes",
+                "Bytes of record batches sent to followers",
+                &counters.bytes_out,
+            ),
+            (
+                "highwater_replication_received_bytes",
+                "Bytes of record batches copied from leaders",
+                &counters.bytes_in,
+            ),
+        ];
+        for (name, help, total) in totals {
+            self.counter(name, help, total.load(Relaxed))?;
+        }
+        let [leader, follower] = node.replication().throttled();
+        let help = "Bytes of record batches that counted against a replication throttle (KIP-73)";
+        let bytes = [("leader", leader.0), ("follower", follower.0)];
+        self.counters("highwater_replication_throttled_bytes", help, "side", bytes)?;
+        let help = "Times that a replication throttle held replicas back";
+        let holds = [("leader", leader.1), ("follower", follower.1)];
+        self.counters("highwater_replication_throttle_holds", help, "side", holds)
+    }
+
+    /// The metadata quorum as this node sees it. Only the leader knows how far the others are.
+    fn quorum(&mut self, node: &Node) -> fmt::Result {
+        let Some(status) = node.controller().status() else { return Ok(()) };
+        self.gauge("highwater_quorum_epoch", "Epoch of the metadata quorum", i64::from(status.epoch.0))?;
+        let leader = status.leader.map_or(-1, |leader| i64::from(leader.id.0));
+        self.gauge(
+            "highwater_quorum_leader",
+            "Node that leads the metadata quorum, or -1 if this node knows none",
+            leader,
+        )?;
+        let help = "High watermark of the metadata log";
+        self.gauge("highwater_quorum_high_watermark", help, status.high_watermark.0)?;
+        let help = "Time since this node last had the newest metadata; above 2, figures about other nodes may be old";
+        let age = node.controller().silence().as_secs_f64();
+        self.gauge("highwater_metadata_age_seconds", help, age)?;
+        let end = status.voters.iter().filter_map(|voter| voter.log_end).max().unwrap_or_default();
+        let lag = |voter: &ReplicaStatus| Some(end.0 - voter.log_end?.0);
+        if let Some(lag) = status.voters.iter().filter_map(lag).max() {
+            let help = "Metadata records that the slowest voter still has to copy; only the leader of the quorum shows it";
+            self.gauge("highwater_quorum_lag_records_max", help, lag)?;
+        }
+        Ok(())
+    }
+
+    /// A short look into every partition's cell; at 10,000 of them that takes some milliseconds.
+    fn logs(&mut self, node: &Node) -> fmt::Result {
+        let mut by_topic: BTreeMap<Arc<str>, u64> = BTreeMap::new();
+        for partition in node.registry().all() {
+            let bytes = partition.size_bytes().unwrap_or(0);
+            *by_topic.entry(partition.topic().clone()).or_default() += bytes;
+        }
+        let help = "Bytes of record batches on the disk";
+        let (mut named, others) = highest(by_topic);
+        named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
+        self.gauges("highwater_log_bytes", help, "topic", named)
+    }
+
+    fn groups(&mut self, node: &Node) -> fmt::Result {
+        let image = node.image();
+        let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+        let mut rebalances: BTreeMap<Arc<str>, u64> = BTreeMap::new();
+        for partition in topic.unwrap_or_default() {
+            partition.inspect_coordinator(|shard, _| {
+                let Some(groups) = shard.volatile() else { return };
+                for id in groups.group_ids() {
+                    // Each rebalance is a generation.
+                    let generation = groups.group(id).map_or(0, |group| group.generation());
+                    rebalances.insert(id.into(), u64::try_from(generation).unwrap_or(0));
+                }
+            });
+        }
+        let help = "Rebalances of the groups that this broker coordinates";
+        self.counters("highwater_group_rebalances", help, "group", highest(rebalances).0)
+    }
+
+    /// The open transactions that this broker coordinates. While a coordinator loads they are unknown, and left out.
+    fn transactions(&mut self, node: &Node) -> fmt::Result {
+        let topic = node.image().topic(TRANSACTIONS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+        let mut started = Vec::new();
+        for partition in topic.unwrap_or_default() {
+            let is_known = partition.inspect_coordinators(|coordinators, _| {
+                let shard =
+                    coordinators.get::<TransactionCoordinator>().filter(|shard| shard.leads_in().is_some());
+                let durable = shard.and_then(|shard| shard.durable());
+                started.extend(
+                    durable.into_iter().flat_map(|durable| durable.open()).map(|(_, open)| open.started),
+                );
+                shard.is_none() || durable.is_some()
+            });
+            if matches!(is_known, Ok(false)) {
+                return Ok(());
+            }
+        }
+        self.gauge(
+            "highwater_open_transactions",
+            "Open transactions that this broker coordinates",
+            as_gauge(started.len()),
+        )?;
+        let age_ms =
+            started.into_iter().min().map_or(0, |oldest| node.clock().timestamp().ms_since(oldest).max(0));
+        let help = "Age of the oldest open transaction that this broker coordinates; 0 without one";
+        self.gauge("highwater_oldest_open_transaction_seconds", help, age_ms as f64 / 1000.0)
+    }
+
+    /// How late the groups are that this broker coordinates.
+    fn lags(&mut self, lags: &GroupLags) -> fmt::Result {
+        let records = lags.iter().filter_map(|(group, lag)| {
+            let records = u64::try_from(lag.records?).ok()?;
+            Some((group.clone(), records))
+        });
+        let named = highest(records.collect()).0;
+        let help = "Records that a group would still get; its coordinator shows it";
+        self.gauges("highwater_group_lag_records", help, "group", named.iter().cloned())?;
+        let help = "Age of the oldest record that a group has not committed, 0 if there is none; its coordinator shows it";
+        let mut metric =
+            self.encoder.encode_descriptor("highwater_group_lag_seconds", help, None, MetricType::Gauge)?;
+        for (group, _) in named {
+            let Some(seconds) = lags.get(&group).and_then(|lag| lag.seconds) else { continue };
+            line(&mut metric, ("group", &group), |line| line.encode_gauge(&seconds))?;
+        }
+        Ok(())
+    }
+
+    /// What share groups do with the partitions that this broker leads, so that a sum over all nodes is the group's figure.
+    fn share_groups(&mut self, node: &Node) -> fmt::Result {
+        let figures = node.shares().figures();
+        type Of<T> = fn(&ShareFigures) -> T;
+        let counts: [(&str, &str, Of<usize>); 3] = [
+            (
+                "highwater_share_group_in_flight_records",
+                "Records of this broker's partitions that members of a share group have",
+                |figures| figures.held,
+            ),
+            (
+                "highwater_share_group_retrying_records",
+                "Records of this broker's partitions that wait for another attempt",
+                |figures| figures.pausing,
+            ),
+            (
+                "highwater_share_group_letters_due",
+                "Records of this broker's partitions that are given up, and whose dead letters are not stored yet",
+                |figures| figures.dying,
+            ),
+        ];
+        for (name, help, of) in counts {
+            let by_group = figures.iter().map(|(group, figures)| (group.as_str().into(), of(figures) as u64));
+            self.gauges(name, help, "group", highest(by_group.collect()).0)?;
+        }
+        let times: [(&str, &str, Of<Option<Duration>>); 2] = [
+            (
+                "highwater_share_group_in_flight_seconds_max",
+                "How long a member of a share group has had one of these records, 0 if there is none",
+                |figures| figures.held_longest,
+            ),
+            (
+                "highwater_share_group_paused_seconds",
+                "How long a share group still pauses because it gave up too many records, 0 if it does not",
+                |figures| figures.paused,
+            ),
+        ];
+        for (name, help, of) in times {
+            let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for (group, figures) in figures.iter().take(NAMED_MAX) {
+                let seconds = of(figures).map_or(0.0, |time| time.as_secs_f64());
+                line(&mut metric, ("group", group), |line| line.encode_gauge(&seconds))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What only the active controller tells, so that a sum over all nodes is the cluster's figure.
+    fn cluster(&mut self, node: &Node) -> fmt::Result {
+        let is_active = node.controller().is_active();
+        let help = "Whether this node is the active controller";
+        self.gauge("highwater_active_controller", help, i64::from(is_active))?;
+        let help = "Elections, decided by this node, of leaders that may lack acknowledged records";
+        let unclean = node.counters().unclean_elections.load(std::sync::atomic::Ordering::Relaxed);
+        self.counter("highwater_unclean_elections", help, unclean)?;
+        if !is_active {
+            return Ok(());
+        }
+        let image = node.image();
+        let in_state = |state| image.brokers().filter(|(_, broker)| broker.state == state).count();
+        let states = [
+            ("active", in_state(BrokerState::Active)),
+            ("fenced", in_state(BrokerState::Fenced)),
+            ("stopping", in_state(BrokerState::Stopping)),
+        ];
+        self.gauges("highwater_brokers", "Registered brokers", "state", states)?;
+        let (mut leaderless, mut reassigned) = (0, 0);
+        for state in image.topics().flat_map(|topic| topic.partitions.values()) {
+            leaderless += usize::from(state.leader.is_none());
+            reassigned += usize::from(state.is_reassigned());
+        }
+        let help = "Partitions without a leader";
+        self.gauge("highwater_leaderless_partitions", help, as_gauge(leaderless))?;
+        let help = "Partitions whose replicas are being reassigned";
+        self.gauge("highwater_reassigned_partitions", help, as_gauge(reassigned))?;
+        let elsewhere: usize = leader_imbalance(&image).values().map(|broker| broker.elsewhere).sum();
+        let help = "Partitions that are not led by their first replica";
+        self.gauge("highwater_preferred_leader_imbalance", help, as_gauge(elsewhere))
+    }
+
+    fn disk(&mut self, node: &Node) -> fmt::Result {
+        // A disk that does not answer shows as a gap, not as a scrape that fails.
+        let Ok(space) = node.data_dir().space() else { return Ok(()) };
+        self.gauge(
+            "highwater_disk_total_bytes",
+            "Size of the disk with the data directory",
+            as_gauge(space.total),
+        )?;
+        let help = "Free space on the disk with the data directory";
+        self.gauge("highwater_disk_available_bytes", help, as_gauge(space.available))
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
+        self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
+    }
+
+    fn gauges(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        values: impl IntoIterator<Item = (impl AsRef<str>, impl TryInto<i64>)>,
+    ) -> fmt::Result {
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (of, value) in values {
+            line(&mut metric, (label, of.as_ref()), |line| line.encode_gauge(&as_gauge(value)))?;
+        }
+        Ok(())
+    }
+
+    /// The encoder appends `_total` to the name.
+    fn counter(&mut self, name: &str, help: &str, value: impl EncodeCounterValue) -> fmt::Result {
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
+    }
+
+    fn counters(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        values: impl IntoIterator<Item = (impl AsRef<str>, u64)>,
+    ) -> fmt::Result {
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (of, value) in values {
+            line(&mut metric, (label, of.as_ref()), |line| {
+                line.encode_counter::<NoLabelSet, _, u64>(&value, None)
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a metric's line for one value of its label. Everything that users name gets here, and nowhere else.
+fn line(
+    metric: &mut MetricEncoder<'_>,
+    (label, value): (&str, &str),
+    write: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result,
+) -> fmt::Result {
+    write(&mut metric.encode_family(&[(label, LabelValue(value))])?)
+}
+
+/// The highest figures with their names, and the sum of all others if there are more.
+fn highest(figures: BTreeMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
+    let mut figures: Vec<_> = figures.into_iter().collect();
+    if figures.len() <= NAMED_MAX {
+        return (figures, None);
+    }
+    figures.sort_by_key(|(_, figure)| Reverse(*figure));
+    let others = figures.drain(NAMED_MAX..).map(|(_, figure)| figure).sum();
+    (figures, Some(others))
+}
+
+fn as_gauge(value: impl TryInto<i64>) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_does_not_grow_with_what_users_name() {
+        let figures = |count: u64| (0..count).map(|n| (n.to_string().into(), n)).collect();
+        assert_eq!(highest(figures(3)).0.len(), 3);
+        let (named, others) = highest(figures(1000));
+        assert_eq!(named.len(), NAMED_MAX);
+        assert_eq!(named[0], ("999".into(), 999), "the highest have lines of their own");
+        assert_eq!(others, Some((0..800).sum()));
+    }
+}

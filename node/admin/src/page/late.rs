@@ -1,0 +1,168 @@
+//! Groups that fall behind, those first that get worse. A group that was left years ago is further behind than all others and
+//! needs nobody; one that has just begun to fall behind does.
+
+use super::groups::Groups;
+use highwater_report::groups::list::ListedGroup;
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Groups are compared with what they were so long ago.
+const SPAN_MS: i64 = 60_000;
+/// And that is kept so exactly.
+const STEP_MS: i64 = 5_000;
+/// What a group gains and loses all the time is no trend.
+const NOISE_SECONDS: f64 = 1.0;
+/// How many are shown.
+const SHOWN_MAX: usize = 5;
+
+/// How far a group was behind at a time.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    timestamp: i64,
+    records: i64,
+    seconds: Option<f64>,
+}
+
+/// How far groups with members were behind in the last minute.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Trends(BTreeMap<String, VecDeque<Sample>>);
+
+/// The groups that are behind.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Late {
+    late_groups: Vec<LateGroup>,
+    /// How many more with members are behind.
+    more_late_groups: usize,
+    /// How many are behind and have no members.
+    left_groups: usize,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct LateGroup {
+    group: String,
+    /// `null` if it cannot be known now.
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+    /// By how much that has grown within a minute, or since somebody looks.
+    more_records: Option<i64>,
+    more_seconds: Option<f64>,
+}
+
+pub(super) fn has_members(group: &ListedGroup) -> bool {
+    !["empty", "dead"].iter().any(|state| group.state.eq_ignore_ascii_case(state))
+}
+
+impl Trends {
+    /// Notes how the groups are now.
+    pub(super) fn note(&mut self, now: i64, groups: &[ListedGroup]) {
+        let mut before = std::mem::take(&mut self.0);
+        for group in groups.iter().filter(|group| has_members(group)) {
+            let Some(records) = group.lag else { continue };
+            let mut samples = before.remove(&group.group).unwrap_or_default();
+            if samples.back().is_none_or(|last| now - last.timestamp >= STEP_MS) {
+                samples.push_back(Sample { timestamp: now, records, seconds: group.lag_seconds });
+            }
+            // One stays that is as old as the span, or nearly.
+            while samples.get(1).is_some_and(|next| now - next.timestamp >= SPAN_MS) {
+                samples.pop_front();
+            }
+            self.0.insert(group.group.clone(), samples);
+        }
+    }
+
+    fn late(&self, group: &ListedGroup) -> LateGroup {
+        let before = self.0.get(&group.group).and_then(VecDeque::front);
+        LateGroup {
+            group: group.group.clone(),
+            lag: group.lag,
+            lag_seconds: group.lag.and(group.lag_seconds),
+            more_records: before.zip(group.lag).map(|(before, records)| records - before.records),
+            more_seconds: before
+                .and_then(|before| before.seconds)
+                .zip(group.lag_seconds)
+                .map(|(before, now)| now - before),
+        }
+    }
+}
+
+impl LateGroup {
+    /// Which part of its lag is new: a group that stands still for weeks grows as fast as one that stopped just now.
+    fn urgency(&self) -> f64 {
+        let share =
+            |more: f64, all: f64, noise: f64| if more < noise { 0.0 } else { more / (all + 10.0 * noise) };
+        match (self.more_seconds, self.lag_seconds) {
+            (Some(more), Some(all)) => share(more, all, NOISE_SECONDS),
+            _ => share(self.more_records.unwrap_or(0) as f64, self.lag.unwrap_or(0) as f64, 10.0),
+        }
+    }
+}
+
+impl Late {
+    pub(super) fn of(groups: &Groups) -> Self {
+        // Of a group that has committed nothing yet nobody can say how far it is behind.
+        let is_late = |group: &&ListedGroup| group.lag.is_none_or(|lag| lag > 0);
+        let (attended, left): (Vec<_>, Vec<_>) =
+            groups.groups.iter().filter(is_late).partition(|group| has_members(group));
+        let mut late: Vec<_> = attended.into_iter().map(|group| groups.trends.late(group)).collect();
+        late.sort_by(|a, b| {
+            let seconds = |group: &LateGroup| group.lag_seconds.unwrap_or(0.0);
+            let urgency = b.urgency().total_cmp(&a.urgency());
+            urgency.then(seconds(b).total_cmp(&seconds(a))).then(b.lag.cmp(&a.lag))
+        });
+        let more_late_groups = late.len().saturating_sub(SHOWN_MAX);
+        late.truncate(SHOWN_MAX);
+        let left_groups = left.into_iter().filter(|group| group.lag.is_some()).count();
+        Self { late_groups: late, more_late_groups, left_groups }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(name: &str, state: &str, lag: Option<i64>, lag_seconds: Option<f64>) -> ListedGroup {
+        ListedGroup {
+            group: name.to_owned(),
+            state: state.to_owned(),
+            group_type: "classic".to_owned(),
+            protocol_type: "consumer".to_owned(),
+            coordinator: 1,
+            lag,
+            lag_seconds,
+            topics: Vec::new(),
+        }
+    }
+
+    fn names(late: &Late) -> Vec<&str> {
+        late.late_groups.iter().map(|group| group.group.as_str()).collect()
+    }
+
+    #[test]
+    fn the_one_that_falls_behind_now_comes_first() {
+        let mut groups = Groups::default();
+        // Every two seconds for two minutes.
+        for second in (0..=120).step_by(2) {
+            let passed = f64::from(second);
+            let behind = |lag, seconds| (Some(lag), Some(seconds));
+            let new = i64::from((second - 90).max(0));
+            let each = [
+                ("left-long-ago", "Empty", behind(9_000_000, 1e8 + passed)),
+                ("stuck-for-weeks", "Stable", behind(5_000_000, 2e6 + passed)),
+                ("well", "Stable", behind(i64::from(second % 5) + 1, 0.3)),
+                ("slow", "Stable", behind(10_000 + 50 * i64::from(second), 300.0 + passed / 4.0)),
+                ("new", "Stable", behind(100 * new, new as f64)),
+                ("caught-up", "Stable", behind(0, 0.0)),
+                ("unknown", "Stable", (None, None)),
+            ];
+            let each = each.map(|(name, state, (lag, seconds))| group(name, state, lag, seconds));
+            groups.trends.note(i64::from(second) * 1000, &each);
+            groups.groups = each.into();
+        }
+        let late = Late::of(&groups);
+        assert_eq!(names(&late), ["new", "slow", "stuck-for-weeks", "well", "unknown"]);
+        assert_eq!((late.more_late_groups, late.left_groups), (0, 1));
+        let more = |at: usize| late.late_groups[at].more_seconds.map(f64::round);
+        assert_eq!((more(0), more(1), more(4)), (Some(30.0), Some(15.0), None));
+        assert_eq!(late.late_groups[4].lag, None, "what is not known is not 0");
+    }
+}

@@ -1,0 +1,164 @@
+//! Dead letters: what share groups have given up, why, and whether it was sent back; and sending it back, where that is allowed.
+//! The same as `highwater dlq show` prints and `highwater dlq redrive` does.
+
+use super::cluster::Snapshot;
+use super::live::View;
+use super::records::{self, Asked, preview};
+use super::shared::{Seen, next};
+use super::viewer::Viewer;
+use highwater_core::ids::PartitionIndex;
+use highwater_net_tcp::contained;
+use highwater_report::letters::memory::Memory;
+use highwater_report::letters::reading::{Letter, Story};
+use highwater_report::letters::redrive::Redrive;
+use highwater_report::letters::sent::Sent;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Whose letters are wanted; empty for all groups.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct OfGroup {
+    group: String,
+}
+
+/// The newest letters of a topic, or those from a place on.
+#[derive(Debug)]
+pub(super) struct Letters {
+    viewer: Arc<Viewer>,
+    asked: Asked,
+    group: String,
+    cluster: Seen<Snapshot>,
+    /// The end of the topic, and which letters were sent back, when the last look was made.
+    seen: Option<(i64, BTreeMap<PartitionIndex, Sent>)>,
+    /// Read on with each look.
+    memory: Option<Memory>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Look {
+    letters: Vec<LetterRow>,
+    /// Where to go on, as [`Asked`] takes it; `null` at the end.
+    next: Option<String>,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct LetterRow {
+    /// The record with its own headers.
+    record: Value,
+    #[serde(flatten)]
+    story: Story,
+}
+
+impl Letters {
+    pub(super) fn new(viewer: &Arc<Viewer>, asked: Asked, of: OfGroup) -> Self {
+        let cluster = viewer.cluster.look();
+        Self { viewer: viewer.clone(), asked, group: of.group, cluster, seen: None, memory: None }
+    }
+
+    async fn sent(&mut self) -> Result<BTreeMap<PartitionIndex, Sent>, String> {
+        let text = |error: highwater_report::CliError| error.to_string();
+        let memory = match &mut self.memory {
+            Some(memory) => {
+                memory.refresh().await.map_err(text)?;
+                memory
+            }
+            None => {
+                let memory = Memory::open(&self.viewer.client()?, &self.asked.topic).await;
+                self.memory.insert(memory.map_err(text)?)
+            }
+        };
+        Ok(memory.sent())
+    }
+
+    async fn look(&self, sent: &BTreeMap<PartitionIndex, Sent>) -> Result<Look, String> {
+        // A record may be older than others that were given up before it.
+        let given_up = |record: &_| {
+            let letter = Letter::read(record)?;
+            (self.group.is_empty() || letter.from.group_id == self.group).then(|| letter.given_up())
+        };
+        let found = records::search(&self.viewer, &self.asked, given_up).await?;
+        let letters = found.records.iter().rev().filter_map(Letter::read);
+        Ok(Look {
+            letters: letters.map(|letter| row(letter, sent)).collect(),
+            next: found.next,
+            notes: found.notes,
+        })
+    }
+}
+
+fn row(letter: Letter, sent: &BTreeMap<PartitionIndex, Sent>) -> LetterRow {
+    let story = letter.story(sent);
+    let timestamp = letter.record_time();
+    let Letter { mut record, headers, .. } = letter;
+    (record.headers, record.timestamp) = (headers, timestamp);
+    LetterRow { record: preview(&record), story }
+}
+
+impl View for Letters {
+    type Look = Look;
+
+    /// Reads again once there are more letters, or some were sent back.
+    async fn next(&mut self) -> Result<Look, String> {
+        loop {
+            let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+            let Some(topic) = cluster.image.topic(&self.asked.topic) else {
+                self.memory = None;
+                if self.seen.replace((0, BTreeMap::new())).is_none() {
+                    let note = format!(
+                        "Topic {} does not exist yet: the first letter creates it.",
+                        self.asked.topic
+                    );
+                    return Ok(Look { letters: Vec::new(), next: None, notes: vec![note] });
+                }
+                continue;
+            };
+            let end = cluster
+                .flows
+                .get(&topic.id)
+                .map_or(0, |flow| flow.partitions.iter().map(|(end, _)| end).sum());
+            let sent = self.sent().await?;
+            if self.seen.as_ref().is_some_and(|(before, known)| *before == end && *known == sent) {
+                continue;
+            }
+            let look = self.look(&sent).await?;
+            self.seen = Some((end, sent));
+            return Ok(look);
+        }
+    }
+}
+
+/// Letters that are to go back.
+#[derive(Debug, Deserialize)]
+pub(super) struct Chosen {
+    topic: String,
+    /// Only those of this group; empty for all groups.
+    #[serde(default)]
+    group: String,
+    /// Partition and offset of each.
+    #[serde(default)]
+    letters: Vec<(i32, i64)>,
+    /// All that were not sent back yet.
+    #[serde(default)]
+    all: bool,
+}
+
+/// Sends letters back, and says what became of them.
+pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, String> {
+    if chosen.all != chosen.letters.is_empty() {
+        return Err("name letters, or all of them".to_owned());
+    }
+    let client = viewer.client()?;
+    // Whoever closes the page does not stop it halfway.
+    let redriving = tokio::spawn(contained("a redrive", async move {
+        let redrive =
+            Redrive::of(chosen.topic, Some(chosen.group).filter(|group| !group.is_empty()), chosen.letters);
+        let outcome = redrive.run(&client, None).await;
+        outcome.map(|sum| serde_json::json!({ "told": sum.text(&redrive), "sum": sum }))
+    }));
+    let outcome = redriving.await.map_err(|_| "the redrive has failed; the node's log says why")?;
+    outcome.map_err(|error| error.to_string())
+}

@@ -1,0 +1,94 @@
+//! Answers that go on: a view as one JSON document, or as server-sent events for whoever asks for those.
+
+use super::assets::secured;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use highwater_net_tcp::contained;
+use serde::Serialize;
+use std::convert::Infallible;
+use std::future::Future;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// So often a reader without news hears that the node is still there.
+const STILL_THERE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Something to look at that changes.
+pub trait View: Send + 'static {
+    /// How it looks at one moment.
+    type Look: Serialize + Send;
+
+    /// The next look at it: the first one soon, later ones when something has changed. An error is for people.
+    fn next(&mut self) -> impl Future<Output = Result<Self::Look, String>> + Send;
+}
+
+/// Whether somebody wants to hear of changes.
+pub(super) fn wants_events(headers: &HeaderMap) -> bool {
+    let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    accepted.is_some_and(|accept| accept.contains("text/event-stream"))
+}
+
+/// Shows a view once, or for as long as somebody reads.
+pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
+    if !wants_events(asked) {
+        return match view.next().await {
+            Ok(look) => json(&look),
+            Err(why) => refused(StatusCode::SERVICE_UNAVAILABLE, &why),
+        };
+    }
+    let (events, reader) = mpsc::channel::<Event>(2);
+    // Polled by the connection's own task, a panic would not be contained.
+    tokio::spawn(contained("a view of the page", async move {
+        let mut shown = String::new();
+        loop {
+            let look = tokio::select! {
+                biased;
+                () = events.closed() => return,
+                look = view.next() => look,
+            };
+            let (name, data) = match look {
+                Ok(look) => ("look", text(&look)),
+                Err(why) => ("problem", text(&why)),
+            };
+            let is_problem = name == "problem";
+            if data != shown && events.send(Event::default().event(name).data(&data)).await.is_err() {
+                return;
+            }
+            shown = data;
+            if is_problem {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    }));
+    let events = stream::unfold(reader, |mut reader| async move {
+        reader.recv().await.map(|event| (Ok::<_, Infallible>(event), reader))
+    });
+    let keep_alive = KeepAlive::new().interval(STILL_THERE_INTERVAL);
+    unbuffered(Sse::new(events).keep_alive(keep_alive).into_response())
+}
+
+/// Has proxies pass events on as they come: nginx would gather some kilobytes first.
+pub(super) fn unbuffered(events: Response) -> Response {
+    let mut events = secured(events);
+    let name = header::HeaderName::from_static("x-accel-buffering");
+    events.headers_mut().insert(name, header::HeaderValue::from_static("no"));
+    events
+}
+
+/// One document.
+pub fn json(document: &impl Serialize) -> Response {
+    secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
+}
+
+/// Why there is none.
+pub fn refused(status: StatusCode, why: &str) -> Response {
+    let body = text(&serde_json::json!({ "error": why }));
+    secured((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+fn text(document: &impl Serialize) -> String {
+    serde_json::to_string(document)
+        .unwrap_or_else(|error| format!("{{\"error\":\"{}\"}}", error.classify() as u8))
+}

@@ -1,0 +1,186 @@
+//! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
+//! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
+
+use highwater_report::record::base64;
+use serde::{Deserialize, Deserializer};
+use std::borrow::Cow;
+use unicode_normalization::UnicodeNormalization;
+
+/// Empty text is everywhere.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sought {
+    /// As it was typed; and if it names a hidden character as the page does, `\u{1b}`, with that character, too.
+    forms: Vec<String>,
+}
+
+impl Sought {
+    pub(super) fn new(text: &str) -> Self {
+        let forms = if text.is_empty() { Vec::new() } else { vec![folded(text).into_owned()] };
+        let meant = with_hidden(text).map(|text| folded(&text).into_owned());
+        Self { forms: forms.into_iter().chain(meant).collect() }
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.forms.is_empty()
+    }
+
+    /// Whether a key, a value or a header has it.
+    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
+        let Ok(text) = std::str::from_utf8(bytes) else {
+            return self.is_in_text(&String::from_utf8_lossy(bytes)) || self.is_in_text(&base64(bytes));
+        };
+        self.is_in_text(text) || unescaped(text).is_some_and(|text| self.is_in_text(&text))
+    }
+
+    pub(super) fn is_in_text(&self, text: &str) -> bool {
+        if self.is_empty() {
+            return true;
+        }
+        let text = folded(text);
+        self.forms.iter().any(|form| text.contains(form.as_str()))
+    }
+}
+
+impl<'de> Deserialize<'de> for Sought {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Cow::<str>::deserialize(deserializer).map(|text| Self::new(&text))
+    }
+}
+
+/// Text of which only the meaning of its letters is left. By way of capitals, one letter has one form: there is a single one for
+/// the two small sigmas, and `ss` has the same as the German sharp s.
+fn folded(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() {
+        let has_capitals = text.bytes().any(|byte| byte.is_ascii_uppercase());
+        return if has_capitals { text.to_ascii_lowercase().into() } else { text.into() };
+    }
+    text.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfd().collect::<String>().into()
+}
+
+/// The text of a JSON document without its escapes, if there are any.
+fn unescaped(text: &str) -> Option<String> {
+    if !text.trim_start().starts_with(['{', '[', '"']) || !text.contains('\\') {
+        return None;
+    }
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.find('\\') {
+        plain.push_str(&rest[..at]);
+        rest = &rest[at..];
+        let (units, length) = code_units(rest);
+        if units.is_empty() {
+            let Some(escaped) = rest[1..].chars().next() else { break };
+            plain.push(match escaped {
+                'n' => '\n',
+                't' => '\t',
+                'r' => '\r',
+                'b' => '\u{8}',
+                'f' => '\u{c}',
+                other => other,
+            });
+            rest = &rest[1 + escaped.len_utf8()..];
+        } else {
+            plain.extend(char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER)));
+            rest = &rest[length..];
+        }
+    }
+    plain.push_str(rest);
+    Some(plain)
+}
+
+/// What `\uXXXX` stands for at the beginning of a text, as often as it follows upon itself, and how long that is.
+fn code_units(text: &str) -> (Vec<u16>, usize) {
+    let unit = |at: usize| {
+        let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;
+        digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| u16::from_str_radix(digits, 16).ok())?
+    };
+    let units: Vec<u16> = (0..).step_by(6).map_while(unit).collect();
+    let length = units.len() * 6;
+    (units, length)
+}
+
+/// Text with the characters that it names as the page shows them: `\u{202e}`. `None` if there are none.
+fn with_hidden(text: &str) -> Option<String> {
+    let mut parts = text.split("\\u{");
+    let mut meant = parts.next()?.to_owned();
+    let mut is_there = false;
+    for part in parts {
+        let named = part.split_once('}').and_then(|(code, rest)| {
+            Some((u32::from_str_radix(code, 16).ok().and_then(char::from_u32)?, rest))
+        });
+        match named {
+            Some((char, rest)) => {
+                meant.push(char);
+                meant.push_str(rest);
+                is_there = true;
+            }
+            None => meant.extend(["\\u{", part]),
+        }
+    }
+    is_there.then_some(meant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finds(sought: &str, text: &str) -> bool {
+        Sought::new(sought).is_in(text.as_bytes())
+    }
+
+    #[test]
+    fn a_document_has_what_its_escapes_stand_for() {
+        let document = r#" {"city":"Z\u00fcrich","shop":"https:\/\/shop","say":"\"hi\"","\u5317\u4eac":"\ud83c\udf55","path":"C:\\new"}"#;
+        for sought in [
+            "z\u{fc}rich",
+            "Z\\u00FCrich",
+            "https://shop",
+            "\"hi\"",
+            "\u{5317}\u{4eac}",
+            "\u{1f355}",
+            "C:\\new",
+        ] {
+            assert!(finds(sought, document), "{sought}");
+        }
+        assert!(!finds("Zurich", document) && !finds("c:\new", document));
+        for broken in [r#"{"a\"#, r#"["\u12"#, r#"["\ud83c"#, r#"{\u00g0\u"#] {
+            assert!(!finds("x", broken), "{broken}");
+        }
+        assert!(!finds("\u{fc}", r"no document: \u00fc"), "the page shows it as it is");
+    }
+
+    #[test]
+    fn letters_are_the_same_however_they_are_written() {
+        let same = [
+            ("\u{dc}BER", "\u{fc}ber"),
+            ("stra\u{df}e", "STRASSE"),
+            (
+                "\u{3a3}\u{3af}\u{3c3}\u{3c5}\u{3c6}\u{3bf}\u{3c2}",
+                "\u{3a3}\u{38a}\u{3a3}\u{3a5}\u{3a6}\u{39f}\u{3a3}",
+            ),
+            ("\u{43c}\u{43e}\u{441}\u{43a}\u{432}\u{430}", "\u{41c}\u{41e}\u{421}\u{41a}\u{412}\u{410}"),
+            // Composed, and with an accent of its own as macOS writes it.
+            ("caf\u{e9}", "CAFE\u{301}"),
+        ];
+        for (one, other) in same {
+            assert!(finds(one, other) && finds(other, one), "{one} {other}");
+        }
+        assert!(!finds("cafe\u{301}", "cafe"));
+    }
+
+    #[test]
+    fn what_has_no_letters_is_found_as_the_page_shows_it() {
+        assert!(finds("\\u{1b}[31mred", "\u{1b}[31mRED") && finds("\\u{1b}", "a \\u{1b} in letters"));
+        assert!(finds("\\u{zz}", "\\u{zz}") && !finds("\\u{1b}", "[31m"));
+        // AP8= in Base64.
+        assert!(Sought::new("AP8=").is_in(b"\0\xff") && Sought::new("red").is_in(b"\xffRed"));
+    }
+
+    #[test]
+    fn a_long_record_takes_no_longer_than_its_length() {
+        // What costs a search that begins anew at each letter half a trillion steps.
+        let (sought, text) = ("a".repeat(1 << 15) + "b", "a".repeat(1 << 24));
+        assert!(!finds(&sought, &text));
+        assert!(!finds("\u{e9}b", &format!("[\"{}\"]", "\\u00e9".repeat(1 << 18))));
+    }
+}

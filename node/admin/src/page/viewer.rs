@@ -1,0 +1,87 @@
+//! What the page looks through: the node, its own client of the cluster, and what all browsers share.
+
+use super::cluster::{self, Snapshot};
+use super::groups::{self, Groups};
+use super::shared::Shared;
+use super::transactions;
+use highwater_broker::node::Node;
+use highwater_client::{ClientOptions, Cluster, ClusterOptions};
+use highwater_platform::{InnerDial, Keys};
+use highwater_report::client::{Client, Route};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+/// How long one broker may take to answer: one that is paused must not hold up what the others say.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// How long a call may take with its retries.
+const CALL_MAX: Duration = Duration::from_secs(5);
+
+const CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
+const GROUPS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// One running node as the page sees it.
+#[derive(Debug)]
+pub(crate) struct Viewer {
+    node: Weak<Node>,
+    /// Where the node listens for others, and for clients such as its own.
+    peer_port: SocketAddr,
+    pub(crate) keys: Arc<Keys>,
+    client: Mutex<Option<Client>>,
+    pub(super) cluster: Arc<Shared<Snapshot>>,
+    pub(super) groups: Arc<Shared<Groups>>,
+    pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
+}
+
+impl Viewer {
+    pub(crate) fn new(node: &Arc<Node>, peer_port: SocketAddr, keys: Arc<Keys>) -> Arc<Self> {
+        Arc::new_cyclic(|me: &Weak<Self>| {
+            let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
+            Self {
+                node: Arc::downgrade(node),
+                peer_port,
+                keys,
+                client: Mutex::new(None),
+                cluster: Shared::new(
+                    CLUSTER_INTERVAL,
+                    Box::new(move |last| Box::pin(cluster::look(of_cluster.clone(), last))),
+                ),
+                transactions: Shared::new(
+                    GROUPS_INTERVAL,
+                    Box::new(move |_| Box::pin(transactions::look(of_transactions.clone()))),
+                ),
+                groups: Shared::new(
+                    GROUPS_INTERVAL,
+                    Box::new(move |last| Box::pin(groups::look(of_groups.clone(), last))),
+                ),
+            }
+        })
+    }
+
+    /// The node, while it runs.
+    pub(crate) fn node(&self) -> Result<Arc<Node>, String> {
+        self.node.upgrade().ok_or_else(|| "the node stops".to_owned())
+    }
+
+    /// The node's own client of its cluster. It connects when it is first used.
+    pub(crate) fn client(&self) -> Result<Client, String> {
+        let mut known = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = &*known {
+            return Ok(client.clone());
+        }
+        let dial = InnerDial::new(self.node()?.view().clone(), self.peer_port, self.keys.clone());
+        let bootstrap = dial.bootstrap().to_string();
+        let client = ClientOptions {
+            client_id: "highwater-page".into(),
+            connect_max: ANSWER_MAX,
+            request_max: CALL_MAX,
+            ..ClientOptions::default()
+        };
+        let options = ClusterOptions { client, call_max: CALL_MAX, ..ClusterOptions::default() };
+        let client = Cluster::new(Route::Inner(dial), &bootstrap, options);
+        let client = client.map_err(|error| format!("{bootstrap}: {error}"))?;
+        *known = Some(client.clone());
+        Ok(client)
+    }
+}

@@ -1,0 +1,65 @@
+//! What the operating system knows of this process, and how its log fares.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
+
+/// The process.
+#[derive(Clone, Debug)]
+pub(crate) struct Process {
+    started: SystemTime,
+    log_lines_lost: Arc<AtomicU64>,
+}
+
+impl Process {
+    /// As of now.
+    pub(crate) fn started(log_lines_lost: Arc<AtomicU64>) -> Self {
+        Self { started: SystemTime::now(), log_lines_lost }
+    }
+
+    /// Lines that the log lacks because its reader took no more.
+    pub(crate) fn log_lines_lost(&self) -> u64 {
+        self.log_lines_lost.load(Relaxed)
+    }
+
+    /// Seconds from the epoch to the start.
+    pub(crate) fn start_time_seconds(&self) -> f64 {
+        self.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs_f64()
+    }
+
+    /// Bytes of memory that are really used; `None` where the system does not tell in this form.
+    pub(crate) fn resident_bytes(&self) -> Option<u64> {
+        resident_bytes_of(&std::fs::read_to_string("/proc/self/status").ok()?)
+    }
+
+    /// How many files and sockets are open.
+    pub(crate) fn open_fds(&self) -> Option<u64> {
+        let count = std::fs::read_dir("/proc/self/fd").ok()?.count();
+        // The listing itself holds one.
+        u64::try_from(count).ok().map(|n| n.saturating_sub(1))
+    }
+
+    /// Processor time so far, user and system.
+    pub(crate) fn cpu_seconds(&self) -> Option<f64> {
+        highwater_broker::runtime::os::cpu_time().ok().map(|time| time.as_secs_f64())
+    }
+}
+
+/// `VmRSS` of a `/proc/PID/status`.
+fn resident_bytes_of(status: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    kib.checked_mul(1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resident_memory_is_read_from_the_status_file() {
+        let status = "Name:\thighwater\nVmPeak:\t  999 kB\nVmRSS:\t   15360 kB\nThreads:\t7\n";
+        assert_eq!(resident_bytes_of(status), Some(15 << 20));
+        assert_eq!(resident_bytes_of("Name:\tkthread\n"), None);
+    }
+}

@@ -1,0 +1,188 @@
+//! How commands reach a broker.
+
+use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
+use crate::waiting::tell_waits;
+use clap::Args;
+use highwater_broker::config::{CLIENT_PORT, HostPort};
+use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::SecurityProtocol;
+use highwater_report::CliError;
+use highwater_report::client::{Client, Route};
+use highwater_report::error::error_text;
+use highwater_security::SecureDial;
+use std::cell::OnceCell;
+use std::future::Future;
+use std::io;
+use std::time::{Duration, Instant};
+
+/// Flags of every command that talks to a broker.
+#[derive(Clone, Debug, Args)]
+pub struct ConnectArgs {
+    /// Ask these brokers first; separate several by commas [default: 127.0.0.1:9092]
+    #[arg(short = 'b', long, value_name = "HOST:PORT", env = "HIGHWATER_BOOTSTRAP")]
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    client: ClientSettingsArgs,
+    /// Read once, because the file may be a pipe.
+    #[arg(skip)]
+    settings: OnceCell<ConfigMap>,
+}
+
+impl ConnectArgs {
+    /// The client's settings, with the addresses of the brokers.
+    pub fn settings(&self) -> Result<&ConfigMap, CliError> {
+        if let Some(settings) = self.settings.get() {
+            return Ok(settings);
+        }
+        let mut settings = self.client.load()?;
+        let bootstrap = self.bootstrap.clone().or_else(|| settings.remove(BOOTSTRAP));
+        settings
+            .insert(BOOTSTRAP.to_owned(), bootstrap.unwrap_or_else(|| format!("127.0.0.1:{CLIENT_PORT}")));
+        Ok(self.settings.get_or_init(|| settings))
+    }
+
+    /// The brokers that are asked first.
+    pub fn bootstrap(&self) -> Result<&str, CliError> {
+        Ok(&self.settings()?[BOOTSTRAP])
+    }
+
+    /// How brokers are connected to.
+    pub fn dial(&self) -> Result<SecureDial, CliError> {
+        SecureDial::of(self.settings()?).map_err(CliError::usage)
+    }
+
+    /// Runs `work` with a cluster that has been reached.
+    pub fn run<T, F>(&self, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
+        block_on(async {
+            let cluster = self.connect().await?;
+            tokio::select! {
+                biased;
+                done = work(cluster.clone()) => done,
+                () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+            }
+        })
+    }
+
+    /// Reaches the cluster, or says at once why not.
+    pub async fn connect(&self) -> Result<Client, CliError> {
+        reach(self.dial()?, self.bootstrap()?, "--bootstrap").await
+    }
+}
+
+/// How long a command waits for a broker that refuses connections: the one that was started just before may still open
+/// its data.
+const STARTING_MAX: Duration = Duration::from_secs(2);
+
+/// Reaches the cluster at `bootstrap`, which `flag` named, or says soon why not: whoever types a command waits for it.
+pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Client, CliError> {
+    let client = ClientOptions {
+        client_id: "highwater-cli".into(),
+        connect_max: Duration::from_secs(5),
+        ..ClientOptions::default()
+    };
+    let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
+    let bootstrap = &addresses(bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
+    let protocol = dial.protocol();
+    let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
+        .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
+    let begun = Instant::now();
+    loop {
+        let reached = tokio::select! {
+            biased;
+            reached = cluster.refresh(Some(&[])) => reached,
+            () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+        };
+        match reached {
+            Ok(_) => return Ok(cluster),
+            Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if begun.elapsed() < STARTING_MAX => {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Err(error) => return Err(unreachable(bootstrap, flag, protocol, &error)),
+        }
+    }
+}
+
+/// The same addresses as the client takes them, each with a host and a port.
+fn addresses(text: &str) -> Result<String, String> {
+    let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
+    let addresses: Vec<String> = words
+        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT))? {
+            HostPort { port: 0, .. } => Err(format!("nobody can connect to port 0 of '{word}'")),
+            HostPort { host, port } if host.is_empty() => Ok(format!("localhost:{port}")),
+            at => Ok(at.to_string()),
+        })
+        .collect::<Result<_, _>>()?;
+    if addresses.is_empty() { Err("no broker is named".to_owned()) } else { Ok(addresses.join(",")) }
+}
+
+fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &ClientError) -> CliError {
+    let (why, advice) = match error {
+        ClientError::Security(why) if protocol == SecurityProtocol::default() => {
+            (why.clone(), "--config FILE names a client.properties with the settings".to_owned())
+        }
+        ClientError::Security(why) => return CliError::new(format!("no connection to {bootstrap}: {why}")),
+        ClientError::Io(io::ErrorKind::ConnectionRefused) => (
+            "connection refused".to_owned(),
+            format!(
+                "is a broker running there? `highwater serve` starts one; {flag} HOST:PORT names another"
+            ),
+        ),
+        ClientError::TimedOut => (
+            "no answer in time".to_owned(),
+            "is the address right, and does a firewall let the connection through?".to_owned(),
+        ),
+        ClientError::Closed
+        | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
+            "the connection was closed at once".to_owned(),
+            match (protocol.has_tls, protocol.has_sasl) {
+                (false, false) => {
+                    "is that port Kafka's protocol without TLS or SASL? If it has them, --config FILE names \
+                     a client.properties"
+                }
+                _ => "does security.protocol fit that listener? The broker's log says why it closed",
+            }
+            .to_owned(),
+        ),
+        ClientError::Io(_) => (error_text(error), "is the host name right?".to_owned()),
+        other => (error_text(other), "is that a Kafka-compatible broker?".to_owned()),
+    };
+    CliError::new(format!("no broker reached at {bootstrap}: {why}\n  {advice}"))
+}
+
+/// Runs a command's future on threads of its own.
+pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .thread_name("hw-cli")
+        .build()
+        .map_err(|error| CliError::new(format!("threads cannot be started: {error}")))?;
+    let done = runtime.block_on(work);
+    // A thread that reads standard input may never end.
+    runtime.shutdown_background();
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brokers_are_named_as_kafkas_clients_take_them() {
+        for (text, read) in [
+            ("a:1,b:2", "a:1,b:2"),
+            ("PLAINTEXT://a:1, b,", "a:1,b:9092"),
+            (":9093", "localhost:9093"),
+            ("[::1]", "[::1]:9092"),
+        ] {
+            assert_eq!(addresses(text).as_deref(), Ok(read), "{text}");
+        }
+        for text in ["", ",", "a:0", "a b", "SSL://a:9093", "9092"] {
+            assert!(addresses(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Bytes that are hard to type, as kcat and C write them: `\n`, `\t`, `\x1f`.
+
+use std::str::Chars;
+
+/// Reads what follows a backslash, up to its end.
+pub fn escape(chars: &mut Chars<'_>) -> Result<u8, String> {
+    Ok(match chars.next() {
+        Some('n') => b'\n',
+        Some('t') => b'\t',
+        Some('r') => b'\r',
+        Some('0') => 0,
+        Some('\\') => b'\\',
+        Some('x') => {
+            let digits: String = chars.by_ref().take(2).collect();
+            let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
+            byte.ok_or_else(|| format!("\\x{digits}: two hexadecimal digits belong there"))?
+        }
+        other => {
+            let other = other.map(String::from).unwrap_or_default();
+            return Err(format!("\\{other} is nothing; there are \\n \\t \\r \\0 \\\\ \\xNN"));
+        }
+    })
+}
+
+/// Reads text that separates things: at least one byte. A backslash that begins no escape is one.
+pub fn separator(text: &str) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        let mut ahead = chars.clone();
+        match escape(&mut ahead) {
+            Ok(byte) if c == '\\' => {
+                bytes.push(byte);
+                chars = ahead;
+            }
+            _ => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+        }
+    }
+    if bytes.is_empty() { Err("a separator has at least one character".to_owned()) } else { Ok(bytes) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn separators_are_read() {
+        for (text, bytes) in [
+            (":", &b":"[..]),
+            ("\\t", b"\t"),
+            ("=>", b"=>"),
+            ("\\x1f", b"\x1f"),
+            ("é", "é".as_bytes()),
+            ("\\", b"\\"),
+            ("\\|", b"\\|"),
+        ] {
+            assert_eq!(separator(text).as_deref(), Ok(bytes), "{text}");
+        }
+        assert!(separator("").is_err());
+    }
+}

@@ -1,0 +1,174 @@
+//! The settings of a broker on the command line, for every command that takes them: `serve`, `format`, `config explain`.
+
+use crate::client_settings::variable;
+use clap::Args;
+use highwater_broker::config::{Loader, NodeConfig, Origin};
+use highwater_broker::storage::disk::RealDisk;
+use highwater_broker::storage::log::read_owner;
+use highwater_core::config::BROKER;
+use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
+use highwater_report::CliError;
+use highwater_security::CLIENT_SETTINGS;
+use std::path::PathBuf;
+
+/// Variables of the environment that begin like settings and are none.
+const OTHER_VARIABLES: &[&str] = &[
+    "HIGHWATER_BIN",
+    "HIGHWATER_BOOTSTRAP",
+    "HIGHWATER_COMMAND_CONFIG",
+    "HIGHWATER_DIR",
+    "HIGHWATER_LOG",
+    "HIGHWATER_SEED",
+    "HIGHWATER_SEEDS",
+    "HIGHWATER_SIM",
+    "HIGHWATER_TEST_RUNNER",
+    "HIGHWATER_TEST_URL",
+];
+
+/// Flags that set a broker's settings.
+#[derive(Clone, Debug, Default, Args)]
+pub struct SettingsArgs {
+    /// Read settings from this file: Kafka's server.properties, or TOML with the same names
+    #[arg(short, long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Keep the data in this directory [default: ./highwater-data]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Listen for clients here [default: 127.0.0.1:9092]; port 0 takes a free one
+    #[arg(long, value_name = "HOST:PORT")]
+    pub listen: Option<String>,
+    /// Tell clients to connect here [default: where the broker listens]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub advertise: Option<String>,
+    /// Listen for other nodes of the cluster here [default: where they know this node, or at a free port of 127.0.0.1]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub peer_listen: Option<String>,
+    /// Serve the page, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub admin: Option<String>,
+    /// Let the page send records
+    #[arg(long)]
+    pub admin_write: bool,
+    /// The id of this node [default: the id in its data directory, or 1]
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<i32>,
+    /// Change one setting; may be repeated
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+}
+
+/// Reads settings from everywhere. A node whose id nobody sets has the one in its data directory.
+pub fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
+    let collected = collect(args)?;
+    let config = collected.clone().finish().map_err(CliError::usage)?;
+    if ["node.id", "broker.id"].iter().any(|name| config.origins.contains_key(*name)) {
+        return Ok(config);
+    }
+    // Whoever opens a directory that cannot be read tells why.
+    let owner = read_owner(&RealDisk, &config.data_dir).unwrap_or(None);
+    let Some(id) = owner.and_then(|owner| owner.node_id) else { return Ok(config) };
+    let source = config.data_dir.join("meta.properties").display().to_string();
+    collected.flag(&source, "node.id", &id.to_string()).finish().map_err(CliError::usage)
+}
+
+fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
+    let mut loader = Loader::new();
+    if let Some(path) = &args.config {
+        loader = loader.file(path).map_err(CliError::usage)?;
+    }
+    loader = environment(loader)?;
+    if let Some(dir) = &args.data_dir {
+        let text = dir.to_str().ok_or_else(|| {
+            CliError::usage(format!("--data-dir {}: the name must be UTF-8", dir.display()))
+        })?;
+        loader = loader.flag("--data-dir", "log.dirs", text);
+    }
+    if let Some(address) = &args.listen {
+        loader = loader.listen(address);
+    }
+    if let Some(address) = &args.advertise {
+        loader = loader.advertise(address);
+    }
+    if let Some(address) = &args.admin {
+        loader = loader.flag("--admin", "highwater.admin.listener", address);
+    }
+    if args.admin_write {
+        loader = loader.flag("--admin-write", "highwater.admin.write", "true");
+    }
+    if let Some(address) = &args.peer_listen {
+        loader = loader.flag("--peer-listen", "highwater.peer.listener", address);
+    }
+    if let Some(id) = args.node_id {
+        loader = loader.flag("--node-id", "node.id", &id.to_string());
+    }
+    Ok(args.set.iter().fold(loader, |loader, setting| loader.set_argument(setting)))
+}
+
+/// Adds the variables of this process.
+pub fn environment(loader: Loader) -> Result<Loader, CliError> {
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let Ok(name) = name.into_string() else { continue };
+        match value.into_string() {
+            Ok(value) => variables.push((name, value)),
+            Err(_) if name.starts_with("HIGHWATER_") || name.starts_with("KAFKA_") => {
+                return Err(CliError::usage(format!("${name}: the value must be UTF-8")));
+            }
+            Err(_) => {}
+        }
+    }
+    let of_commands = Vec::from_iter(
+        CLIENT_SETTINGS.iter().filter(|name| BROKER.definition(name).is_none()).map(|name| variable(name)),
+    );
+    variables.retain(|(name, _)| !of_commands.contains(name));
+    Ok(loader.environment(variables, OTHER_VARIABLES))
+}
+
+/// The id that Kafka's images give a new data directory: Apache's by `CLUSTER_ID`, Bitnami's by the other two. As there, a
+/// directory that belongs to a cluster stays in it.
+pub fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliError> {
+    let is_of_image =
+        |origin: &Origin| matches!(origin, Origin::Environment(name) if name.starts_with("KAFKA_"));
+    // Without such settings CLUSTER_ID may mean any cluster.
+    if !config.origins.values().any(is_of_image) || !is_new(config) {
+        return Ok(None);
+    }
+    let names = ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "CLUSTER_ID"];
+    let mut named = names.into_iter().filter_map(|name| std::env::var(name).ok());
+    let id = named.find(|id| !id.is_empty());
+    id.map(|id| check_cluster_id(&id).map(|()| id)).transpose()
+}
+
+/// Refuses what no cluster can be called.
+pub fn check_cluster_id(id: &str) -> Result<(), CliError> {
+    let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || !id.chars().all(is_good) {
+        return Err(CliError::usage(format!(
+            "'{id}' is no cluster id: it may have letters, digits, '-', '_' and '.'; `highwater random-uuid` prints one"
+        )));
+    }
+    Ok(())
+}
+
+/// Why `highwater serve` would not start with these settings on their data directory, if it would not.
+pub fn refused_by_directory(config: &NodeConfig) -> Option<String> {
+    let owner = read_owner(&RealDisk, &config.data_dir).unwrap_or(None);
+    if let Some(id) = owner.and_then(|owner| owner.node_id) {
+        let (dir, own) = (config.data_dir.display(), config.node_id);
+        return (id != own)
+            .then(|| format!("{dir} belongs to node {id}, so that node {own} cannot start there"));
+    }
+    let knows_nobody = config.voters.is_empty() && config.bootstrap_servers.is_empty();
+    (!config.roles.controller && knows_nobody).then(|| {
+        format!(
+            "process.roles={} needs the controllers of a cluster: set controller.quorum.bootstrap.servers, or start the \
+             node with --initial-controllers",
+            config.roles
+        )
+    })
+}
+
+/// Whether the data directory is nobody's yet.
+fn is_new(config: &NodeConfig) -> bool {
+    read_owner(&RealDisk, &config.data_dir).is_ok_and(|owner| owner.is_none())
+}

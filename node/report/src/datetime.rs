@@ -1,0 +1,184 @@
+//! Points in time as people write them: dates, times ago, and counts since 1970.
+
+use highwater_core::time::Timestamp;
+use jiff::civil::Time;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{Offset, TimeZone};
+use jiff::{Span, Timestamp as Instant};
+
+/// Reads `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200` (UTC without a zone), `1h ago`, `-1h`, `now`,
+/// and `@` with a count since 1970.
+pub fn parse(text: &str) -> Result<Timestamp, String> {
+    parse_at(text, Instant::now())
+}
+
+/// Reads a duration such as `1h`, `2 days` or ISO 8601's `P1DT2H`: the time so long ago.
+pub fn parse_ago(text: &str) -> Result<Timestamp, String> {
+    let ago = ago(text.trim(), Instant::now());
+    ago.map(of_instant).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
+}
+
+fn parse_at(text: &str, now: Instant) -> Result<Timestamp, String> {
+    let trimmed = text.trim();
+    let (count, is_marked) = match trimmed.strip_prefix('@') {
+        Some(count) => (count, true),
+        None => (trimmed, false),
+    };
+    let is_count = count.len() >= 10 && count.bytes().all(|byte| byte.is_ascii_digit());
+    let found = if is_marked || is_count { since_1970(count) } else { None };
+    let found = found.or_else(|| match trimmed {
+        "now" => Some(of_instant(now)),
+        _ if is_marked => ago(count, now).map(of_instant),
+        _ => calendar(trimmed).or_else(|| ago(trimmed, now)).map(of_instant),
+    });
+    found.ok_or_else(|| {
+        format!(
+            "{text:?} is no time; write 2026-11-22T19:30:00Z, \"1h ago\", or @ and seconds or milliseconds since 1970"
+        )
+    })
+}
+
+fn of_instant(instant: Instant) -> Timestamp {
+    Timestamp(instant.as_millisecond())
+}
+
+/// What a count since 1970 counts, its length tells: ten digits are seconds from 2001 on, and milliseconds of 1970. Shorter ones
+/// are milliseconds.
+fn since_1970(count: &str) -> Option<Timestamp> {
+    // `date +%s.%N`
+    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
+    let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
+    let n: i64 = whole.parse().ok().filter(|_| is_number(whole) && is_number(fraction))?;
+    let fraction = fraction.get(..3).unwrap_or(fraction);
+    let ms = match n.to_string().len() {
+        10 | 11 => format!("{n}{fraction:0<3}").parse().ok()?,
+        _ if !fraction.is_empty() => return None,
+        ..=14 => n,
+        15..=17 => n / 1000,
+        _ => n / 1_000_000,
+    };
+    Some(Timestamp(ms))
+}
+
+fn calendar(text: &str) -> Option<Instant> {
+    let pieces = Pieces::parse(text).ok()?;
+    // The name of a zone takes a database.
+    if pieces.time_zone_annotation().is_some() {
+        return None;
+    }
+    let at = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+    pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(at).ok()
+}
+
+/// Nobody reads records from the future, so that a duration is meant backwards with and without its sign.
+fn ago(text: &str, now: Instant) -> Option<Instant> {
+    let span: Span = text.parse().ok()?;
+    let then = now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).ok()?;
+    Some(then.timestamp())
+}
+
+/// A timestamp in RFC 3339; −1 is `none`.
+pub fn format(timestamp: Timestamp) -> String {
+    let ms = timestamp.0;
+    // Years of more than four digits are no real times.
+    let instant = Instant::from_millisecond(ms).ok().filter(|_| ms >= 0);
+    match instant {
+        Some(instant) => instant.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
+        None if ms == -1 => "none".to_owned(),
+        None => format!("@{ms}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2025-11-22T19:33:20.123Z
+    const NOW: i64 = 1_763_840_000_123;
+
+    fn read(text: &str) -> Option<i64> {
+        let now = Instant::from_millisecond(NOW).expect("a time");
+        parse_at(text, now).ok().map(|timestamp| timestamp.0)
+    }
+
+    #[test]
+    fn dates_are_read() {
+        for (text, ms) in [
+            ("1970-01-01", 0),
+            ("2000-02-29T12:00Z", 951_825_600_000),
+            ("2025-11-22T19:33:20.123Z", NOW),
+            ("2025-11-22 21:33:20.1239+02:00", NOW),
+            ("2025-11-22t14:03:20.123-05:30", NOW),
+            ("2025-11-22T21:33:20.123+0200", NOW),
+            ("2025-11-22T21:33:20.123+02", NOW),
+            (" 2025-11-22T19:33:20.123 ", NOW),
+        ] {
+            assert_eq!(read(text), Some(ms), "{text}");
+        }
+    }
+
+    #[test]
+    fn counts_are_seconds_or_less_by_their_size() {
+        for (text, ms) in [
+            ("@1763840000123", NOW),
+            ("@1763840000", NOW - 123),
+            ("1763840000", NOW - 123),
+            ("@1763840000.123456789", NOW),
+            ("@1763840000123456", NOW),
+            ("@1763840000123456789", NOW),
+            ("@17", 17),
+            ("@0", 0),
+        ] {
+            assert_eq!(read(text), Some(ms), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_ago_are_read() {
+        for (text, ms) in [
+            ("now", NOW),
+            ("1h ago", NOW - 3_600_000),
+            ("2 hours 30 minutes ago", NOW - 9_000_000),
+            ("-1h", NOW - 3_600_000),
+            ("@-1h", NOW - 3_600_000),
+            ("1d", NOW - 86_400_000),
+            ("P1DT1H", NOW - 90_000_000),
+        ] {
+            assert_eq!(read(text), Some(ms), "{text}");
+        }
+        assert!(parse_ago("PT1H").is_ok());
+        assert!(parse_ago("2025-11-22").is_err());
+    }
+
+    #[test]
+    fn what_is_no_time_is_refused() {
+        for text in [
+            "",
+            "yesterday",
+            "2025-13-01",
+            "2025-02-29",
+            "2025-11-22T25:00",
+            "2025-11-22T",
+            "@-1",
+            "@",
+            "@17.5",
+            "2025-11-22T10:00:00.Z",
+            "2025-11-22T10:00+2",
+            "2025-11-2\u{e9}",
+            "2025-11-22T10:00[Europe/Berlin]",
+        ] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn times_are_written_as_they_are_read() {
+        for ms in [0, 951_825_600_000, 951_782_399_999, NOW, 1_735_689_599_999, 4_102_444_800_000] {
+            assert_eq!(parse(&format(Timestamp(ms))), Ok(Timestamp(ms)), "{}", format(Timestamp(ms)));
+        }
+        assert_eq!(format(Timestamp(NOW)), "2025-11-22T19:33:20.123Z");
+        assert_eq!(format(Timestamp(-1)), "none");
+        assert_eq!(format(Timestamp(-2)), "@-2");
+        assert_eq!(format(Timestamp(i64::MAX)), format!("@{}", i64::MAX));
+    }
+}

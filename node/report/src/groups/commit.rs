@@ -1,0 +1,45 @@
+//! Commits offsets for a group from outside.
+
+use super::committed;
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::Place;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+};
+use std::collections::BTreeMap;
+
+/// Commits offsets with their metadata, as Kafka's own tool does: as no member, in no generation.
+pub async fn commit(
+    cluster: &Client,
+    group: &str,
+    positions: &BTreeMap<Place, (i64, String)>,
+) -> Result<(), CliError> {
+    let what = format!("the offsets of group {group} were not moved");
+    let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
+    for (place, (offset, metadata)) in positions {
+        if topics.last().is_none_or(|topic| topic.name != place.topic) {
+            let topic = cluster.topic(&place.topic).await;
+            let topic = topic.map_err(|error| CliError::call(&what, &error))?;
+            let name = place.topic.clone();
+            topics.push(OffsetCommitRequestTopic { name, topic_id: topic.id, partitions: Vec::new() });
+        }
+        topics.last_mut().expect("just put there").partitions.push(OffsetCommitRequestPartition {
+            partition_index: place.partition.0,
+            committed_offset: *offset,
+            committed_metadata: Some(metadata.clone()),
+            ..Default::default()
+        });
+    }
+    let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+    let codes = |answer: &OffsetCommitResponse| {
+        answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect()
+    };
+    let answer = committed::ask(cluster, group, &request, codes).await;
+    let answer = answer.map_err(|error| CliError::call(&what, &error))?;
+    match codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) {
+        Some(code) => Err(CliError::refused(what, code, None)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,117 @@
+//! A group over the wire: its state, and its committed offsets.
+
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::Place;
+use highwater_client::ClientError;
+use highwater_protocol::messages::{
+    DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, OffsetFetchRequest,
+    OffsetFetchRequestGroup, OffsetFetchResponse,
+};
+use highwater_protocol::{ErrorCode, Request, Uuid};
+use std::collections::BTreeMap;
+
+/// The state of a group that is not there.
+pub const DEAD: &str = "Dead";
+/// The state of a group without members.
+pub const EMPTY: &str = "Empty";
+
+/// Asks the group's coordinator. While another becomes it, or loads what it has to know, whoever it is then is asked
+/// again; `codes` are the errors that an answer may tell this by.
+pub async fn ask<R: Request + Sync>(
+    cluster: &Client,
+    group: &str,
+    request: &R,
+    codes: impl Fn(&R::Response) -> Vec<ErrorCode>,
+) -> Result<R::Response, ClientError> {
+    let passes = |code: &ErrorCode| code.is_coordinator_missing();
+    let ask = || async {
+        let answer = cluster.send_to(cluster.coordinator(group).await?, request).await?;
+        match codes(&answer).into_iter().find(passes) {
+            Some(code) => Err(ClientError::kafka(code)),
+            None => Ok(answer),
+        }
+    };
+    cluster.retry(ask).await
+}
+
+/// The group as its coordinator sees it. A group that is not there is [`DEAD`].
+pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, CliError> {
+    let request =
+        DescribeGroupsRequest { groups: vec![group.into()], include_rebalances: true, ..Default::default() };
+    let failed = |error: &ClientError| CliError::call(format!("group {group} cannot be described"), error);
+    let codes =
+        |answer: &DescribeGroupsResponse| answer.groups.iter().map(|group| group.error_code).collect();
+    let answer = ask(cluster, group, &request, codes).await.map_err(|error| failed(&error))?;
+    let described = answer.groups.into_iter().next().unwrap_or_default();
+    match described.error_code {
+        ErrorCode::None => Ok(described),
+        // Since version 6 (KIP-1043) that is an error.
+        ErrorCode::GroupIdNotFound => Ok(DescribedGroup {
+            group_id: group.into(),
+            group_state: DEAD.into(),
+            rebalances: described.rebalances,
+            ..Default::default()
+        }),
+        code => Err(failed(&ClientError::Kafka(code, described.error_message))),
+    }
+}
+
+/// All offsets that the group has committed.
+pub async fn offsets(cluster: &Client, group: &str) -> Result<BTreeMap<Place, i64>, CliError> {
+    let positions = positions(cluster, group).await?;
+    Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
+}
+
+/// The same with the metadata that stand beside them.
+pub async fn positions(cluster: &Client, group: &str) -> Result<BTreeMap<Place, (i64, String)>, CliError> {
+    let what = format!("the offsets of group {group} cannot be read");
+    let of_group = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest {
+        group_id: group.into(),
+        topics: None,
+        groups: vec![of_group],
+        require_stable: false,
+    };
+    // Before version 8 there is one error for all, since then one per group.
+    let codes = |answer: &OffsetFetchResponse| {
+        let codes = answer.groups.iter().map(|group| group.error_code);
+        codes.chain([answer.error_code]).collect()
+    };
+    let answer = ask(cluster, group, &request, codes).await;
+    let answer = answer.map_err(|error| CliError::call(&what, &error))?;
+    if let Some(code) = codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) {
+        return match code {
+            ErrorCode::GroupIdNotFound => Ok(BTreeMap::new()),
+            code => Err(CliError::refused(what, code, None)),
+        };
+    }
+    let mut positions = BTreeMap::new();
+    for topic in &answer.topics {
+        for p in &topic.partitions {
+            let metadata = p.metadata.clone().unwrap_or_default();
+            positions.insert(Place::new(&topic.name, p.partition_index), (p.committed_offset, metadata));
+        }
+    }
+    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+        let name = match topic.name.is_empty() {
+            true => topic_name(cluster, topic.topic_id).await?,
+            false => topic.name.clone(),
+        };
+        for p in &topic.partitions {
+            let metadata = p.metadata.clone().unwrap_or_default();
+            positions.insert(Place::new(&name, p.partition_index), (p.committed_offset, metadata));
+        }
+    }
+    positions.retain(|_, (offset, _)| *offset >= 0);
+    Ok(positions)
+}
+
+/// From version 10 on topics have ids instead of names (KIP-848).
+async fn topic_name(cluster: &Client, id: Uuid) -> Result<String, CliError> {
+    if cluster.topic_name(id).is_none() {
+        let failed = |error| CliError::call("topics cannot be listed", &error);
+        cluster.refresh(None).await.map_err(failed)?;
+    }
+    Ok(cluster.topic_name(id).unwrap_or_else(|| id.to_string()))
+}

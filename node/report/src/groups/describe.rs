@@ -1,0 +1,251 @@
+//! A group in full: its members, offsets, lag and last rebalances.
+
+use super::committed::{self, DEAD};
+use super::describe_share::{self, Sharing};
+use super::lag::{self, Lag};
+use super::share;
+use super::work::Work;
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::{self, Place};
+use crate::transactions::holds::{HeldBy, ahead_of};
+use bytes::Bytes;
+use highwater_protocol::Message;
+use highwater_protocol::messages::{
+    ConsumerProtocolAssignment, DescribedGroup, DescribedGroupMember, DescribedRebalance,
+};
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A group in full.
+#[derive(Clone, Debug, Serialize)]
+pub struct Group {
+    /// The group's id.
+    pub group: String,
+    /// Kafka's name of its state, such as `Stable`.
+    pub state: String,
+    /// The assignor that it uses.
+    pub protocol: String,
+    /// `classic`, `consumer`, `streams` or `share`.
+    pub group_type: String,
+    /// What holds the group up, in sentences.
+    pub waits_for: Vec<String>,
+    /// The broker that coordinates it.
+    pub coordinator: i32,
+    /// Records that the group is not done with, over all partitions; `null` if that cannot be known.
+    pub lag: Option<i64>,
+    /// Age of the oldest of them; `null` if nothing is committed, or that cannot be known.
+    pub lag_seconds: Option<f64>,
+    /// Its members.
+    pub members: Vec<Member>,
+    /// The partitions that it reads, or has committed offsets for.
+    pub partitions: Vec<Partition>,
+    /// The last ones that the coordinator remembers; none from brokers that do not tell.
+    pub rebalances: Vec<Rebalance>,
+    /// Open transactions at which the group stops if it reads committed records only.
+    pub held_by: Vec<HeldBy>,
+    /// Only of share groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<Sharing>,
+}
+
+/// A rebalance of a group.
+#[derive(Clone, Debug, Serialize)]
+pub struct Rebalance {
+    /// When it began, in milliseconds since 1970.
+    pub timestamp: i64,
+    /// The generation that it ended.
+    pub generation: i32,
+    /// Who made it necessary.
+    pub member: String,
+    /// What that member did, for people.
+    pub cause: String,
+    /// Until the group was stable; `null` if it is not yet, or that is not known.
+    pub seconds: Option<f64>,
+    /// Whether all members stopped reading meanwhile.
+    pub is_pause: bool,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, Serialize)]
+pub struct Member {
+    /// Its member id.
+    pub member: String,
+    /// Its `group.instance.id`, if it is a static member.
+    pub instance: Option<String>,
+    /// Its `client.id`.
+    pub client: String,
+    /// The address that it connects from.
+    pub host: String,
+    /// How many partitions it has.
+    pub partitions: usize,
+    /// How many it shall have, where the broker assigns.
+    pub target_partitions: Option<usize>,
+    /// For how long the group has waited for it to let go of partitions, or to join again.
+    pub awaited_seconds: Option<f64>,
+}
+
+/// A partition that a group reads.
+#[derive(Clone, Debug, Serialize)]
+pub struct Partition {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// `null` if nothing is committed.
+    pub committed_offset: Option<i64>,
+    /// `null` if its leader did not answer.
+    pub high_watermark: Option<i64>,
+    /// Records that the group is not done with; `null` if that cannot be known.
+    pub lag: Option<i64>,
+    /// Age of the first record that is not committed; 0 if there is none.
+    pub lag_seconds: Option<f64>,
+    /// Who reads it.
+    pub member: Option<String>,
+    /// Who shall read it, where the broker assigns.
+    pub target_member: Option<String>,
+    /// Only of share groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<Work>,
+}
+
+impl Group {
+    /// Leaves out all partitions but those that are furthest behind. Answers how many there were.
+    pub fn keep_latest(&mut self, count: usize) -> usize {
+        let all = self.partitions.len();
+        if all > count {
+            self.partitions.sort_by_key(|partition| Reverse(partition.lag));
+            self.partitions.truncate(count);
+        }
+        all
+    }
+}
+
+/// Asks the group's coordinator, and the leaders of what it reads.
+pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
+    let described = committed::describe(cluster, name).await?;
+    let offsets = committed::offsets(cluster, name).await?;
+    let rebalances = described.rebalances.iter().map(Rebalance::new).collect();
+    if described.group_state == DEAD && offsets.is_empty() {
+        if let Some(group) = share::describe(cluster, name).await? {
+            return Ok(Group { rebalances, ..describe_share::describe(cluster, group).await? });
+        }
+        let message = format!("there is no group {name}\n  `highwater group list` shows what there is");
+        return Err(CliError::new(message));
+    }
+    let targets = owners(&described, |member| &member.target_assignment);
+    let owners = owners(&described, |member| &member.member_assignment);
+    let all: BTreeSet<&Place> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
+    let ends = offsets::ends(cluster, &all).await?;
+    let mut lags = lag::lags(cluster, &BTreeMap::from([(name.to_owned(), offsets.clone())])).await?;
+    let lags = lags.remove(name).unwrap_or_default();
+    let partitions: Vec<_> = (all.into_iter())
+        .map(|place| {
+            let committed_offset = offsets.get(place).copied();
+            let lag = lags.get(place).copied().unwrap_or(Lag::UNKNOWN);
+            Partition {
+                topic: place.topic.clone(),
+                partition: place.partition.0,
+                committed_offset,
+                high_watermark: ends.get(place).copied().flatten(),
+                lag: lag.records,
+                lag_seconds: lag.seconds,
+                member: owners.get(place).cloned(),
+                target_member: targets.get(place).cloned(),
+                share: None,
+            }
+        })
+        .collect();
+    let broker = cluster.coordinator(name).await;
+    let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
+    let lag = lags.values().copied().reduce(Lag::and);
+    Ok(Group {
+        group: name.to_owned(),
+        lag: lag.map_or(Some(0), |lag| lag.records),
+        lag_seconds: lag.and_then(|lag| lag.seconds),
+        members: described.members.iter().map(Member::new).collect(),
+        held_by: ahead_of(cluster, &partitions).await?,
+        partitions,
+        rebalances,
+        waits_for: waits_for(&described),
+        group_type: if described.group_type.is_empty() { "classic".to_owned() } else { described.group_type },
+        coordinator: broker.0,
+        state: described.group_state,
+        protocol: described.protocol_data,
+        share: None,
+    })
+}
+
+fn seconds(ms: i64) -> Option<f64> {
+    Some(std::time::Duration::from_millis(u64::try_from(ms).ok()?).as_secs_f64())
+}
+
+fn waits_for(group: &DescribedGroup) -> Vec<String> {
+    let members = group.members.iter().filter_map(|member| {
+        let name = member.group_instance_id.as_ref().unwrap_or(&member.client_id);
+        let who = format!("{name} at {}", member.client_host.trim_start_matches('/'));
+        if member.is_away {
+            return Some(format!("Static member {who} has stopped. Its partitions wait for it."));
+        }
+        let what = if member.member_assignment == member.target_assignment {
+            "join again"
+        } else {
+            "let go of partitions"
+        };
+        Some(format!("The group has waited {:.1} s for {who} to {what}.", seconds(member.awaited_ms)?))
+    });
+    members.chain(Some(group.obstacle.clone()).filter(|why| !why.is_empty())).collect()
+}
+
+/// Which member reads which partition.
+fn owners(group: &DescribedGroup, of: fn(&DescribedGroupMember) -> &Bytes) -> BTreeMap<Place, String> {
+    let mut owners = BTreeMap::new();
+    for member in &group.members {
+        for topic in assignment(of(member)).unwrap_or_default().assigned_partitions {
+            for partition in topic.partitions {
+                owners.insert(Place::new(&topic.topic, partition), member.member_id.clone());
+            }
+        }
+    }
+    owners
+}
+
+/// A member's partitions, if it speaks the consumer protocol: its version as 16 bits, then the message.
+fn assignment(bytes: &Bytes) -> Option<ConsumerProtocolAssignment> {
+    let version = i16::from_be_bytes(*bytes.first_chunk()?);
+    let range = ConsumerProtocolAssignment::VERSIONS;
+    let mut reader = highwater_protocol::Reader::new(bytes);
+    reader.i16().ok()?;
+    ConsumerProtocolAssignment::decode(&mut reader, version.clamp(range.min, range.max)).ok()
+}
+
+impl Rebalance {
+    fn new(rebalance: &DescribedRebalance) -> Self {
+        Self {
+            timestamp: rebalance.timestamp_ms,
+            generation: rebalance.generation,
+            member: rebalance.member_id.clone(),
+            cause: rebalance.cause.clone(),
+            seconds: seconds(rebalance.duration_ms),
+            is_pause: rebalance.is_pause,
+        }
+    }
+}
+
+impl Member {
+    fn new(member: &DescribedGroupMember) -> Self {
+        let count = |bytes| {
+            Some(assignment(bytes)?.assigned_partitions.iter().map(|topic| topic.partitions.len()).sum())
+        };
+        Self {
+            member: member.member_id.clone(),
+            instance: member.group_instance_id.clone(),
+            client: member.client_id.clone(),
+            host: member.client_host.clone(),
+            partitions: count(&member.member_assignment).unwrap_or(0),
+            target_partitions: count(&member.target_assignment),
+            awaited_seconds: seconds(member.awaited_ms),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! A share group in full. Its members may read the same partitions.
+
+use super::describe::{Group, Member, Partition};
+use super::lag::Lag;
+use super::share::{self, SHARE};
+use super::work::Work;
+use crate::CliError;
+use crate::client::Client;
+use crate::letters::topics;
+use crate::offsets::{self, Place};
+use crate::transactions::holds::ahead_of;
+use highwater_core::share::ShareFigures;
+use highwater_protocol::messages::{
+    ShareGroupDescribeResponseDescribedGroup, ShareGroupDescribeResponseMember,
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What only share groups have.
+#[derive(Clone, Debug, Serialize)]
+pub struct Sharing {
+    /// The state of the group's records, over all partitions.
+    #[serde(flatten)]
+    pub work: Work,
+    /// Where its dead letters go; `null` if it keeps none.
+    pub dead_letter_topic: Option<String>,
+    /// Letters of this topic that were not sent back, those of other groups included; `null` if it cannot be told.
+    pub dead_letters: Option<i64>,
+}
+
+/// Asks the leaders of what the group reads, and whoever keeps its state.
+pub async fn describe(
+    cluster: &Client,
+    described: ShareGroupDescribeResponseDescribedGroup,
+) -> Result<Group, CliError> {
+    let name = &described.group_id;
+    let progress = share::progress(cluster, name).await?;
+    let mut owners: BTreeMap<Place, Vec<&str>> = BTreeMap::new();
+    for member in &described.members {
+        for topic in &member.assignment.topic_partitions {
+            for partition in &topic.partitions {
+                owners.entry(Place::new(&topic.topic_name, *partition)).or_default().push(&member.member_id);
+            }
+        }
+    }
+    let all: BTreeSet<&Place> = progress.keys().chain(owners.keys()).collect();
+    let ends = offsets::ends(cluster, &all).await?;
+    let looks = share::looks(cluster, name, &progress, &ends).await?;
+    let dead_letters = topics::of_group(cluster, name).await?;
+    let partition = |place: &Place| {
+        let (lag, figures) = looks.get(place).cloned().unwrap_or_default();
+        Partition {
+            topic: place.topic.clone(),
+            partition: place.partition.0,
+            committed_offset: progress.get(place).map(|progress| progress.start),
+            high_watermark: ends.get(place).copied().flatten(),
+            lag: lag.records,
+            lag_seconds: lag.seconds,
+            member: owners.get(place).map(|members| members.join(" ")),
+            share: Some(Work::from(&figures)),
+            target_member: None,
+        }
+    };
+    let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
+    let broker = cluster.coordinator(name).await;
+    let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
+    let together = looks.values().fold(ShareFigures::default(), |sum, (_, figures)| sum.and(figures));
+    let lag = looks.values().map(|(lag, _)| *lag).reduce(Lag::and);
+    let (dead_letter_topic, dead_letters) = dead_letters.unzip();
+    let dead_letters = dead_letters.flatten();
+    Ok(Group {
+        group: name.clone(),
+        lag: lag.map_or(Some(0), |lag| lag.records),
+        lag_seconds: lag.and_then(|lag| lag.seconds),
+        members: described.members.iter().map(member).collect(),
+        held_by: ahead_of(cluster, &partitions).await?,
+        partitions,
+        rebalances: Vec::new(),
+        coordinator: broker.0,
+        state: described.group_state.clone(),
+        protocol: SHARE.to_owned(),
+        group_type: SHARE.to_owned(),
+        waits_for: Vec::new(),
+        share: Some(Sharing { work: Work::from(&together), dead_letter_topic, dead_letters }),
+    })
+}
+
+fn member(member: &ShareGroupDescribeResponseMember) -> Member {
+    Member {
+        member: member.member_id.clone(),
+        instance: None,
+        target_partitions: None,
+        awaited_seconds: None,
+        client: member.client_id.clone(),
+        host: member.client_host.clone(),
+        partitions: member.assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum(),
+    }
+}

@@ -1,0 +1,34 @@
+//! Reads the settings of groups.
+
+use crate::CliError;
+use crate::client::Client;
+use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult};
+use std::collections::BTreeMap;
+
+/// The resource type of a group in requests about settings.
+pub const GROUP: i8 = 32;
+
+/// The settings of these names as they hold for each of some groups. Those without a value are left out.
+pub async fn read_all(
+    cluster: &Client,
+    groups: impl IntoIterator<Item = String>,
+    names: &[&str],
+) -> Result<Vec<(String, BTreeMap<String, String>)>, CliError> {
+    let resource = |resource_name: String| DescribeConfigsResource {
+        resource_type: GROUP,
+        resource_name,
+        configuration_keys: Some(names.iter().map(|&name| name.to_owned()).collect()),
+    };
+    let resources: Vec<_> = groups.into_iter().map(resource).collect();
+    if resources.is_empty() {
+        return Ok(Vec::new());
+    }
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let what = "the settings of groups cannot be read";
+    let described = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
+    let settings = |result: DescribeConfigsResult| {
+        let values = result.configs.into_iter().filter_map(|config| Some((config.name, config.value?)));
+        (result.resource_name, values.collect())
+    };
+    Ok(described.results.into_iter().map(settings).collect())
+}

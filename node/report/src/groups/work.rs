@@ -1,0 +1,129 @@
+//! What the members of a share group are at: what they have, what was tried how often, and what waits.
+
+use super::lag::duration;
+use crate::words::count;
+use highwater_core::share::ShareFigures;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The bars of the histogram are so long at the most.
+const BAR_MAX: usize = 40;
+
+/// Of one partition, or of all together. Records that are done are in no figure.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Work {
+    /// Records that members have.
+    in_flight: usize,
+    /// For how long the first of them has been out; `null` if there is none.
+    in_flight_seconds: Option<f64>,
+    /// Records that pause before their next attempt.
+    retrying: usize,
+    /// When the first of them can be had again.
+    next_retry_seconds: Option<f64>,
+    /// Records that are given up, and whose dead letters are not stored yet.
+    letters_due: usize,
+    /// For how long nobody gets any records, because too many were given up.
+    paused_seconds: Option<f64>,
+    /// How many records were delivered once, twice and so on.
+    attempts: BTreeMap<u16, usize>,
+}
+
+impl From<&ShareFigures> for Work {
+    fn from(figures: &ShareFigures) -> Self {
+        let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
+        Self {
+            in_flight: figures.held,
+            in_flight_seconds: seconds(figures.held_longest),
+            retrying: figures.pausing,
+            next_retry_seconds: seconds(figures.next_retry),
+            letters_due: figures.dying,
+            paused_seconds: seconds(figures.paused),
+            attempts: figures.deliveries.clone(),
+        }
+    }
+}
+
+impl Work {
+    /// The cells of a partition's row.
+    pub fn cells(&self) -> [String; 4] {
+        let seconds = |seconds: Option<f64>| seconds.map_or_else(|| "-".to_owned(), |at| duration(Some(at)));
+        [
+            self.in_flight.to_string(),
+            seconds(self.in_flight_seconds),
+            self.retrying.to_string(),
+            seconds(self.next_retry_seconds),
+        ]
+    }
+
+    /// A few lines for a whole group.
+    pub fn lines(&self) -> String {
+        let records = |n: usize| count(n as u64, "record", "records");
+        let mut text = format!("{} in flight", records(self.in_flight));
+        if let Some(seconds) = self.in_flight_seconds {
+            text.push_str(&format!(", the oldest for {}", duration(Some(seconds))));
+        }
+        if let Some(seconds) = self.next_retry_seconds {
+            let waiting = count(self.retrying as u64, "record waits", "records wait");
+            text.push_str(&format!(
+                "; {waiting} for another attempt, the next in {}",
+                duration(Some(seconds))
+            ));
+        }
+        text.push('\n');
+        if self.letters_due > 0 {
+            let records = count(self.letters_due as u64, "record is", "records are");
+            text.push_str(&format!("{records} given up, and the dead letters are not stored yet\n"));
+        }
+        if let Some(seconds) = self.paused_seconds {
+            let left = duration(Some(seconds));
+            text.push_str(&format!("it pauses for {left} more, because it gave up too many records\n"));
+        }
+        text
+    }
+
+    /// Attempts and records as bars, if anything was tried that is not done.
+    pub fn histogram(&self) -> Option<String> {
+        let most = self.attempts.values().copied().max().filter(|most| *most > 0)?;
+        let width = most.to_string().len().max("RECORDS".len());
+        let mut text = format!("ATTEMPTS  {:>width$}\n", "RECORDS");
+        for (attempts, records) in &self.attempts {
+            let bar = "#".repeat((records * BAR_MAX).div_ceil(most));
+            text.push_str(&format!("{attempts:>8}  {records:>width$}  {bar}\n"));
+        }
+        Some(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_at_work_reads_well() {
+        let seconds = |n| Some(Duration::from_secs(n));
+        let figures = ShareFigures {
+            held: 1,
+            held_longest: seconds(65),
+            pausing: 2,
+            next_retry: seconds(3),
+            dying: 1,
+            paused: seconds(40),
+            deliveries: BTreeMap::from([(1, 80), (3, 1)]),
+        };
+        let work = Work::from(&figures);
+        assert_eq!(
+            work.lines(),
+            "1 record in flight, the oldest for 1 min 5 s; 2 records wait for another attempt, the next in 3.0 s\n\
+             1 record is given up, and the dead letters are not stored yet\n\
+             it pauses for 40.0 s more, because it gave up too many records\n"
+        );
+        let bar = "#".repeat(BAR_MAX);
+        let histogram = format!("ATTEMPTS  RECORDS\n       1       80  {bar}\n       3        1  #\n");
+        assert_eq!(work.histogram(), Some(histogram));
+        assert_eq!(work.cells(), ["1", "1 min 5 s", "2", "3.0 s"]);
+        let nothing = Work::default();
+        assert_eq!((nothing.lines().as_str(), nothing.histogram()), ("0 records in flight\n", None));
+        assert_eq!(nothing.cells(), ["0", "-", "0", "-"]);
+    }
+}

@@ -1,0 +1,9 @@
+//! Dead letters: the records that share groups have given up, and their way back.
+
+mod ledger;
+pub mod memory;
+pub mod reading;
+pub mod redrive;
+pub mod sent;
+pub mod topics;
+mod way;

@@ -1,0 +1,201 @@
+//! Offsets of letters that were sent back, in ranges.
+
+use std::collections::BTreeMap;
+
+/// How the metadata of an offset begin in which earlier releases named letters.
+const PREFIX: &str = "sent ";
+/// Brokers keep 4096 characters for a partition (`offset.metadata.max.bytes`).
+const TEXT_MAX: usize = 4000;
+
+/// Letters of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sent {
+    /// Everything below was sent back.
+    below: i64,
+    /// First and last of those behind. Between two ranges is something that was not.
+    ranges: BTreeMap<i64, i64>,
+}
+
+impl Sent {
+    /// What a group's offset and its metadata say, such as `sent 17,19-23`.
+    pub(super) fn read_metadata(below: i64, metadata: &str) -> Self {
+        let mut sent = Self { below: below.max(0), ranges: BTreeMap::new() };
+        sent.read(metadata.strip_prefix(PREFIX).unwrap_or_default());
+        sent
+    }
+
+    /// The same to write. Where there is no room for all, the last ones are missing: they go back twice rather than never.
+    pub(super) fn metadata(&self) -> (i64, String) {
+        let mut text = String::new();
+        for (first, last) in &self.ranges {
+            let range = range_text(*first, *last);
+            if text.len() + range.len() >= TEXT_MAX {
+                break;
+            }
+            text.push_str(if text.is_empty() { PREFIX } else { "," });
+            text.push_str(&range);
+        }
+        (self.below, text)
+    }
+
+    /// Adds ranges such as `0-16,19`. What is none is passed over.
+    pub(super) fn read(&mut self, ranges: &str) {
+        for range in ranges.split(',') {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            if let (Ok(first), Ok(last)) = (first.parse::<i64>(), last.parse::<i64>()) {
+                self.add_range(first, last);
+            }
+        }
+    }
+
+    /// All of them as [`Sent::read`] takes them.
+    pub(super) fn text(&self) -> String {
+        let ranges = self.ranges().map(|(first, last)| range_text(first, last));
+        ranges.collect::<Vec<_>>().join(",")
+    }
+
+    fn ranges(&self) -> impl Iterator<Item = (i64, i64)> {
+        let first = (self.below > 0).then(|| (0, self.below - 1));
+        first.into_iter().chain(self.ranges.iter().map(|(first, last)| (*first, *last)))
+    }
+
+    /// Each of them. Only for few.
+    pub(super) fn iter(&self) -> impl Iterator<Item = i64> {
+        self.ranges().flat_map(|(first, last)| first..=last)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.below == 0 && self.ranges.is_empty()
+    }
+
+    /// The last one; `None` if there is none.
+    pub(super) fn last(&self) -> Option<i64> {
+        self.ranges().last().map(|(_, last)| last)
+    }
+
+    /// Whether the letter at this offset is among them.
+    pub fn has(&self, offset: i64) -> bool {
+        let before = self.ranges.range(..=offset).next_back();
+        offset < self.below || before.is_some_and(|(_, last)| offset <= *last)
+    }
+
+    pub(super) fn has_all(&self, others: &Self) -> bool {
+        others.ranges().all(|(first, last)| self.next_left(first) > last)
+    }
+
+    pub(super) fn add(&mut self, offset: i64) {
+        self.add_range(offset, offset);
+    }
+
+    pub(super) fn add_all(&mut self, others: &Self) {
+        others.ranges().for_each(|(first, last)| self.add_range(first, last));
+    }
+
+    /// Adds those from the first to the last.
+    pub(super) fn add_range(&mut self, first: i64, last: i64) {
+        let (mut first, mut last) = (first.max(0), last.min(i64::MAX - 1));
+        if first > last {
+            return;
+        }
+        if let Some((before, end)) = self.ranges.range(..=first).next_back()
+            && *end >= first - 1
+        {
+            first = *before;
+        }
+        while let Some((next, end)) = self.ranges.range(first..=last + 1).next() {
+            let (next, end) = (*next, *end);
+            last = last.max(end);
+            self.ranges.remove(&next);
+        }
+        if first <= self.below {
+            self.below = self.below.max(last + 1);
+        } else {
+            self.ranges.insert(first, last);
+        }
+        // Those that were behind the new beginning may be below it now.
+        while let Some(range) = self.ranges.first_entry()
+            && *range.key() <= self.below
+        {
+            self.below = self.below.max(range.remove() + 1);
+        }
+    }
+
+    /// The first from `start` on that was not sent back.
+    pub(super) fn next_left(&self, start: i64) -> i64 {
+        let start = start.max(self.below);
+        let before = self.ranges.range(..=start).next_back();
+        before.filter(|(_, last)| **last >= start).map_or(start, |(_, last)| last + 1)
+    }
+
+    /// How many of the letters from `start` up to `end` were not sent back.
+    pub(super) fn left(&self, start: i64, end: i64) -> i64 {
+        let start = start.max(self.below);
+        let ranges = self.ranges.iter().map(|(first, last)| ((last + 1).min(end) - first.max(&start)).max(0));
+        (end - start - ranges.sum::<i64>()).max(0)
+    }
+}
+
+fn range_text(first: i64, last: i64) -> String {
+    if first == last { first.to_string() } else { format!("{first}-{last}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::random::SplitMix64;
+
+    #[test]
+    fn single_letters_are_remembered_until_all_before_them_are_sent() {
+        let mut sent = Sent::read_metadata(3, "");
+        for offset in [9, 5, 7, 6, 5, 1] {
+            sent.add(offset);
+        }
+        assert_eq!(sent.metadata(), (3, "sent 5-7,9".to_owned()));
+        assert_eq!((sent.text().as_str(), sent.last()), ("0-2,5-7,9", Some(9)));
+        assert_eq!(
+            [2, 3, 4, 5, 7, 8, 9, 10].map(|at| sent.has(at)),
+            [true, false, false, true, true, false, true, false]
+        );
+        assert_eq!((sent.left(0, 12), sent.left(6, 12), sent.left(0, 6)), (5, 3, 2));
+        assert_eq!([0, 3, 5, 6, 9].map(|at| sent.next_left(at)), [3, 3, 8, 8, 10]);
+        sent.add_range(3, 4);
+        assert_eq!(sent.metadata(), (8, "sent 9".to_owned()));
+        sent.add(8);
+        assert_eq!(sent.metadata(), (10, String::new()));
+    }
+
+    #[test]
+    fn whatever_stands_in_the_metadata_costs_little() {
+        for text in ["", "somebody's own words", "sent ", "sent -", "sent 9-4,x", "sent 1-2"] {
+            assert_eq!(Sent::read_metadata(3, text).metadata(), (3, String::new()), "{text}");
+        }
+        assert!(Sent::read_metadata(0, "sent 5-9223372036854775807").has(1 << 60));
+        let mut sent = Sent::default();
+        (1..5000).for_each(|at| sent.add(2 * at));
+        let (below, text) = sent.metadata();
+        assert!(text.len() < TEXT_MAX && text.starts_with("sent 2,4,6,"), "{text}");
+        let read = Sent::read_metadata(below, &text);
+        assert!(read.has(600) && !read.has(9998));
+    }
+
+    #[test]
+    fn ranges_are_the_set_of_what_was_added() {
+        let mut random = SplitMix64::new(7);
+        for _ in 0..200 {
+            let (mut sent, mut all) = (Sent::default(), std::collections::BTreeSet::new());
+            for _ in 0..12 {
+                let first = (random.next_u64() % 40) as i64;
+                let last = first + (random.next_u64() % 6) as i64 - 1;
+                sent.add_range(first, last);
+                all.extend(first..=last);
+            }
+            let mut read = Sent::default();
+            read.read(&sent.text());
+            assert_eq!(read, sent);
+            assert!((0..50).all(|at| sent.has(at) == all.contains(&at)), "{sent:?} {all:?}");
+            let left = (10..50).filter(|at| !all.contains(at)).count();
+            assert_eq!(sent.left(10, 50), left as i64);
+            assert_eq!(Some(sent.next_left(10)), (10..60).find(|at| !all.contains(at)));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Which groups keep dead letters, in which topic, and how many.
+
+use super::memory;
+use crate::CliError;
+use crate::client::Client;
+use crate::groups::settings::{GROUP, read_all as read_group_settings};
+use highwater_client::ClientError;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::ListConfigResourcesRequest;
+use std::collections::BTreeMap;
+
+/// The setting that names the topic of a group's dead letters.
+pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+/// The groups that name a topic for their dead letters.
+pub async fn topics_of_groups(cluster: &Client) -> Result<Vec<(String, String)>, CliError> {
+    let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+    let what = "the settings of groups cannot be read";
+    let listed = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
+    topics_of(cluster, listed.config_resources.into_iter().map(|found| found.resource_name)).await
+}
+
+/// The topic of a group's dead letters, if it keeps any, and how many of them were not sent back: `None` while that cannot be
+/// told.
+pub async fn of_group(cluster: &Client, group: &str) -> Result<Option<(String, Option<i64>)>, CliError> {
+    let topics = topics_of(cluster, [group.to_owned()]).await?;
+    let Some((_, topic)) = topics.into_iter().next() else { return Ok(None) };
+    // The group is worth showing while its letters have no leader.
+    let counted = count(cluster, &topic).await.ok();
+    Ok(Some((topic, counted.map(|counted| counted.map_or(0, |(waiting, _)| waiting)))))
+}
+
+async fn topics_of(
+    cluster: &Client,
+    groups: impl IntoIterator<Item = String>,
+) -> Result<Vec<(String, String)>, CliError> {
+    let settings = read_group_settings(cluster, groups, &[LETTERS_TOPIC]).await?;
+    let topic = |(group, mut settings): (String, BTreeMap<String, String>)| {
+        let topic = settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())?;
+        Some((group, topic))
+    };
+    Ok(settings.into_iter().filter_map(topic).collect())
+}
+
+/// How many letters were not sent back, and how many there are; `None` before the first.
+pub async fn count(cluster: &Client, topic: &str) -> Result<Option<(i64, i64)>, CliError> {
+    match cluster.refresh(Some(&[topic])).await {
+        Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => Ok(None),
+        _ => memory::left(cluster, topic).await.map(Some),
+    }
+}

@@ -1,0 +1,185 @@
+//! What open transactions hold up: readers of committed records stop at the first record of each.
+
+use super::{Transaction, listing, refused, seconds_since};
+use crate::CliError;
+use crate::client::Client;
+use crate::groups::describe::Partition;
+use crate::offsets::{self, LATEST, Place};
+use highwater_client::ClientError;
+use highwater_core::ids::BrokerId;
+use highwater_core::replica::Isolation;
+use highwater_protocol::messages::{
+    DescribeProducersRequest, DescribeProducersRequestTopicRequest, ProducerState,
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Transactions that are younger are ordinary work, and nobody is told that they wait for them.
+const NOTICED_AFTER_SECONDS: f64 = 2.0;
+/// How long a transaction has to stay unknown to all coordinators to count as hanging. They may be moving.
+const HANGING_AFTER: Duration = Duration::from_secs(1);
+
+/// An open transaction in one partition.
+#[derive(Clone, Debug, Serialize)]
+pub struct Hold {
+    /// The partition.
+    #[serde(flatten)]
+    pub place: Place,
+    /// Where its records begin.
+    pub first_offset: i64,
+    /// The offsets from there to the high watermark.
+    pub held_offsets: i64,
+    /// The producer whose transaction is open.
+    pub producer_id: i64,
+    /// That producer's epoch.
+    pub producer_epoch: i32,
+    /// The epoch of the coordinator that wrote the producer's last marker.
+    pub coordinator_epoch: i32,
+    /// The age of its last record, by that record's timestamp.
+    pub idle_seconds: Option<f64>,
+}
+
+/// Why a group gets no further in a partition, if it reads committed records only.
+#[derive(Clone, Debug, Serialize)]
+pub struct HeldBy {
+    /// The open transaction, as its partition knows it.
+    #[serde(flatten)]
+    pub hold: Hold,
+    /// `null` if no coordinator has told of it.
+    pub transactional_id: Option<String>,
+    /// How long it has been open, if that is known.
+    pub open_seconds: Option<f64>,
+}
+
+impl Hold {
+    /// Whether it belongs to this transaction of a coordinator.
+    pub fn is_of(&self, transaction: &Transaction) -> bool {
+        self.producer_id == transaction.producer_id
+            && transaction.partitions.binary_search(&self.place).is_ok()
+    }
+
+    fn is_among(&self, holds: &[Self]) -> bool {
+        holds.iter().any(|other| other.first_offset == self.first_offset && other.place == self.place)
+    }
+}
+
+/// The open transactions in those of the partitions that have a leader.
+pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
+    let ends = offsets::ends(cluster, &places.iter().collect()).await?;
+    let mut ends: BTreeMap<Place, i64> =
+        ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
+    // A partition may remember thousands of producers, so only those with an open transaction are asked for them.
+    let stable = offsets::list_readable(
+        cluster,
+        &Vec::from_iter(ends.keys().cloned()),
+        LATEST,
+        Isolation::ReadCommitted,
+    )
+    .await?;
+    ends.retain(|place, end| stable.get(place).is_some_and(|stable| stable < end));
+    let producers = cluster.retry(|| async {
+        producers(cluster, &ends)
+            .await
+            .inspect_err(|_| ends.keys().for_each(|place| cluster.forget(&place.topic)))
+    });
+    let producers = producers.await.map_err(|error| CliError::call("producers cannot be listed", &error))?;
+    let hold = |(place, producer): (Place, ProducerState)| {
+        let first_offset = Some(producer.current_txn_start_offset).filter(|first| *first >= 0)?;
+        Some(Hold {
+            held_offsets: (ends.get(&place)? - first_offset).max(0),
+            place,
+            first_offset,
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            coordinator_epoch: producer.coordinator_epoch,
+            idle_seconds: Some(producer.last_timestamp).filter(|at| *at >= 0).map(seconds_since),
+        })
+    };
+    let mut holds: Vec<_> = producers.into_iter().filter_map(hold).collect();
+    holds.sort_by(|a, b| (&a.place, a.first_offset).cmp(&(&b.place, b.first_offset)));
+    Ok(holds)
+}
+
+async fn producers(
+    cluster: &Client,
+    places: &BTreeMap<Place, i64>,
+) -> Result<Vec<(Place, ProducerState)>, ClientError> {
+    let mut by_leader: BTreeMap<BrokerId, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
+    for place in places.keys() {
+        let (leader, _) = cluster.leader(&place.topic, place.partition).await?;
+        by_leader.entry(leader).or_default().entry(place.topic.clone()).or_default().push(place.partition.0);
+    }
+    let mut found = Vec::new();
+    for (leader, topics) in by_leader {
+        let topics = topics
+            .into_iter()
+            .map(|(name, partition_indexes)| DescribeProducersRequestTopicRequest { name, partition_indexes })
+            .collect();
+        for topic in cluster.send_to(leader, &DescribeProducersRequest { topics }).await?.topics {
+            for partition in topic.partitions {
+                refused(partition.error_code)?;
+                let place = Place::new(&topic.name, partition.partition_index);
+                found
+                    .extend(partition.active_producers.into_iter().map(|producer| (place.clone(), producer)));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// What these transactions hold up.
+pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<Hold>, CliError> {
+    let places: BTreeSet<_> =
+        transactions.iter().flat_map(|transaction| transaction.partitions.clone()).collect();
+    let mut holds = holds(cluster, &Vec::from_iter(places)).await?;
+    holds.retain(|hold| transactions.iter().any(|transaction| hold.is_of(transaction)));
+    Ok(holds)
+}
+
+/// Open transactions that no coordinator knows, so that nothing will ever end them.
+pub async fn hanging(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
+    let mut suspects = holds(cluster, places).await?;
+    for pause in [Duration::ZERO, HANGING_AFTER] {
+        if suspects.is_empty() {
+            break;
+        }
+        tokio::time::sleep(pause).await;
+        let known = listing(cluster, false).await?;
+        suspects.retain(|hold| !known.iter().any(|transaction| hold.is_of(transaction)));
+        let still = holds(cluster, &Vec::from_iter(suspects.iter().map(|hold| hold.place.clone()))).await?;
+        suspects.retain(|hold| hold.is_among(&still));
+    }
+    Ok(suspects)
+}
+
+/// The transactions that lie ahead of a group and have been open for a while: the first of each partition.
+pub async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Result<Vec<HeldBy>, CliError> {
+    let late = partitions.iter().filter(|partition| partition.lag != Some(0));
+    let late: BTreeMap<_, _> =
+        late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();
+    let mut ahead = holds(cluster, &Vec::from_iter(late.keys().cloned())).await?;
+    ahead.dedup_by(|later, first| later.place == first.place);
+    ahead.retain(|hold| late.get(&hold.place).is_some_and(|committed| *committed <= Some(hold.first_offset)));
+    if ahead.is_empty() {
+        return Ok(Vec::new());
+    }
+    // A coordinator that is down is the likeliest reason for the wait, and no reason to keep quiet about it.
+    let known = tokio::time::timeout(HANGING_AFTER, listing(cluster, false))
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or_default();
+    let still = holds(cluster, &Vec::from_iter(ahead.iter().map(|hold| hold.place.clone()))).await?;
+    let named = ahead.into_iter().filter(|hold| hold.is_among(&still)).map(|hold| {
+        let of = known.iter().find(|transaction| hold.is_of(transaction));
+        HeldBy {
+            transactional_id: of.map(|of| of.transactional_id.clone()),
+            open_seconds: of.and_then(|of| of.open_seconds),
+            hold,
+        }
+    });
+    Ok(named
+        .filter(|held| held.open_seconds.is_none_or(|seconds| seconds >= NOTICED_AFTER_SECONDS))
+        .collect())
+}

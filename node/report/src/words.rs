@@ -1,0 +1,43 @@
+//! Small pieces of text for people.
+
+use std::io::{self, Write};
+
+/// Text that does on a terminal what text does: names and messages may come from anybody.
+pub fn plain(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' | '\t' => plain.push(c),
+            c if c.is_control() => plain.extend(c.escape_default()),
+            c => plain.push(c),
+        }
+    }
+    plain
+}
+
+/// Tells on standard error what is no result.
+pub fn note(text: impl std::fmt::Display) {
+    // Nobody reads it: no reason to stop.
+    let _ = writeln!(io::stderr(), "highwater: {}", plain(&text.to_string()));
+}
+
+/// `1 record`, `2 records`.
+pub fn count(n: u64, one: &str, many: &str) -> String {
+    format!("{n} {}", if n == 1 { one } else { many })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_is_told_nothing_but_text() {
+        assert_eq!(plain("gr\u{fc}n\t\x1b[31mred\x07\n"), "gr\u{fc}n\t\\u{1b}[31mred\\u{7}\n");
+    }
+
+    #[test]
+    fn counts_read_well() {
+        assert_eq!(count(1, "record", "records"), "1 record");
+        assert_eq!(count(0, "record", "records"), "0 records");
+    }
+}
