@@ -20,7 +20,6 @@ use advice::NoStart;
 use clap::{Args, ValueEnum};
 pub(super) use ends::Ends;
 pub(super) use ephemeral::EphemeralDir;
-use highwater_broker::broker::Broker;
 use highwater_broker::config::{HostPort, NodeConfig};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
@@ -29,8 +28,8 @@ use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError};
 use highwater_cli_common::Output;
 use highwater_cli_common::settings::{self, SettingsArgs};
-use highwater_core::transport::{PEER_LISTENER, PeerAddress};
-use highwater_platform::{Door, Keys, SendfileListen, SledMeta};
+use highwater_core::transport::PeerAddress;
+use highwater_platform::{Door, Keys, SledMeta, serve_visitors, start_broker};
 use highwater_report::CliError;
 use highwater_report::random::random;
 use log_output::start_log;
@@ -213,13 +212,13 @@ async fn serve(
         }),
         control: control.clone(),
     };
-    let started = Broker::start::<SendfileListen>(setup, platform, Vec::new());
+    let started = start_broker(setup, platform);
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
     keys.clone()
         .follow(broker.node())
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
     clients.serve(&mut broker, &keys);
-    broker.also_serve(PEER_LISTENER, visitors);
+    serve_visitors(&mut broker, visitors);
     let addresses = Addresses {
         clients: clients.bound,
         peer: door.local_addr(),

@@ -10,7 +10,7 @@ use highwater_broker::config::{AdminListener, CLIENT_PORT, HostPort, Listener, N
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
-use highwater_platform::{Keys, SendfileListen, TlsListen};
+use highwater_platform::{Keys, serve_clients};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -60,13 +60,11 @@ impl ClientPorts {
     pub(super) fn serve(&mut self, broker: &mut Broker, keys: &Keys) {
         for (listener, Endpoint { listener: name, host, .. }) in self.listeners.drain(..).zip(&self.endpoints)
         {
-            match keys.listeners.get(name) {
-                Some(certified) => {
-                    certified.check_host(host);
-                    broker.also_serve(name, TlsListen(listener, Some(certified.clone())));
-                }
-                None => broker.also_serve(name, SendfileListen(listener)),
+            let certified = keys.listeners.get(name).cloned();
+            if let Some(certified) = &certified {
+                certified.check_host(host);
             }
+            serve_clients(broker, name, listener, certified);
         }
     }
 }

@@ -1,0 +1,36 @@
+//! Lets a broker serve clients on real sockets.
+//!
+//! The server is generic over its stream, and the compiler makes its machine code in the crate that names the stream, with
+//! that crate's optimisation. These functions name the streams here, because the crate of `highwater serve` is not optimised.
+
+use crate::keys::{Certified, TlsListen};
+use crate::{SendfileListen, Visitors};
+use highwater_broker::broker::Broker;
+use highwater_broker::node::{NodeSetup, Platform, StartError};
+use highwater_core::transport::PEER_LISTENER;
+use highwater_net_tcp::TcpListen;
+use std::sync::Arc;
+
+/// Starts a broker that has no listener for clients yet.
+pub fn start_broker(setup: NodeSetup, platform: Platform) -> Result<Broker, StartError> {
+    Broker::start::<SendfileListen>(setup, platform, Vec::new())
+}
+
+/// Lets clients in on a listener: with TLS if it has a certificate, and otherwise with `sendfile`.
+pub fn serve_clients(
+    broker: &mut Broker,
+    name: &str,
+    listener: TcpListen,
+    certified: Option<Arc<Certified>>,
+) {
+    if certified.is_some() {
+        broker.also_serve(name, TlsListen(listener, certified));
+    } else {
+        broker.also_serve(name, SendfileListen(listener));
+    }
+}
+
+/// Lets in the nodes' own clients, which come to the listener for nodes.
+pub fn serve_visitors(broker: &mut Broker, visitors: Visitors) {
+    broker.also_serve(PEER_LISTENER, visitors);
+}
