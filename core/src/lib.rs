@@ -49,5 +49,6 @@ pub mod replica;
 pub mod retention;
 pub mod security;
 pub mod share;
+pub mod sync;
 pub mod time;
 pub mod transport;

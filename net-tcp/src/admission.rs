@@ -7,10 +7,11 @@
 use crate::limits::Limits;
 use highwater_core::config::QuotaWindow;
 use highwater_core::quota::Rate;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -128,7 +129,7 @@ impl Admission {
     }
 
     fn census(&self) -> MutexGuard<'_, Census> {
-        self.census.lock().unwrap_or_else(PoisonError::into_inner)
+        self.census.lock()
     }
 }
 

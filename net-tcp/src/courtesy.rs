@@ -8,8 +8,9 @@
 //!
 //! Nobody waits for a turn that does not come: it is over when the [`Turn`] is dropped, however that happens.
 
+use highwater_core::sync::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
 /// One for all connections of a server.
@@ -47,7 +48,7 @@ impl Courtesy {
         if self.woken.load(Relaxed) == moment.woken {
             return false;
         }
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.push(waker.clone());
         // First this, then the look at `done`; the other side goes the other way round, so one of the two is seen.
         self.is_waited.store(true, SeqCst);
@@ -65,7 +66,7 @@ impl Courtesy {
             return;
         }
         let waiting = {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.waiting.lock();
             self.is_waited.store(false, SeqCst);
             std::mem::take(&mut *waiting)
         };
@@ -131,6 +132,6 @@ mod tests {
         drop(courtesy.woken());
         assert!(!courtesy.waits(moment, &waker), "quicker than the one who woke it");
         assert_eq!(woken.0.load(Relaxed), 0);
-        assert!(courtesy.waiting.lock().unwrap().is_empty());
+        assert!(courtesy.waiting.lock().is_empty());
     }
 }

@@ -9,9 +9,10 @@
 //! sends all of its request at once is not kept behind thousands that stopped in the middle of theirs. Those lose their claims
 //! while others wait ([`crate::frame`]).
 
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -97,10 +98,6 @@ impl RequestMemory {
         Self { books: Mutex::new(books), is_short: AtomicBool::new(false) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Books> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Gives the books back after a change, and wakes whoever may go on.
     fn settle(&self, books: MutexGuard<'_, Books>) {
         self.is_short.store(!books.waiting.is_empty(), Relaxed);
@@ -113,7 +110,7 @@ impl RequestMemory {
 
     /// Changes how much there may be.
     pub(crate) fn resize(&self, bytes_max: u64) {
-        let mut books = self.lock();
+        let mut books = self.books.lock();
         books.bytes_max = bytes_max;
         self.settle(books);
     }
@@ -125,7 +122,7 @@ impl RequestMemory {
 
     /// Claims so many bytes if nobody has to wait for that.
     pub(crate) fn try_claim(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
-        let mut books = self.lock();
+        let mut books = self.books.lock();
         let is_free = books.waiting.is_empty() && books.have_room(bytes);
         is_free.then(|| {
             books.claimed += bytes;
@@ -140,7 +137,7 @@ impl RequestMemory {
         bytes: u64,
         place: &mut Option<Place>,
     ) -> Poll<Claim> {
-        let mut books = self.lock();
+        let mut books = self.books.lock();
         let ticket = place.as_ref().map(|place| place.ticket);
         let at = books.waiting.iter().position(|waiting| Some(waiting.ticket) == ticket);
         if books.is_next(at) && books.have_room(bytes) {
@@ -188,7 +185,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut books = self.memory.lock();
+        let mut books = self.memory.books.lock();
         books.claimed -= self.bytes;
         self.memory.settle(books);
     }
@@ -196,7 +193,7 @@ impl Drop for Claim {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut books = self.memory.lock();
+        let mut books = self.memory.books.lock();
         books.waiting.retain(|waiting| waiting.ticket != self.ticket);
         self.memory.settle(books);
     }
@@ -258,7 +255,7 @@ mod tests {
         let third = c.claims(&memory, 10).expect("its turn");
         assert!(!memory.is_short());
         drop((second, third));
-        assert_eq!(memory.lock().claimed, 0);
+        assert_eq!(memory.books.lock().claimed, 0);
     }
 
     #[test]

@@ -10,10 +10,11 @@ use crate::connection::{TURN_BYTES_MAX, step_back};
 use crate::listener::Stream;
 use crate::reply::{FilePart, Part};
 use bytes::{Buf, Bytes};
+use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 /// Pieces up to this size are copied next to each other: cheaper than one more entry in a vectored write.
@@ -40,12 +41,12 @@ impl BufferPool {
     }
 
     fn take(&self) -> Vec<u8> {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free = self.free.lock().pop();
         free.unwrap_or_else(|| vec![0; LARGE_BUFFER_BYTES])
     }
 
     fn give_back(&self, buffer: Vec<u8>) {
-        let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = self.free.lock();
         if free.len() < self.kept_max {
             free.push(buffer);
         }

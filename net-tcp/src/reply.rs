@@ -4,11 +4,12 @@ use crate::close::CloseReason;
 use crate::courtesy::{Courtesy, Turn};
 use bytes::{Buf, Bytes};
 pub use highwater_client::FilePart;
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -347,6 +348,6 @@ impl ReplyQueue {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code below the lock can panic half-way; a poisoned lock still holds a whole state.
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 }

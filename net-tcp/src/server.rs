@@ -14,11 +14,12 @@ use crate::output::BufferPool;
 use crate::reply::{ReplyQueue, Signal};
 use crate::service::{ConnCtx, ConnId, ConnInfo, Service};
 use highwater_core::notices::Notices;
+use highwater_core::sync::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -92,7 +93,7 @@ impl<S: Service> Server<S> {
     /// Changes the limits for connections to come (and, for those that all share, at once).
     pub fn update_limits(&self, limits: Limits) {
         self.inner.shared.request_memory.resize(limits.request_memory_max);
-        *lock(&self.inner.limits) = Arc::new(limits);
+        *self.inner.limits.lock() = Arc::new(limits);
         self.inner.admission.reconsider();
     }
 
@@ -139,7 +140,7 @@ impl<S: Service> Server<S> {
     pub async fn shutdown(&self, grace: Duration) {
         let deadline = Instant::now() + grace;
         self.inner.stopping.send_replace(true);
-        for queue in lock(&self.inner.live).values() {
+        for queue in self.inner.live.lock().values() {
             queue.signal(Signal::Drain(deadline));
         }
         // Connections close by themselves at the deadline; the rest is for tasks that are busy just then.
@@ -154,7 +155,7 @@ impl<S: Service> Server<S> {
         name: &str,
         trouble: &mut AcceptTrouble,
     ) -> std::io::Result<(L::Stream, SocketAddr)> {
-        let limits = || lock(&self.inner.limits).clone();
+        let limits = || self.inner.limits.lock().clone();
         if !self.inner.admission.has_room(name, &limits())
             && let Some(before) = trouble.arises(Instant::now())
         {
@@ -172,14 +173,14 @@ impl<S: Service> Server<S> {
     /// How long a connection that was just accepted waits before it is let in, and all behind it.
     fn pace(&self, listener: &Arc<str>) -> Duration {
         let now = self.inner.shared.instant(Instant::now());
-        self.inner.admission.pace(now, listener, &lock(&self.inner.limits).clone())
+        self.inner.admission.pace(now, listener, &self.inner.limits.lock().clone())
     }
 
     fn admit<T: crate::Stream>(&self, stream: T, peer: SocketAddr, listener: &Arc<str>) {
-        let limits = lock(&self.inner.limits).clone();
+        let limits = self.inner.limits.lock().clone();
         let Some(permit) = self.inner.admission.admit(peer.ip(), listener, &limits) else {
             self.counters().connections_refused.fetch_add(1, Relaxed);
-            if let Some(suppressed) = lock(&self.inner.refusal_log).spend(Instant::now()) {
+            if let Some(suppressed) = self.inner.refusal_log.lock().spend(Instant::now()) {
                 tracing::warn!(%peer, suppressed, "connection dropped: max.connections.per.ip is reached");
             }
             return;
@@ -252,7 +253,7 @@ impl<S: Service> Server<S> {
             return;
         }
         let now = self.inner.shared.instant(Instant::now());
-        if let Some(suppressed) = lock(&self.inner.closes_told).are_due(now, (peer.ip(), reason.to_string()))
+        if let Some(suppressed) = self.inner.closes_told.lock().are_due(now, (peer.ip(), reason.to_string()))
         {
             tracing::warn!(conn = %id, %peer, %listener, suppressed, "connection closed: {reason}");
         }
@@ -271,7 +272,7 @@ struct Presence<S: Service> {
 impl<S: Service> Presence<S> {
     fn enter(server: &Server<S>, id: ConnId, queue: ReplyQueue, permit: Permit) -> Self {
         server.counters().connections_accepted.fetch_add(1, Relaxed);
-        lock(&server.inner.live).insert(id, queue.clone());
+        server.inner.live.lock().insert(id, queue.clone());
         if *server.inner.stopping.borrow() {
             // Accepted while the server began to stop: shutdown may have looked before it was listed.
             queue.signal(Signal::Close(CloseReason::Shutdown));
@@ -291,7 +292,7 @@ impl<S: Service> Presence<S> {
 
 impl<S: Service> Drop for Presence<S> {
     fn drop(&mut self) {
-        lock(&self.server.inner.live).remove(&self.id);
+        self.server.inner.live.lock().remove(&self.id);
         if !self.left {
             self.queue.shut();
             let panicked = std::thread::panicking();
@@ -324,9 +325,4 @@ impl LogBudget {
             None
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing under these locks can panic half-way.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

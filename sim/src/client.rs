@@ -8,6 +8,7 @@ use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientOptions, Connection, Login};
 use highwater_core::coordinator::registry::key_type;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use highwater_protocol::schema::VersionRange;
@@ -15,8 +16,8 @@ use highwater_protocol::{ApiKey, ErrorCode, Request, Uuid};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Where every broker listens for clients.
@@ -64,7 +65,7 @@ impl World {
 
     /// What happened.
     pub fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// Notes what happens to nodes in the trace.
@@ -74,7 +75,7 @@ impl World {
 
     /// The trace.
     pub fn trace(&self) -> MutexGuard<'_, Trace> {
-        self.trace.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trace.lock()
     }
 
     /// The simulated time since the beginning.

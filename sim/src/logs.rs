@@ -2,7 +2,6 @@
 
 use crate::run::Shared;
 use std::fmt::{Debug, Write};
-use std::sync::PoisonError;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber, subscriber};
@@ -24,7 +23,7 @@ impl Subscriber for Logs {
     fn event(&self, event: &Event<'_>) {
         let mut line = Line::default();
         event.record(&mut line);
-        let world = self.shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let world = self.shared.lock().clone();
         let Some(world) = world else { return };
         // Nodes are made first, in their order; clients speak behind them.
         let node: u64 = madsim::plugin::node().to_string().parse().unwrap_or_default();

@@ -24,6 +24,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_core::replica::{Offline, Role};
+use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
 use highwater_protocol::Uuid;
 use madsim::runtime::{Handle, NodeHandle};
@@ -31,7 +32,7 @@ use madsim::task::{JoinError, JoinHandle};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The topics that are compacted: their batches change while they lie there.
@@ -241,7 +242,7 @@ impl Machine {
                 }
                 Err(error) => Started::Failed(error.to_string()),
             };
-            *lock(&slot) = Some(started);
+            *slot.lock() = Some(started);
             std::future::pending::<()>().await;
         });
         self.wait_for_start().await
@@ -277,7 +278,7 @@ impl Machine {
         while waited < START_TIME_MAX {
             tokio::time::sleep(Duration::from_millis(1)).await;
             waited += Duration::from_millis(1);
-            match &*lock(&self.slot) {
+            match &*self.slot.lock() {
                 None => {}
                 Some(Started::Up(broker)) => {
                     let node = broker.node().clone();
@@ -297,7 +298,7 @@ impl Machine {
 
     /// Why the node did not start, if it did not.
     pub fn failure(&self) -> Option<String> {
-        match &*lock(&self.slot) {
+        match &*self.slot.lock() {
             Some(Started::Failed(error)) => Some(error.clone()),
             Some(Started::Up(_)) | None => None,
         }
@@ -327,7 +328,7 @@ impl Machine {
     /// Asks the node, if it runs, to stop.
     pub fn begin_stop(&mut self) -> Option<JoinHandle<Result<(), LogError>>> {
         self.note("clean stop");
-        let Some(Started::Up(broker)) = lock(&self.slot).take() else { return None };
+        let Some(Started::Up(broker)) = self.slot.lock().take() else { return None };
         Some(self.machine.spawn(async move { broker.shutdown().await }))
     }
 
@@ -354,7 +355,7 @@ impl Machine {
         self.observe();
         self.look_at_logs();
         Handle::current().kill(self.machine.id());
-        *lock(&self.slot) = None;
+        *self.slot.lock() = None;
         self.node = None;
         let is_clean =
             self.left.logs.iter().all(|(key, (_, dump))| self.left.flushed.get(key) == Some(&dump.end));
@@ -461,10 +462,6 @@ fn controller(id: i32) -> InitialController {
 async fn listen(ip: IpAddr, port: u16, world: &World, disk: &SimDisk) -> SimListen {
     let listener = SimListen::bind(SocketAddr::new(ip, port), world.net.clone(), disk.clone()).await;
     listener.expect("nobody else listens: the last incarnation was killed")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs in the node's first task, before any client can be answered.

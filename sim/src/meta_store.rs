@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The simulated store. Outlives the node it belongs to, as a disk does.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl SimMetaStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

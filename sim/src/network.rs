@@ -13,14 +13,15 @@ use crate::disk::SimDisk;
 use crate::rng::Rng;
 use bytes::Bytes;
 use highwater_client::Dial;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_net_tcp::{Listen, SocketOptions, Stream, TcpListen};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -86,7 +87,7 @@ impl NetFaults {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn release(&self) {

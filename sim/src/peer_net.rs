@@ -8,13 +8,14 @@
 use crate::rng::Rng;
 use highwater_broker::peers::{OpenPeers, PeersSetup};
 use highwater_core::ids::BrokerId;
+use highwater_core::sync::Mutex;
 use highwater_core::transport::{
     Class, FRAME_LENGTH_BYTES, Format, Frame, LinkEvent, PeerAddress, PeerHandler, PeerIdentity,
     PeerTransport, SendError,
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -124,25 +125,25 @@ impl PeerNet {
 
     /// What the link does from now on to what `from` sends to `to`.
     pub fn set_wire(&self, from: BrokerId, to: BrokerId, wire: Wire) {
-        lock(&self.state).wires.insert((from, to), wire);
+        self.state.lock().wires.insert((from, to), wire);
     }
 
     /// Loses what `from` sends to `to`, in silence.
     pub fn cut(&self, from: BrokerId, to: BrokerId) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let wire = state.wire(from, to);
         state.wires.insert((from, to), Wire { is_cut: true, ..wire });
     }
 
     /// All links are as usual again.
     pub fn heal(&self) {
-        lock(&self.state).wires.clear();
+        self.state.lock().wires.clear();
     }
 
     /// A node died: what is on its way to it is lost, and its machine answers that nobody listens, as far as its
     /// packets get through.
     pub fn crash(&self, id: BrokerId) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let Some(dead) = state.nodes.remove(&id) else { return };
         dead.close();
         for other in state.nodes.values().cloned().collect::<Vec<_>>() {
@@ -167,7 +168,7 @@ impl PeerNet {
                 inbox: Mutex::default(),
                 changed: Notify::new(),
             });
-            lock(&net.state).enter(&endpoint);
+            net.state.lock().enter(&endpoint);
             let delivering = endpoint.clone();
             setup.control.spawn(async move { delivering.deliver().await });
             Arc::new(NetPeers { net, endpoint })
@@ -224,19 +225,19 @@ impl State {
 
 impl Endpoint {
     fn knows(&self, peer: BrokerId) -> bool {
-        lock(&self.inbox).addresses.contains(&peer)
+        self.inbox.lock().addresses.contains(&peer)
     }
 
     /// The moment, or that of the frame before it of the same sender and class.
     fn after_last(&self, from: BrokerId, class: Class, at: Instant) -> Instant {
-        let mut inbox = lock(&self.inbox);
+        let mut inbox = self.inbox.lock();
         let last = inbox.last.entry((from, class)).or_insert(at);
         *last = (*last).max(at);
         *last
     }
 
     fn put(&self, at: Instant, what: Delivery) {
-        let mut inbox = lock(&self.inbox);
+        let mut inbox = self.inbox.lock();
         if inbox.is_closed || inbox.due.len() >= INBOX_FRAMES_MAX {
             return;
         }
@@ -248,7 +249,7 @@ impl Endpoint {
     }
 
     fn close(&self) {
-        let mut inbox = lock(&self.inbox);
+        let mut inbox = self.inbox.lock();
         inbox.is_closed = true;
         inbox.due.clear();
         drop(inbox);
@@ -259,7 +260,7 @@ impl Endpoint {
     async fn deliver(&self) {
         loop {
             let next = {
-                let mut inbox = lock(&self.inbox);
+                let mut inbox = self.inbox.lock();
                 if inbox.is_closed {
                     return;
                 }
@@ -299,10 +300,10 @@ struct NetPeers {
 impl PeerTransport for NetPeers {
     fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
         frame.check(class).map_err(|_| SendError::TooLarge)?;
-        if lock(&self.endpoint.inbox).is_closed {
+        if self.endpoint.inbox.lock().is_closed {
             return Err(SendError::Stopped);
         }
-        let mut state = lock(&self.net.state);
+        let mut state = self.net.state.lock();
         let me = self.endpoint.identity.id;
         let Some(other) = state.nodes.get(&to).cloned() else {
             let is_known = self.endpoint.knows(to);
@@ -321,7 +322,7 @@ impl PeerTransport for NetPeers {
             return;
         }
         let is_news = {
-            let mut inbox = lock(&self.endpoint.inbox);
+            let mut inbox = self.endpoint.inbox.lock();
             match address {
                 Some(_) => inbox.addresses.insert(peer),
                 None => {
@@ -333,7 +334,7 @@ impl PeerTransport for NetPeers {
         if !is_news {
             return;
         }
-        let mut state = lock(&self.net.state);
+        let mut state = self.net.state.lock();
         let other = state.nodes.get(&peer).cloned();
         let event = if other.is_some() { LinkEvent::Up } else { LinkEvent::Refused };
         state.tell(peer, &self.endpoint, event);
@@ -345,7 +346,7 @@ impl PeerTransport for NetPeers {
     fn set_cluster_id(&self, _cluster_id: &str) {}
 
     fn stop(&self) {
-        let mut state = lock(&self.net.state);
+        let mut state = self.net.state.lock();
         let id = self.endpoint.identity.id;
         // A later life may have its place already.
         if state.nodes.get(&id).is_some_and(|known| Arc::ptr_eq(known, &self.endpoint)) {
@@ -360,8 +361,4 @@ impl PeerTransport for NetPeers {
         drop(state);
         self.endpoint.close();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,10 +11,11 @@ use crate::rng::Rng;
 use crate::workload;
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::{Guard, run as guards};
+use highwater_core::sync::Mutex;
 use madsim::runtime::{Handle, Runtime};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// No run lasts longer, in simulated time.
@@ -119,7 +120,7 @@ fn run_here<F: Future<Output = ()> + 'static>(
         runtime.set_time_limit(RUN_TIME_MAX);
         runtime.block_on(whole(shared.clone()));
     }));
-    let world = shared.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let world = shared.lock().take();
     let world = world.expect("a run makes its world before anything else");
     if let Err(payload) = ended {
         let text = payload.downcast_ref::<String>().cloned();
@@ -153,7 +154,7 @@ async fn whole(plan: Plan, shared: Shared) {
     let reset_permille = *rng.pick(&[0, 0, 5, 30]);
     let net = NetFaults::new(rng.fork(), reset_permille);
     let world = World::new(1, net, is_durable, plan.is_printing);
-    *shared.lock().unwrap_or_else(PoisonError::into_inner) = Some(world.clone());
+    *shared.lock() = Some(world.clone());
     let config = config(&mut rng, is_durable);
     world.note(format_args!("seed {}, durable {is_durable}, resets {reset_permille}, {config:?}", plan.seed));
     let mut machine = Machine::new(&world, rng.fork(), 1, config);

@@ -5,6 +5,7 @@ use super::waits::{Awaited, Wait, Waits};
 use super::{ClientError, ClientOptions, Connection, Dial};
 use highwater_core::coordinator::registry::key_type;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionIndex};
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -557,7 +558,7 @@ impl<D: Dial> Cluster<D> {
     }
 
     fn view(&self) -> MutexGuard<'_, View> {
-        self.inner.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.view.lock()
     }
 }
 

@@ -8,13 +8,14 @@ use super::{ClientError, Dial, Login};
 use crate::frames::Frames;
 use crate::stream::Stream;
 use bytes::Bytes;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::ApiVersionsRequest;
 use highwater_protocol::{ApiKey, ErrorCode, Message, Request, decode_response, request_frame};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -310,7 +311,7 @@ impl<R: Request> Pending<R> {
 
 impl Shared {
     fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 
     /// What a caller hears who comes after the end. A refusal by TLS can arrive before the first request has left.

@@ -9,6 +9,7 @@ use highwater_core::client::producer::{
     Accumulator, BatchId, Delivery, DeliveryError, Lane, NewRecord, Outcome, Outgoing, Refusal, Settings,
 };
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Token};
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant as CoreInstant;
 use highwater_protocol::messages::{
     InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
@@ -16,7 +17,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -165,7 +166,7 @@ impl<D> Clone for Producer<D> {
 
 impl<D> Inner<D> {
     fn partitioners(&self) -> MutexGuard<'_, BTreeMap<String, Partitioner>> {
-        self.partitioners.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitioners.lock()
     }
 }
 

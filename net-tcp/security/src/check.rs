@@ -3,6 +3,7 @@
 use crate::certificate::{distinguished, hosts, parse, title, untimely};
 use crate::tls::{ClientAuth, Nodes, Role, Tls};
 use highwater_core::security::quoted;
+use highwater_core::sync::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -14,7 +15,7 @@ use rustls::{
     SignatureScheme,
 };
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) struct Check {
@@ -169,11 +170,11 @@ pub(crate) struct Finding(Mutex<Option<String>>);
 impl Finding {
     /// The first text stays.
     fn keep(&self, text: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(text);
+        self.0.lock().get_or_insert(text);
     }
 
     pub(crate) fn get(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

@@ -7,14 +7,15 @@ use highwater_client::TokenSource;
 use highwater_core::config::{ConfigMap, list};
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::{ListenerSettings, Secret, jaas, quoted};
+use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{DecodingKey, Validation};
 use serde_json::Value;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
@@ -108,7 +109,7 @@ impl Jwks {
 
     /// Reads the keys again: a file each time, an address when that is due. After an error the old keys stay. Blocks.
     pub fn renew(&self) -> Result<(), String> {
-        let mut asked_at = self.asked_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked_at = self.asked_at.lock();
         let pause =
             if self.is_outdated.load(Relaxed) { DOWNLOAD_PAUSE.min(self.interval) } else { self.interval };
         if matches!(self.source, Source::Http(..)) && asked_at.elapsed() < pause {
@@ -140,7 +141,7 @@ impl Jwks {
         if keys.is_empty() {
             return Err(format!("{}: it has no public key for signatures under \"keys\"", self.origin));
         }
-        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.keys.write() = keys;
         Ok(())
     }
 
@@ -149,7 +150,7 @@ impl Jwks {
         let header =
             (token.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(token).ok()).flatten();
         let header = header.ok_or("the token is not a signed JWT of at most 64 KiB")?;
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         let Some(key) = keys
             .iter()
             .find(|key| key.common.key_id == header.kid || (header.kid.is_none() && keys.len() == 1))
@@ -241,7 +242,7 @@ impl TokenEndpoint {
             Source::File(path) => return Ok(ascii(&read_file(path)?).trim().to_owned()),
             Source::Http(agent, url) => (agent, url),
         };
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         if let Some((token, _)) = kept.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(ascii(&token.0));
         }

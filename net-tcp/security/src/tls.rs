@@ -6,6 +6,7 @@ use crate::mapping::MappingRules;
 use crate::store::{KEYS, Store, TRUSTED};
 use highwater_core::config::list;
 use highwater_core::security::{ListenerSettings, Secret};
+use highwater_core::sync::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -14,7 +15,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const CHECKED: &str = "loading has checked that a cipher fits a version";
 
@@ -260,17 +261,17 @@ impl Renewable {
 
     /// What a new connection uses.
     pub fn current(&self) -> Arc<Tls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.0.lock().0.clone()
     }
 
     /// Loads again if anything has changed, and says whether it has. After an error the old keys stay. Blocks.
     pub fn renew(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
         let sources = sources(settings);
-        if self.0.lock().unwrap_or_else(PoisonError::into_inner).1 == sources {
+        if self.0.lock().1 == sources {
             return Ok(false);
         }
         let renewed = Tls::load(settings, self.current().role.clone())?;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (renewed, sources);
+        *self.0.lock() = (renewed, sources);
         Ok(true)
     }
 }

@@ -8,7 +8,7 @@ use super::handshake::HandshakeError;
 use super::link::{Link, LinkEnd};
 use super::queue::SendQueue;
 use super::roster::Attempt;
-use super::{Dialing, Shared, lock};
+use super::{Dialing, Shared};
 use highwater_client::Dial;
 use highwater_core::transport::{Accepted, Class, HelloAnswer, LinkEvent, Notice, PeerAddress, Refusal};
 use std::collections::BTreeMap;
@@ -99,7 +99,7 @@ impl<D: Dial> Shared<D> {
         loop {
             let limits = self.options.queue(class);
             let passed_over = attempts.passed_over();
-            let attempt = lock(&self.roster).begin_dial(&dialing, class, limits, &passed_over);
+            let attempt = self.roster.lock().begin_dial(&dialing, class, limits, &passed_over);
             let Some(attempt) = attempt else { return };
             let begun = Instant::now();
             let dialed = self.dial(&dialing, class, &attempt).await;
@@ -126,7 +126,7 @@ impl<D: Dial> Shared<D> {
                     pause
                 }
             };
-            lock(&self.roster).end_dial(&dialing, class);
+            self.roster.lock().end_dial(&dialing, class);
             if attempt.is_last || is_up {
                 attempts.pause = next;
             }
@@ -173,7 +173,7 @@ impl<D: Dial> Shared<D> {
         let hello = local.hello(dialing.peer, class);
         let Called { mut stream, answer, .. } =
             self.call(&attempt.address, &hello).await.map_err(DialError::Call)?;
-        let concluded = lock(&self.roster).conclude(&local, dialing, class, &answer, attempt);
+        let concluded = self.roster.lock().conclude(&local, dialing, class, &answer, attempt);
         match concluded {
             Ok(accepted) => Ok((stream, accepted)),
             Err((refusal, by_peer)) => {
@@ -289,7 +289,7 @@ impl<D: Dial> Shared<D> {
     pub(super) fn left(&self, accepted: &Accepted, class: Class, queue: &Arc<SendQueue>, end: &LinkEnd) {
         let id = accepted.peer.id;
         let is_last = {
-            let mut roster = lock(&self.roster);
+            let mut roster = self.roster.lock();
             roster.leave(id, queue);
             !roster.is_connected(id)
         };

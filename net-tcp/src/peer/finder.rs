@@ -4,8 +4,8 @@
 //! those are that this one knows. From then on all of them are dialed as any others: the one that leads the quorum may be
 //! none of those that the configuration lists.
 
+use super::Shared;
 use super::call::{CallError, Called};
-use super::{Shared, lock};
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{Class, HelloAnswer, PeerAddress, Refusal, WHOEVER};
@@ -78,7 +78,7 @@ impl<D: Dial> Shared<D> {
 
     /// Looks for a node there, too, if it is not found where it was told to be.
     fn suggest(self: &Arc<Self>, id: BrokerId, at: PeerAddress) {
-        let dialing = lock(&self.roster).suggest(id, at);
+        let dialing = self.roster.lock().suggest(id, at);
         if let Some(dialing) = dialing {
             self.dial_both(&dialing);
         }

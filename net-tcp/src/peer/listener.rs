@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::queue::SendQueue;
-use super::{Shared, Who, handshake, lock};
+use super::{Shared, Who, handshake};
 use crate::accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble};
 use crate::listener::{Listen, Stream};
 use highwater_client::Dial;
@@ -84,7 +84,7 @@ impl<D: Dial> Shared<D> {
         let queue = Arc::new(SendQueue::new(self.options.queue(hello.class)));
         let local = self.local();
         let (judged, others) = {
-            let mut roster = lock(&self.roster);
+            let mut roster = self.roster.lock();
             let others = if hello.to == WHOEVER { roster.addresses() } else { Vec::new() };
             (roster.accept(&local, &hello, &queue, self.options.accepted_max), others)
         };
@@ -100,7 +100,7 @@ impl<D: Dial> Shared<D> {
                 Some((stream, accepted, hello.class, queue))
             }
             Ok(_) => {
-                lock(&self.roster).leave(hello.from.id, &queue);
+                self.roster.lock().leave(hello.from.id, &queue);
                 None
             }
             Err(refusal) => {
@@ -118,7 +118,7 @@ impl<D: Dial> Shared<D> {
         {
             handler.called(hello.from.id, address);
         }
-        let dialing = lock(&self.roster).follow(&hello.from, address);
+        let dialing = self.roster.lock().follow(&hello.from, address);
         if let Some(dialing) = dialing {
             tracing::info!("node {} has moved to {address}", hello.from.id);
             self.dial_both(&dialing);

@@ -40,6 +40,7 @@ use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::notices::Notices;
 use highwater_core::random::SplitMix64;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
     CLUSTER_ID_BYTES_MAX, Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler,
@@ -51,7 +52,7 @@ use roster::Roster;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
@@ -177,7 +178,7 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
         if peer == self.shared.id {
             return;
         }
-        let dialing = lock(&self.shared.roster).set_address(peer, address);
+        let dialing = self.shared.roster.lock().set_address(peer, address);
         if let Some(dialing) = dialing {
             self.shared.dial_both(&dialing);
         }
@@ -190,12 +191,12 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
 
     fn set_cluster_id(&self, cluster_id: &str) {
         assert!(cluster_id.len() <= CLUSTER_ID_BYTES_MAX, "a cluster id fits a hello");
-        lock(&self.shared.local).cluster_id = Some(cluster_id.to_owned());
+        self.shared.local.lock().cluster_id = Some(cluster_id.to_owned());
     }
 
     fn stop(&self) {
         if !self.shared.stopping.send_replace(true) {
-            lock(&self.shared.roster).stop();
+            self.shared.roster.lock().stop();
             for queue in &self.shared.own {
                 queue.close(LinkEnd::Stopped);
             }
@@ -233,7 +234,7 @@ impl<D: Dial> Shared<D> {
         if to == self.id {
             return Ok(self.own[class as usize].clone());
         }
-        lock(&self.roster).queue_to(to, class)
+        self.roster.lock().queue_to(to, class)
     }
 
     fn is_stopping(&self) -> bool {
@@ -248,7 +249,7 @@ impl<D: Dial> Shared<D> {
     }
 
     fn local(&self) -> LocalPeer {
-        lock(&self.local).clone()
+        self.local.lock().clone()
     }
 
     fn tell_link(&self, peer: BrokerId, event: LinkEvent) {
@@ -278,21 +279,21 @@ impl<D: Dial> Shared<D> {
     fn jittered(&self, at_most: Duration) -> Duration {
         let half = at_most / 2;
         let spread = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
-        half + Duration::from_nanos(lock(&self.random).next_u64() % spread)
+        half + Duration::from_nanos(self.random.lock().next_u64() % spread)
     }
 
     /// Warns of a node that is turned away, once a minute for each reason.
     fn warn_of_visitor(&self, who: &Who<'_>, address: SocketAddr, why: &str) {
         let now =
             CoreInstant::from_nanos(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX));
-        if let Some(suppressed) = lock(&self.turned_away).are_due(now, format!("{who}: {why}")) {
+        if let Some(suppressed) = self.turned_away.lock().are_due(now, format!("{who}: {why}")) {
             tracing::warn!(suppressed, "{who} at {address} is turned away: {why}");
         }
     }
 
     /// Warns of something a peer did, unless it does it all the time.
     fn warn(&self, what: fmt::Arguments<'_>) {
-        if let Some(suppressed) = lock(&self.refusal_log).spend(Instant::now()) {
+        if let Some(suppressed) = self.refusal_log.lock().spend(Instant::now()) {
             tracing::warn!(suppressed, "{what}");
         }
     }
@@ -302,7 +303,7 @@ impl<D: Dial> Hearsay for Shared<D> {
     fn hear_of(&self, peer: BrokerId, at: PeerAddress) {
         if peer != self.id {
             tracing::debug!("node {peer} is said to have moved to {at}");
-            lock(&self.roster).hear_of(peer, at);
+            self.roster.lock().hear_of(peer, at);
         }
     }
 }
@@ -324,9 +325,4 @@ impl fmt::Display for Who<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {}", self.0.id)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing under these locks can panic half-way.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

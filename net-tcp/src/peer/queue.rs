@@ -1,11 +1,11 @@
 //! What waits for one connection: bounded by frames and bytes, filled by anyone, emptied by the connection's task.
 
+use super::QueueLimits;
 use super::link::LinkEnd;
-use super::{QueueLimits, lock};
+use highwater_core::sync::Mutex;
 use highwater_core::transport::{Frame, SendError};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::Mutex;
 use std::task::{Poll, Waker};
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl SendQueue {
     /// Queues a frame, or says why not.
     pub(super) fn push(&self, frame: Frame) -> Result<(), SendError> {
         let waker = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if state.end.is_some() {
                 return Err(SendError::NotConnected);
             }
@@ -53,7 +53,7 @@ impl SendQueue {
     /// Takes frames of about `bytes_max` bytes, at least one if there is any, and tells whether the connection is to
     /// end.
     pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<Frame>) -> Option<LinkEnd> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut taken = 0;
         while taken < bytes_max
             && let Some(frame) = state.frames.pop_front()
@@ -68,7 +68,7 @@ impl SendQueue {
     /// Leaves a waker for the next frame or the end; false if there is something to take already. A full writer
     /// (`wants_frames` false) is woken for the end only.
     pub(super) fn park(&self, waker: &Waker, wants_frames: bool) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.end.is_some() || (wants_frames && !state.frames.is_empty()) {
             return false;
         }
@@ -82,7 +82,7 @@ impl SendQueue {
     /// Takes no more frames; whoever empties the queue ends for this reason. The first reason stays.
     pub(super) fn close(&self, end: LinkEnd) {
         let waker = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.end.get_or_insert(end);
             state.waker.take()
         };
@@ -94,7 +94,7 @@ impl SendQueue {
     /// Throws away what waits; how many frames it was.
     pub(super) fn clear(&self) -> usize {
         let frames = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.bytes = 0;
             std::mem::take(&mut state.frames)
         };

@@ -19,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use highwater_broker::api::NodeService;
 use highwater_broker::node::Node;
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Server, TcpListen, contained};
 use highwater_platform::{Keys, TlsListen};
 use lag::GroupLags;
@@ -29,8 +30,8 @@ use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::Instant;
 
 /// What the port tells of. Cheap to clone; clones are the same.
@@ -115,11 +116,11 @@ impl Admin {
     }
 
     fn enter(&self, stage: Stage) {
-        *self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+        *self.inner.stage.lock() = stage;
     }
 
     fn stage(&self) -> Stage {
-        self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.stage.lock().clone()
     }
 
     /// What the page looks through, while the node runs.

@@ -40,11 +40,12 @@ use highwater_core::fetch::SessionsLimits;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{Asker, Changes, Committed, MetadataImage, PlanContext, Record};
 use highwater_core::random;
+use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
 use highwater_protocol::Features;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -218,7 +219,7 @@ impl Node {
                 node.shell.peers.find(server);
             }
         });
-        self.timers_tasks.lock().unwrap_or_else(PoisonError::into_inner).push(asking);
+        self.timers_tasks.lock().push(asking);
     }
 
     fn start_workers(&self, control: &tokio::runtime::Handle) {
@@ -246,7 +247,7 @@ impl Node {
         let quorum = self.controller.start(&self.config.initial_controllers);
         let quorum_bell = quorum.bell().clone();
         let quorum = start("hw-quorum", quorum, &quorum_bell);
-        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut workers = self.workers.lock();
         workers.extend(running);
         workers.push(quorum);
         drop(workers);
@@ -255,7 +256,7 @@ impl Node {
             tokio::spawn(async move { timers.run().await }),
             control.spawn(async move { control_timers.run().await }),
         ];
-        self.timers_tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
+        self.timers_tasks.lock().extend(tasks);
     }
 
     /// What it knows now, for whoever needs no more of it.
@@ -494,10 +495,10 @@ impl Node {
         }
         self.controller.resign();
         self.shell.peers.transport().stop();
-        for worker in self.workers.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for worker in self.workers.lock().drain(..) {
             worker.stop();
         }
-        for task in self.timers_tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for task in self.timers_tasks.lock().drain(..) {
             task.abort();
         }
         self.replicas.close()?;

@@ -5,10 +5,11 @@
 
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
+use highwater_core::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::topics::TopicRef;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 /// A partition's place in the registry.
 #[derive(Clone, Debug)]
@@ -43,11 +44,11 @@ impl Registry {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
+        self.inner.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Inner> {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner)
+        self.inner.write()
     }
 
     /// The partition that a request names, or the error that Kafka answers.

@@ -7,8 +7,9 @@ use crate::runtime::clock::Clock;
 use highwater_core::config::{BrokerConfig, ConfigMap, ShareGroupConfig, TopicConfig};
 use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId};
 use highwater_core::metadata::{MetadataImage, PlanContext};
+use highwater_core::sync::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// Not registered yet. Nobody takes this epoch.
@@ -78,7 +79,7 @@ impl View {
 
     /// The committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
-        self.image.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.image.read().clone()
     }
 
     /// Puts newer metadata in force.
@@ -93,7 +94,7 @@ impl View {
             }
             is_other
         });
-        *self.image.write().unwrap_or_else(PoisonError::into_inner) = image;
+        *self.image.write() = image;
     }
 
     /// The broker's effective settings.

@@ -6,11 +6,12 @@
 use crate::Keys;
 use crate::inner::{Junction, NodeDial, Visitors, visitors};
 use highwater_broker::peers::{MoveDoor, OpenPeers, over};
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::transport::PeerAddress;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -80,7 +81,7 @@ impl Door {
     }
 
     fn bound(&self) -> MutexGuard<'_, Bound> {
-        self.bound.lock().unwrap_or_else(PoisonError::into_inner)
+        self.bound.lock()
     }
 }
 

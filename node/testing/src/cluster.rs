@@ -2,9 +2,9 @@
 
 use crate::nodes::host::Host;
 use crate::runner::Line;
-use crate::{Error, Options, Timeline, World, lock};
+use crate::{Error, Options, Timeline, World};
+use highwater_core::sync::Mutex;
 use std::net::Ipv4Addr;
-use std::sync::Mutex;
 use std::time::Duration;
 use std::{fmt, thread};
 
@@ -79,7 +79,7 @@ impl Cluster {
 
     /// Saves the timeline of a test that has failed, and returns what to print. Under `highwater test` the runner does both.
     pub fn report_failure(&self, test: &str) -> String {
-        *lock(&self.failed_test) = Some(test.to_owned());
+        *self.failed_test.lock() = Some(test.to_owned());
         if self.runner.is_some() { String::new() } else { self.timeline().report(test) }
     }
 }
@@ -104,7 +104,7 @@ impl Drop for Cluster {
             eprintln!("{}", self.report_failure(thread::current().name().unwrap_or("test")));
         }
         if let Some(runner) = self.runner.take() {
-            runner.send(&Timeline { failed_test: lock(&self.failed_test).take(), ..self.timeline() });
+            runner.send(&Timeline { failed_test: self.failed_test.lock().take(), ..self.timeline() });
         }
         self.world.stop();
     }

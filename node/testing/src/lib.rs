@@ -44,7 +44,6 @@ pub use trouble::{Effect, Request, Trouble};
 pub use world::World;
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Why a cluster did not do what the test asked for, in a sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +62,3 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
-
-/// A test that panics still needs its timeline.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

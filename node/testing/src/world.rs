@@ -5,12 +5,13 @@ use crate::nodes::{Machine, Running};
 use crate::proxy::{self, Proxy};
 use crate::timeline::{Journal, Lane};
 use crate::trouble::plan::Plan;
-use crate::{Effect, Error, Options, Request, Timeline, Trouble, lock};
+use crate::{Effect, Error, Options, Request, Timeline, Trouble};
 use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
+use highwater_core::sync::Mutex;
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
@@ -164,22 +165,22 @@ impl World {
 
     /// Refuses the next requests of this kind, with an error after which clients try again.
     pub fn fail_next(&self, request: Request, times: u32) {
-        lock(&self.shared.plan).add(Trouble { times, ..Trouble::new(request, Effect::Refuse) });
+        self.shared.plan.lock().add(Trouble { times, ..Trouble::new(request, Effect::Refuse) });
     }
 
     /// Carries out the next request of this kind, and breaks its connection before the answer.
     pub fn lose_answer(&self, request: Request) {
-        lock(&self.shared.plan).add(Trouble::new(request, Effect::LoseAnswer));
+        self.shared.plan.lock().add(Trouble::new(request, Effect::LoseAnswer));
     }
 
     /// Adds any trouble. Its requests count from now.
     pub fn trouble(&self, trouble: Trouble) -> Result<(), Error> {
-        trouble.check().map(|()| lock(&self.shared.plan).add(trouble))
+        trouble.check().map(|()| self.shared.plan.lock().add(trouble))
     }
 
     /// Ends the sessions of a group's members with this `client.id` or member id.
     pub async fn expire_member(&self, group: &str, member: &str) -> Result<(), Error> {
-        let seen = lock(&self.shared.members).get(group).cloned().unwrap_or_default();
+        let seen = self.shared.members.lock().get(group).cloned().unwrap_or_default();
         let mut is_found = false;
         for (id, client) in &seen {
             for running in self.reachable() {
@@ -216,8 +217,8 @@ impl World {
 
     /// What has happened so far.
     pub fn timeline(&self) -> Timeline {
-        let troubles = lock(&self.shared.plan).happened.clone();
-        Timeline { troubles, ..lock(&self.shared.journal).timeline() }
+        let troubles = self.shared.plan.lock().happened.clone();
+        Timeline { troubles, ..self.shared.journal.lock().timeline() }
     }
 
     fn machine(&self, node: i32) -> Result<&Arc<Machine>, Error> {
@@ -253,7 +254,7 @@ impl World {
     async fn watch_elections(self) {
         loop {
             for running in self.reachable() {
-                lock(&self.shared.journal).see_node(&running.node);
+                self.shared.journal.lock().see_node(&running.node);
             }
             sleep(WATCH_INTERVAL).await;
         }

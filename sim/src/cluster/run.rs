@@ -16,7 +16,7 @@ use crate::workload::{self, guarded, mortal, told};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
 use madsim::runtime::{Handle, NodeHandle};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long clients may take to end once they are asked to.
@@ -230,7 +230,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     let reset_permille = *rng.pick(&[0, 0, 2, 10]);
     let net = NetFaults::new(rng.fork(), reset_permille);
     let world = World::new(nodes, net, is_durable, plan.is_printing);
-    *shared.lock().unwrap_or_else(PoisonError::into_inner) = Some(world.clone());
+    *shared.lock() = Some(world.clone());
     let mut config = config(&mut rng, nodes, is_durable);
     // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
     plan.transacts &= plan.has(Part::Transactions) && (nodes >= 3 || is_durable);

@@ -6,10 +6,11 @@ use highwater_broker::storage::disk::{
     Completion, DirEntry, DirLock, Disk, DiskFile, EntryKind, OpId, OpenMode, Space, Submitted,
 };
 use highwater_core::random::SplitMix64;
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The disk's own draws.
 #[derive(Clone, Debug)]
@@ -258,7 +259,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The contents to change, or `None` for an incarnation that is over: its operations go nowhere.

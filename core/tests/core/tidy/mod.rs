@@ -180,6 +180,14 @@ fn unsafe_lives_in_one_file() {
 }
 
 #[test]
+fn only_the_lock_of_a_cell_knows_poison() {
+    let owners = ["core/src/sync.rs", "node/broker/src/runtime/cell.rs"];
+    let is_other =
+        |s: &Source| production(s, &["core", "net-tcp", "node", "sim"]) && !owners.contains(&&*s.path);
+    assert_none("use the locks of highwater_core::sync", &offences(is_other, &["PoisonError"]));
+}
+
+#[test]
 fn only_workers_start_threads() {
     let is_simulated = |s: &Source| production(s, &["net-tcp"]) || broker_but(s, &["runtime/background.rs"]);
     let found = offences(

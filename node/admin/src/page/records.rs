@@ -9,6 +9,7 @@ use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Producer, Prod
 use highwater_core::batch::Header;
 use highwater_core::client::producer::{Lane, NewRecord};
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
@@ -18,7 +19,6 @@ use highwater_report::start::{self, From};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -109,7 +109,7 @@ pub(super) async fn search(
 ) -> Result<Search, String> {
     let client = viewer.client()?;
     let notes = Mutex::new(Vec::new());
-    let tell = |note| notes.lock().unwrap_or_else(PoisonError::into_inner).push(note);
+    let tell = |note| notes.lock().push(note);
     let (begins, ends, newest) = begins(&client, asked, &tell).await?;
     let count = asked.count.unwrap_or(50).min(RECORDS_MAX);
     let mut consumer = consumer(client, &begins);
@@ -145,12 +145,7 @@ pub(super) async fn search(
     if newest {
         found.drain(..found.len().saturating_sub(count));
     }
-    Ok(Search {
-        records: found,
-        read,
-        next,
-        notes: notes.into_inner().unwrap_or_else(PoisonError::into_inner),
-    })
+    Ok(Search { records: found, read, next, notes: notes.into_inner() })
 }
 
 /// Where a consumer reads on, as [`Asked::at`] takes it.

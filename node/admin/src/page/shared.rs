@@ -1,9 +1,10 @@
 //! What many look at and one makes: again and again while somebody looks, and not at all otherwise.
 
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::contained;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -58,7 +59,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     pub(super) fn look(self: &Arc<Self>) -> Seen<T> {
         let mut seen = self.latest.subscribe();
         seen.mark_changed();
-        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut work = self.work.lock();
         if !std::mem::replace(&mut work.is_under_way, true) {
             let shared = self.clone();
             tokio::spawn(async move { shared.run().await });
@@ -70,12 +71,12 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let mut looked_at = Instant::now();
         loop {
             let begun = Instant::now();
-            let last = self.work.lock().unwrap_or_else(PoisonError::into_inner).last.clone();
+            let last = self.work.lock().last.clone();
             let made = tokio::spawn(contained("a view of the page", (self.make)(last)));
             // Whoever looks misses one that panics, and the log has it.
             if let Ok(made) = made.await {
                 let Some(made) = made.map(Arc::new) else { return };
-                self.work.lock().unwrap_or_else(PoisonError::into_inner).last = Some(made.clone());
+                self.work.lock().last = Some(made.clone());
                 self.latest.send_replace(Some(made));
             }
             sleep(self.interval.max(begun.elapsed() * REST_PER_WORK).min(LINGER)).await;
@@ -89,7 +90,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
 
     /// Ends the work, unless somebody has just begun to look.
     fn ends(&self) -> bool {
-        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut work = self.work.lock();
         work.is_under_way = self.latest.receiver_count() > 0;
         if !work.is_under_way {
             self.latest.send_replace(None);
@@ -129,7 +130,7 @@ mod tests {
         assert_eq!((first.as_deref(), next(&mut two).await.is_some()), (Some(&0), true));
         assert!(next(&mut one).await > first, "it changes");
         drop((one, two));
-        while shared.work.lock().unwrap().is_under_way {
+        while shared.work.lock().is_under_way {
             sleep(tick).await;
         }
         let so_far = made.load(SeqCst);

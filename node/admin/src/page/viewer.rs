@@ -6,10 +6,11 @@ use super::shared::Shared;
 use super::transactions;
 use highwater_broker::node::Node;
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
+use highwater_core::sync::Mutex;
 use highwater_platform::{InnerDial, Keys};
 use highwater_report::client::{Client, Route};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How long one broker may take to answer: one that is paused must not hold up what the others say.
@@ -66,7 +67,7 @@ impl Viewer {
 
     /// The node's own client of its cluster. It connects when it is first used.
     pub(crate) fn client(&self) -> Result<Client, String> {
-        let mut known = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.client.lock();
         if let Some(client) = &*known {
             return Ok(client.clone());
         }

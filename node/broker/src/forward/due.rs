@@ -7,9 +7,9 @@ use super::refusal::Refusal;
 use super::responder::Responder;
 use crate::runtime::timers::Timed;
 use bytes::Bytes;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::{Reader, RequestBody};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long the active controller is waited for with a question. The client's other requests wait behind it.
@@ -53,11 +53,11 @@ impl Due {
 
     /// The right to answer, for the first who wants it.
     pub(super) fn take(&self) -> Option<Responder> {
-        self.responder.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.responder.lock().take()
     }
 
     pub(super) fn look<T>(&self, look: impl FnOnce(&Responder) -> T) -> Option<T> {
-        self.responder.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(look)
+        self.responder.lock().as_ref().map(look)
     }
 
     /// Says that the time is over, if nothing else was said.

@@ -44,13 +44,14 @@ use highwater_core::replica::{
     Aborted, Acks, ActiveProducer, EpochEnd, FetchBounds, FetchFrom, Input, Isolation, ListedOffset,
     ProduceError, Produced, Replica, Reply,
 };
+use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use state::State;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use waiter::Deliveries;
 
 /// Hears what the steps of a node's partitions mean for other brokers. Called without any cell's lock.
@@ -105,7 +106,7 @@ impl Shell {
 
     /// Whether to write a line in the log about what clients ask for in vain, again and again; with how many were not written.
     pub(crate) fn notice_is_due(&self, subject: String) -> Option<u64> {
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notices = self.notices.lock();
         notices.are_due(self.clock.mono(), subject)
     }
 }
@@ -175,7 +176,7 @@ impl Partition {
 
     /// The topic's effective settings.
     pub fn config(&self) -> Arc<TopicConfig> {
-        self.config.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.config.read().clone()
     }
 
     /// Whether the directory of its log has room for the records of producers. Takes no lock.
@@ -306,7 +307,7 @@ impl Partition {
 
     /// Puts other settings in force.
     pub fn configure(&self, config: Arc<TopicConfig>, broker: &BrokerConfig) -> Result<(), CellBroken> {
-        *self.config.write().unwrap_or_else(PoisonError::into_inner) = config.clone();
+        *self.config.write() = config.clone();
         self.step(|state, now| {
             state.storage.log.reconfigure(crate::partition::settings::log_config(&config, self.id));
             let settings = crate::partition::settings::replica_settings(&config, broker);

@@ -11,11 +11,12 @@ use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::{
     CorruptLog, EpochStart, Epochs, Input, LostRange, Producers, Recovery, Replica,
 };
+use highwater_core::sync::RwLock;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, RwLock};
 
 /// Why a partition cannot be opened. It stays offline, its files untouched; the node goes on without it.
 #[derive(Debug)]

@@ -2,7 +2,8 @@
 
 use super::Partition;
 use crate::runtime::background::Bell;
-use std::sync::{Mutex, PoisonError, Weak};
+use highwater_core::sync::Mutex;
+use std::sync::Weak;
 
 /// The partitions that finished a segment since their last checkpoint, and the housekeeper's bell. As in Kafka,
 /// such a partition gets its checkpoint soon: the next start then replays the active segment only.
@@ -25,17 +26,17 @@ impl Rolled {
 
     /// Puts a partition on the list. Its cell sees to it that it is there once.
     pub fn push(&self, partition: Weak<Partition>) {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).push(partition);
+        self.partitions.lock().push(partition);
         self.bell.ring();
     }
 
     /// Takes the list.
     pub(crate) fn take(&self) -> Vec<Weak<Partition>> {
-        std::mem::take(&mut self.partitions.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.partitions.lock())
     }
 
     /// Whether nobody is on the list.
     pub(crate) fn is_empty(&self) -> bool {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.partitions.lock().is_empty()
     }
 }

@@ -19,6 +19,7 @@ pub use alone::alone;
 pub use network::{over, over_with};
 
 use highwater_core::ids::BrokerId;
+use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::transport::{
     Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
     SendError,
@@ -27,7 +28,7 @@ use highwater_net_tcp::peer::PeerCounters;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
 /// Handles every frame of a kind.
@@ -122,7 +123,7 @@ impl Peers {
     /// From now on frames of this kind go to `handler`, as long as it lives.
     pub fn handle(&self, kind: FrameKind, handler: Weak<dyn FrameHandler>) {
         assert_ne!(kind, FrameKind::Link, "the transport's own frames are not for handlers");
-        let mut handlers = self.dispatch.handlers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut handlers = self.dispatch.handlers.write();
         let at = usize::from(kind.code());
         if handlers.frames.len() <= at {
             handlers.frames.resize(at + 1, None);
@@ -132,7 +133,7 @@ impl Peers {
 
     /// From now on `watcher` hears what happens to links, as long as it lives.
     pub fn watch_links(&self, watcher: Weak<dyn LinkWatcher>) {
-        self.dispatch.handlers.write().unwrap_or_else(PoisonError::into_inner).links.push(watcher);
+        self.dispatch.handlers.write().links.push(watcher);
     }
 
     /// Sends a frame, or says why it did not.
@@ -142,7 +143,7 @@ impl Peers {
 
     /// Tells where the configuration says that a peer listens. Said first, as whatever is told later is tried before it.
     pub fn place(&self, peer: BrokerId, address: PeerAddress) {
-        self.placed.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, address.clone());
+        self.placed.lock().insert(peer, address.clone());
         self.transport.set_address(peer, Some(address));
     }
 
@@ -157,7 +158,7 @@ impl Peers {
     pub fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
         let is_gone = address.is_none();
         self.transport.set_address(peer, address);
-        let placed = || self.placed.lock().unwrap_or_else(PoisonError::into_inner).get(&peer).cloned();
+        let placed = || self.placed.lock().get(&peer).cloned();
         if let (true, Some(placed)) = (is_gone, placed()) {
             self.transport.set_address(peer, Some(placed));
         }
@@ -165,7 +166,7 @@ impl Peers {
 
     /// Where a peer that has called says that it listens.
     pub fn caller(&self, peer: BrokerId) -> Option<PeerAddress> {
-        self.dispatch.callers.lock().unwrap_or_else(PoisonError::into_inner).get(&peer).cloned()
+        self.dispatch.callers.lock().get(&peer).cloned()
     }
 
     /// The cluster of a node that answered where a peer should be, if that is another one, and no peer was found since.
@@ -192,7 +193,7 @@ impl Peers {
 impl PeerHandler for Dispatch {
     fn received(&self, from: &PeerIdentity, _class: Class, frame: Frame) {
         let handler = {
-            let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+            let handlers = self.handlers.read();
             handlers.frames.get(usize::from(frame.kind.code())).cloned().flatten()
         };
         match handler.and_then(|handler| handler.upgrade()) {
@@ -215,18 +216,18 @@ impl PeerHandler for Dispatch {
     }
 
     fn called(&self, peer: BrokerId, from: &PeerAddress) {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, from.clone());
+        self.callers.lock().insert(peer, from.clone());
         self.watchers().for_each(|watcher| watcher.called(peer, from));
     }
 }
 
 impl Dispatch {
     fn strangers(&self) -> MutexGuard<'_, BTreeMap<BrokerId, String>> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.strangers.lock()
     }
 
     fn watchers(&self) -> impl Iterator<Item = Arc<dyn LinkWatcher>> + use<> {
-        let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+        let handlers = self.handlers.read();
         let watchers = handlers.links.clone();
         drop(handlers);
         watchers.into_iter().filter_map(|watcher| watcher.upgrade())

@@ -7,11 +7,11 @@ struct Heard(Mutex<Vec<String>>);
 
 impl Heard {
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().expect("no test panics under it"))
+        std::mem::take(&mut *self.0.lock())
     }
 
     fn note(&self, what: String) {
-        self.0.lock().expect("no test panics under it").push(what);
+        self.0.lock().push(what);
     }
 }
 
@@ -88,7 +88,7 @@ impl PeerTransport for Places {
 
     fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
         let at = address.map_or_else(|| "nowhere".to_owned(), |address| address.host);
-        self.0.lock().expect("no test panics under it").push(format!("{peer} {at}"));
+        self.0.lock().push(format!("{peer} {at}"));
     }
 
     fn set_cluster_id(&self, _cluster_id: &str) {}
@@ -109,7 +109,7 @@ async fn whoever_is_gone_is_looked_for_where_the_configuration_says() {
     peers.set_address(BrokerId(3), Some(at("registered")));
     peers.set_address(BrokerId(2), None);
     peers.set_address(BrokerId(3), None);
-    let told = std::mem::take(&mut *places.0.lock().expect("no test panics under it"));
+    let told = std::mem::take(&mut *places.0.lock());
     assert_eq!(
         told,
         ["2 configured", "2 registered", "3 registered", "2 nowhere", "2 configured", "3 nowhere"]

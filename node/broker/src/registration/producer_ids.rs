@@ -2,8 +2,8 @@
 
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ProducerIdBlock;
+use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// When fewer are left, the next block is asked for.
 const LEFT_MIN: i64 = 500;
@@ -27,13 +27,9 @@ impl ProducerIds {
         Self::default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// An id that nobody has; `None` while the next block is on its way.
     pub fn take(&self) -> Option<ProducerId> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let (next, end) = inner.blocks.front_mut()?;
         let id = *next;
         *next += 1;
@@ -45,7 +41,7 @@ impl ProducerIds {
 
     /// Whether a block is to be asked for now. Says so once per block.
     pub fn wants_block(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let left: i64 = inner.blocks.iter().map(|(next, end)| end - next).sum();
         let wants = left < LEFT_MIN && !inner.is_asked;
         inner.is_asked |= wants;
@@ -54,7 +50,7 @@ impl ProducerIds {
 
     /// The block asked for, or none if the controller refused.
     pub fn fill(&self, block: Option<ProducerIdBlock>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_asked = false;
         if let Some(block) = block {
             inner.blocks.push_back((block.first.0, block.first.0 + block.len));

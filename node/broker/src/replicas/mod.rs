@@ -19,9 +19,10 @@ use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateRequest};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{Changes, METADATA_TOPIC, MetadataImage, PartitionState, Replicas, Topic};
+use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The replicas of this broker. See the [module](self).
 #[derive(Debug)]
@@ -315,11 +316,11 @@ impl LocalReplicas {
                 closed.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }));
             if let Err(error) = closed {
                 tracing::error!(topic = %partition.topic(), partition = partition.id().partition.0, %error, "a log was not closed in order");
-                first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                first_error.lock().get_or_insert(error);
             }
         });
         self.data_dir.sync_names()?;
-        first_error.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
+        first_error.into_inner().map_or(Ok(()), Err)
     }
 }
 

@@ -2,11 +2,11 @@
 //!
 //! The batches are copied, not sent from their file: a reply may wait in a queue while its log is cut and written anew.
 
-use super::lock;
 use bytes::Bytes;
+use highwater_core::sync::Mutex;
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Smaller ones cost next to nothing, and larger ones are rare.
 const KEPT_BYTES: RangeInclusive<usize> = 32 << 10..=2 << 20;
@@ -30,7 +30,7 @@ impl Buffers {
         len: usize,
         fill: impl FnOnce(&mut [u8]) -> io::Result<bool>,
     ) -> io::Result<Option<Bytes>> {
-        let kept = if KEPT_BYTES.contains(&len) { lock(&self.0).pop() } else { None };
+        let kept = if KEPT_BYTES.contains(&len) { self.0.lock().pop() } else { None };
         let buffer = kept.filter(|buffer| buffer.len() >= len).unwrap_or_else(|| vec![0; len]);
         let mut lent = Lent { buffer, len, home: self.clone() };
         Ok(fill(&mut lent.buffer[..len])?.then(|| Bytes::from_owner(lent)))
@@ -46,7 +46,7 @@ impl AsRef<[u8]> for Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         if KEPT_BYTES.contains(&self.buffer.len()) {
-            let mut kept = lock(&self.home.0);
+            let mut kept = self.home.0.lock();
             if kept.len() < KEPT_MAX {
                 kept.push(std::mem::take(&mut self.buffer));
             }
@@ -78,7 +78,7 @@ mod tests {
         assert!(third.as_ptr() == place && third == vec![3; 50_000] && second == vec![2; 100_000]);
 
         drop((0..20).map(|_| of(4, 100_000)).collect::<Vec<_>>());
-        assert_eq!(lock(&buffers.0).len(), KEPT_MAX);
+        assert_eq!(buffers.0.lock().len(), KEPT_MAX);
         assert_eq!(buffers.filled(100_000, |_| Ok(false)).unwrap(), None);
     }
 }

@@ -1,7 +1,7 @@
 //! A fetcher's cell: the [`Fetcher`] of one leader, its task, and the delivery of what the leader answers.
 
 use super::throttle;
-use super::{Replication, lock, millis};
+use super::{Replication, millis};
 use crate::runtime::cell::CellLock;
 use crate::view::View;
 use bytes::Bytes;
@@ -13,11 +13,12 @@ use highwater_core::replica::{
     Fetcher, FetcherConfig, FetcherInput, PartitionAnswer, PartitionChange, REPLICATION_VERSION,
     ReplicaFetch, ReplicaFetchReply,
 };
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -72,7 +73,7 @@ impl FetcherCell {
 
     /// Takes note of a change; the task hands it in.
     pub(super) fn tell(&self, change: PartitionChange) {
-        lock(&self.told).push(change);
+        self.told.lock().push(change);
         self.bell.notify_one();
     }
 
@@ -117,7 +118,7 @@ impl FetcherCell {
 
     /// Hands in what was told and what time has brought; the next deadline.
     fn turn(&self, hub: &Replication) -> Option<Instant> {
-        let mut told = std::mem::take(&mut *lock(&self.told));
+        let mut told = std::mem::take(&mut *self.told.lock());
         self.throttle(hub, &mut told);
         if !told.is_empty() {
             self.input(hub, FetcherInput::Changed(told));

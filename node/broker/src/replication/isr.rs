@@ -3,17 +3,18 @@
 //! Proposals gather until the channel takes them, so that a broker's failure makes a few requests and not one for each
 //! partition. Nothing here retries: a leader proposes again until it is answered.
 
+use super::ReplicationCounters;
 use super::report::{News, Reports};
-use super::{ReplicationCounters, lock};
 use crate::partition::IsrProposal;
 use crate::view::View;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition};
 use highwater_core::registration::isr;
+use highwater_core::sync::Mutex;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 /// The way to the active controller.
 pub trait IsrChannel: Send + Sync {
@@ -39,11 +40,11 @@ impl fmt::Debug for Proposals {
 
 impl Proposals {
     pub(super) fn set_channel(&self, channel: Weak<dyn IsrChannel>) {
-        *lock(&self.channel) = Some(channel);
+        *self.channel.lock() = Some(channel);
     }
 
     pub(super) fn channel(&self) -> Option<Arc<dyn IsrChannel>> {
-        lock(&self.channel).as_ref().and_then(Weak::upgrade)
+        self.channel.lock().as_ref().and_then(Weak::upgrade)
     }
 
     /// Sends a proposal on. Without a channel it is made again later.

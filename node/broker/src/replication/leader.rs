@@ -5,7 +5,7 @@
 
 use super::cold::{self, ColdReads};
 use super::throttle;
-use super::{Replication, lock, millis};
+use super::{Replication, millis};
 use crate::partition::{Partition, Waiter, Woken};
 use crate::storage::log::ReadPlan;
 use crate::view::View;
@@ -19,11 +19,12 @@ use highwater_core::replica::{
     PartitionAnswer, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply, SessionConfig,
     SessionRefusal,
 };
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Class, FRAME_PARTS_MAX, Frame, FrameKind};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -83,12 +84,12 @@ impl SessionCell {
 
     /// How many partitions are followed.
     pub(super) fn partitions(&self) -> usize {
-        lock(&self.state).cell.session().partitions()
+        self.state.lock().cell.session().partitions()
     }
 
     /// The throttle is another.
     pub(super) fn unhold(&self) {
-        lock(&self.state).cell.unhold();
+        self.state.lock().cell.unhold();
         self.bell.notify_one();
     }
 
@@ -97,7 +98,7 @@ impl SessionCell {
         loop {
             let Some(hub) = self.hub.upgrade() else { return };
             let next = {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 self.advance(&hub, &mut state);
                 state.cell.session().next_timeout()
             };
@@ -117,7 +118,7 @@ impl SessionCell {
             );
             return;
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match state.cell.begin(hub.clock.mono(), &fetch) {
             Ok(replaced) => {
                 if let Some(sequence) = replaced {
@@ -160,7 +161,7 @@ impl SessionCell {
             throttled_bytes: 0,
             parts: 0,
         };
-        for news in std::mem::take(&mut *lock(&self.woken)) {
+        for news in std::mem::take(&mut *self.woken.lock()) {
             match news {
                 News::Fired(slot, number) => cell.fired(slot, number),
                 News::Read(slot) => cell.loaded(slot, &mut partitions),
@@ -175,8 +176,8 @@ impl SessionCell {
 
     /// The device has answered, on the reader's thread.
     fn has_read(&self, slot: Slot, answer: &PartitionAnswer, read: io::Result<Bytes>) {
-        let waited = lock(&self.state).cold.done(answer, read);
-        let mut woken = lock(&self.woken);
+        let waited = self.state.lock().cold.done(answer, read);
+        let mut woken = self.woken.lock();
         woken.push(News::Read(slot));
         woken.extend(waited.into_iter().map(News::Read));
         drop(woken);
@@ -336,7 +337,7 @@ impl Woken for Waker {
     #[allow(clippy::cast_possible_truncation, reason = "made from a 32-bit slot")]
     fn wake(&self, index: usize) {
         if let Some(session) = self.0.upgrade() {
-            lock(&session.woken).push(News::Fired(Slot(index as u32), self.1));
+            session.woken.lock().push(News::Fired(Slot(index as u32), self.1));
             session.bell.notify_one();
         }
     }

@@ -32,12 +32,13 @@ use highwater_core::config::BrokerConfig;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition};
 use highwater_core::replica::PartitionChange;
+use highwater_core::sync::Mutex;
 use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity};
 use leader::SessionCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use throttle::ReplicationThrottles;
 use tokio::runtime::Handle;
 
@@ -113,8 +114,8 @@ impl Replication {
     pub fn configure(&self, settings: &BrokerConfig) {
         let is_other = self.throttles.configure(settings);
         if is_other {
-            let fetchers: Vec<_> = lock(&self.fetchers).values().cloned().collect();
-            let sessions: Vec<_> = lock(&self.sessions).values().cloned().collect();
+            let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
+            let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
             sessions.iter().for_each(|session| session.unhold());
             fetchers.iter().for_each(|fetcher| fetcher.resume());
         }
@@ -138,7 +139,7 @@ impl Replication {
     /// The fetcher for a leader; none while the node ends.
     fn fetcher(&self, leader: BrokerId) -> Option<Arc<FetcherCell>> {
         let view = self.view()?;
-        let mut fetchers = lock(&self.fetchers);
+        let mut fetchers = self.fetchers.lock();
         if let Some(fetcher) = fetchers.get(&leader) {
             return Some(fetcher.clone());
         }
@@ -153,7 +154,7 @@ impl Replication {
     /// A follower's session; none while the node ends.
     fn session(&self, follower: BrokerId) -> Option<Arc<SessionCell>> {
         let view = self.view()?;
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         if let Some(session) = sessions.get(&follower) {
             return Some(session.clone());
         }
@@ -167,7 +168,7 @@ impl Replication {
 
     fn spawn(&self, task: impl std::future::Future<Output = ()> + Send + 'static) {
         let task = self.runtime.spawn(task);
-        lock(&self.tasks).push(task);
+        self.tasks.lock().push(task);
     }
 
     /// Through whom proposals reach the controller. Those made before are made again in time.
@@ -195,7 +196,7 @@ impl Replication {
 
     /// This broker has a new registration, or was let in again: its leaders are to hear of every replica it holds.
     pub fn registered(&self) {
-        let fetchers: Vec<_> = lock(&self.fetchers).values().cloned().collect();
+        let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
         fetchers.iter().for_each(|fetcher| fetcher.registered());
     }
 
@@ -207,22 +208,22 @@ impl Replication {
 
     /// How many partitions are followed here, and how many are followed by others from here.
     pub fn partitions(&self) -> (usize, usize) {
-        let fetchers: Vec<_> = lock(&self.fetchers).values().cloned().collect();
-        let sessions: Vec<_> = lock(&self.sessions).values().cloned().collect();
+        let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
+        let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
         let followed = fetchers.iter().map(|fetcher| fetcher.partitions()).sum();
         (followed, sessions.iter().map(|session| session.partitions()).sum())
     }
 
     /// Ends all tasks. Nothing is fetched or served any more.
     pub fn stop(&self) {
-        lock(&self.tasks).drain(..).for_each(|task| task.abort());
+        self.tasks.lock().drain(..).for_each(|task| task.abort());
     }
 }
 
 impl ReplicaWatcher for Replication {
     fn follows(&self, partition: TopicPartition, change: FollowChange) {
         if let Some(left) = change.left
-            && let Some(fetcher) = lock(&self.fetchers).get(&left).cloned()
+            && let Some(fetcher) = self.fetchers.lock().get(&left).cloned()
         {
             fetcher.tell(PartitionChange::Unfollow { partition });
         }
@@ -261,7 +262,7 @@ impl FrameHandler for Replication {
                 }
             }
             FrameKind::ReplicaFetchReply => {
-                let fetcher = lock(&self.fetchers).get(&from.id).cloned();
+                let fetcher = self.fetchers.lock().get(&from.id).cloned();
                 if let Some(fetcher) = fetcher {
                     fetcher.received(&frame);
                 }
@@ -273,7 +274,7 @@ impl FrameHandler for Replication {
 
 impl LinkWatcher for Replication {
     fn link(&self, peer: BrokerId, link: LinkEvent) {
-        let fetcher = lock(&self.fetchers).get(&peer).cloned();
+        let fetcher = self.fetchers.lock().get(&peer).cloned();
         if let Some(fetcher) = fetcher {
             fetcher.link(link);
         }
@@ -283,9 +284,4 @@ impl LinkWatcher for Replication {
 /// The setting of so many milliseconds.
 fn millis(ms: i32) -> std::time::Duration {
     std::time::Duration::from_millis(u64::try_from(ms).unwrap_or(0))
-}
-
-/// A panic elsewhere while the lock was held leaves these maps whole.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,12 +3,11 @@
 //! A broker that goes or comes concerns every partition that it has a replica of. What is noted within a moment is one
 //! line for each broker and reason, with the number of partitions and the names of the first few.
 
-use super::lock;
 use crate::requests::listing::Listing;
 use crate::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -37,7 +36,7 @@ pub(super) struct Reports {
 
 impl Reports {
     pub(super) fn note(&self, news: News, topic: &str, partition: PartitionIndex) {
-        lock(&self.gathered).entry(news).or_default().add(topic, partition);
+        self.gathered.lock().entry(news).or_default().add(topic, partition);
         self.bell.notify_one();
     }
 
@@ -46,7 +45,7 @@ impl Reports {
         loop {
             self.bell.notified().await;
             clock.sleep(GATHERING).await;
-            for (news, partitions) in std::mem::take(&mut *lock(&self.gathered)) {
+            for (news, partitions) in std::mem::take(&mut *self.gathered.lock()) {
                 tell(&news, &partitions);
             }
         }

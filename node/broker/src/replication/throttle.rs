@@ -7,11 +7,9 @@ use crate::view::View;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::quota::ReplicationQuota;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-use super::lock;
 
 /// Both sides of a broker.
 #[derive(Debug)]
@@ -67,7 +65,7 @@ impl ReplicationThrottles {
 
 impl Throttle {
     fn configure(&self, settings: &BrokerConfig, rate: Option<i64>) -> bool {
-        let is_other = lock(&self.quota).configure(settings.replication_quota_window, rate);
+        let is_other = self.quota.lock().configure(settings.replication_quota_window, rate);
         self.is_limited.store(rate.is_some(), Ordering::Relaxed);
         if is_other {
             match rate {
@@ -88,12 +86,12 @@ impl Throttle {
     /// Counts what a throttled replica copied.
     pub(super) fn record(&self, now: Instant, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        lock(&self.quota).record(now, bytes as u64);
+        self.quota.lock().record(now, bytes as u64);
     }
 
     /// Whether throttled replicas may copy now, `planned` bytes being under way; if not, from when on.
     pub(super) fn admit(&self, now: Instant, planned: usize) -> Result<(), Instant> {
-        lock(&self.quota).admit(now, planned as u64).inspect_err(|_| {
+        self.quota.lock().admit(now, planned as u64).inspect_err(|_| {
             self.holds.fetch_add(1, Ordering::Relaxed);
         })
     }

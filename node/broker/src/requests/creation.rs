@@ -15,6 +15,7 @@ use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
 use highwater_core::coordinator::registry::CoordinatorTopic;
 use highwater_core::security::NODE;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{
@@ -24,7 +25,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Request, decode_response};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long clients wait for topics that the controller creates: as long as they pause before they ask again.
@@ -60,10 +61,6 @@ impl Creations {
         Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes note of who asks for these topics. Answers which of them nobody creates yet, and until when to wait.
     fn begin(
         &self,
@@ -72,7 +69,7 @@ impl Creations {
         names: Vec<String>,
         waiting: &Waiting,
     ) -> (Vec<String>, Instant) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.under_way.is_empty() {
             state.silent_since = now;
         }
@@ -96,7 +93,7 @@ impl Creations {
 
     /// These topics are there, or cannot be created.
     fn end(&self, names: &[String]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.silent_since = self.shell.clock.mono();
         let over: Vec<Waiting> =
             names.iter().filter_map(|name| state.under_way.remove(name)).flatten().collect();

@@ -7,10 +7,11 @@ use crate::partition::Partition;
 use highwater_core::cell::{FetchHome, FetchSessionCell, SessionLock};
 use highwater_core::fetch::{FetchPartition, SessionRequest, Sessions, SessionsLimits, TopicKey};
 use highwater_core::ids::{PartitionIndex, Token};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// A fetch that waits.
 pub(crate) trait WaitingFetch: Send + Sync {
@@ -43,7 +44,7 @@ impl SessionLock for Session {
     }
 
     fn with<T>(&self, step: impl FnOnce(&mut FetchSessionCell<Self>) -> T) -> T {
-        step(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        step(&mut self.0.lock())
     }
 }
 
@@ -64,13 +65,9 @@ impl FetchHub {
         Arc::new(Self { sessions: Mutex::new(Sessions::new(limits, seed)) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Sessions<Session>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// How many sessions there are, and how many partitions they have together.
     pub fn counts(&self) -> (usize, usize) {
-        let sessions = self.lock();
+        let sessions = self.sessions.lock();
         (sessions.len(), sessions.partitions())
     }
 
@@ -83,7 +80,8 @@ impl FetchHub {
         forgotten: &[(TopicKey, PartitionIndex)],
     ) -> Result<FetchHome<Session>, ErrorCode> {
         let mut released = Vec::new();
-        let home = FetchHome::begin(|| self.lock(), now, request, partitions, forgotten, &mut released);
+        let home =
+            FetchHome::begin(|| self.sessions.lock(), now, request, partitions, forgotten, &mut released);
         unwatch(released);
         home
     }

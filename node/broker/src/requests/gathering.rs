@@ -1,9 +1,10 @@
 //! One answer put together from parts that come one by one, from any thread, maybe before all were asked for.
 
 use crate::runtime::timers::{Timed, Timers};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// An answer that parts are added to.
 pub(crate) trait Answer: Send + 'static {
@@ -32,7 +33,7 @@ struct Inner<A: Answer> {
 
 impl<A: Answer> fmt::Debug for Gathering<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gathering").field("waiting", &self.lock().waiting).finish()
+        f.debug_struct("Gathering").field("waiting", &self.inner.lock().waiting).finish()
     }
 }
 
@@ -42,13 +43,9 @@ impl<A: Answer> Gathering<A> {
         Arc::new(Self { inner: Mutex::new(Inner { waiting: 0, early: Vec::new(), open: None }) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner<A>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// One more [`Gathering::complete`] will come.
     pub(crate) fn expect_one(&self) {
-        self.lock().waiting += 1;
+        self.inner.lock().waiting += 1;
     }
 
     /// Everybody has been asked: the answer leaves as soon as nothing is missing.
@@ -67,7 +64,7 @@ impl<A: Answer> Gathering<A> {
 
     /// Whether the answer waits for somebody.
     fn open(&self, mut answer: A) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for part in std::mem::take(&mut inner.early) {
             answer.add(part);
         }
@@ -82,7 +79,7 @@ impl<A: Answer> Gathering<A> {
 
     /// One of the parts expected. One that comes after the answer has left is dropped.
     pub(crate) fn complete(&self, part: A::Part) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.waiting -= 1;
         match &mut inner.open {
             Some(answer) => answer.add(part),
@@ -100,7 +97,7 @@ impl<A: Answer> Gathering<A> {
 impl<A: Answer> Timed for Gathering<A> {
     /// The request's own time-out: the answer leaves without the parts that are missing.
     fn due(&self, _at: Instant) {
-        let open = self.lock().open.take();
+        let open = self.inner.lock().open.take();
         if let Some(answer) = open {
             answer.finish();
         }
@@ -140,7 +137,7 @@ pub(crate) fn collect<T: Send + 'static>(
     then: impl FnOnce(Vec<T>) + Send + 'static,
 ) -> Arc<Gathering<Collected<T>>> {
     let gathering = Gathering::new();
-    gathering.lock().waiting = missing;
+    gathering.inner.lock().waiting = missing;
     gathering.start(Collected { parts, then: Box::new(then) });
     gathering
 }
@@ -154,13 +151,13 @@ mod tests {
     fn teller(told: &Told) -> impl FnOnce(Vec<i32>) + Send + 'static + use<> {
         let told = told.clone();
         move |parts| {
-            let before = told.lock().unwrap().replace(parts);
+            let before = told.lock().replace(parts);
             assert_eq!(before, None, "an answer leaves once");
         }
     }
 
     fn said(told: &Told) -> Option<Vec<i32>> {
-        told.lock().unwrap().clone()
+        told.lock().clone()
     }
 
     #[test]

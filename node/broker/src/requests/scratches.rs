@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use highwater_core::batch::{BatchError, Rules, Scratch, ValidBatch, validate_borrowing};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use highwater_core::sync::Mutex;
 
 /// Those that nobody uses now.
 #[derive(Debug, Default)]
@@ -15,14 +15,11 @@ impl Scratches {
     /// Checks a produced batch. No lock is held meanwhile, and a plain batch takes none.
     pub(crate) fn validate(&self, bytes: Bytes, rules: &Rules) -> Result<ValidBatch, BatchError> {
         let mut lent = None;
-        let checked = validate_borrowing(|| lent.insert(self.lock().pop().unwrap_or_default()), bytes, rules);
+        let checked =
+            validate_borrowing(|| lent.insert(self.0.lock().pop().unwrap_or_default()), bytes, rules);
         if let Some(scratch) = lent {
-            self.lock().push(scratch);
+            self.0.lock().push(scratch);
         }
         checked
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Scratch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,10 +6,11 @@ use crate::runtime::clock::Clock;
 use highwater_core::config::BrokerConfig;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quota::{Client, QuotaKind, QuotaTable, Quotas};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// All quotas of a node.
@@ -36,11 +37,7 @@ impl Throttles {
         let table = QuotaTable::new(image.quotas());
         self.are_any.store(!table.is_empty(), Ordering::Relaxed);
         self.are_requests_timed.store(table.has(QuotaKind::Request), Ordering::Relaxed);
-        self.lock().set_table(Arc::new(table));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Quotas> {
-        self.quotas.lock().unwrap_or_else(PoisonError::into_inner)
+        self.quotas.lock().set_table(Arc::new(table));
     }
 
     /// The time of this node.
@@ -60,14 +57,14 @@ impl Throttles {
         // Rates are of bytes a second: 2^53 of them are counted exactly.
         #[allow(clippy::cast_precision_loss, reason = "see above")]
         let amount = bytes as f64;
-        self.lock().record(self.now(), kind, client, amount)
+        self.quotas.lock().record(self.now(), kind, client, amount)
     }
 
     /// As if the bytes had not been: the answer went out without them.
     pub fn take_back(&self, kind: QuotaKind, client: Client<'_>, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in bytes")]
         let amount = bytes as f64;
-        self.lock().unrecord(self.now(), kind, client, amount);
+        self.quotas.lock().unrecord(self.now(), kind, client, amount);
     }
 
     /// Counts a new connection of an address; one that comes too soon is to be closed after the time in the error.
@@ -75,7 +72,7 @@ impl Throttles {
         if !self.are_any() {
             return Ok(());
         }
-        self.lock().admit_connection(self.now(), address)
+        self.quotas.lock().admit_connection(self.now(), address)
     }
 
     /// Whether anybody has a limit of handler time (`request_percentage`): only then requests are timed.
@@ -85,7 +82,7 @@ impl Throttles {
 
     /// Counts the time a request took of its handler.
     pub fn request(&self, client: Client<'_>, took: Duration) -> Duration {
-        self.lock().record_request(self.now(), client, took)
+        self.quotas.lock().record_request(self.now(), client, took)
     }
 
     /// Whether a client may make so many partitions come and go now (KIP-599); if not, when.
@@ -93,6 +90,6 @@ impl Throttles {
         if !self.are_any() {
             return Ok(());
         }
-        self.lock().admit_mutations(self.now(), client, partitions)
+        self.quotas.lock().admit_mutations(self.now(), client, partitions)
     }
 }

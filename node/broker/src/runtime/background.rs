@@ -4,8 +4,9 @@
 //! on a thread or a task makes no difference to it, so the same workers run in both.
 
 use super::clock::Clock;
+use highwater_core::sync::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -45,8 +46,7 @@ impl Bell {
 
     /// Wakes the worker, now or when it next rests.
     pub fn ring(&self) {
-        let had_rung =
-            std::mem::replace(&mut *self.0.has_rung.lock().unwrap_or_else(PoisonError::into_inner), true);
+        let had_rung = std::mem::replace(&mut *self.0.has_rung.lock(), true);
         if !had_rung {
             self.0.thread.notify_one();
         }
@@ -58,13 +58,11 @@ impl Bell {
     }
 
     fn rest_thread(&self, at_most: Option<Duration>) {
-        let mut has_rung = self.0.has_rung.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_rung = self.0.has_rung.lock();
         if !*has_rung {
             has_rung = match at_most {
-                Some(rest) => {
-                    self.0.thread.wait_timeout(has_rung, rest).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.0.thread.wait(has_rung).unwrap_or_else(PoisonError::into_inner),
+                Some(rest) => self.0.thread.wait_timeout(has_rung, rest),
+                None => self.0.thread.wait(has_rung),
             };
         }
         *has_rung = false;

@@ -4,9 +4,10 @@
 //! a [`FastForward`].
 
 use super::background::{Bell, WeakBell};
+use highwater_core::sync::Mutex;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 
@@ -36,15 +37,15 @@ impl FastForward {
 
     /// Skips time. Deadlines within it fire, and background work that is due begins. Does not wait for either.
     pub fn advance(&self, by: Duration) {
-        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut skipped = self.skipped.lock();
         *skipped = skipped.saturating_add(by);
         drop(skipped);
         self.skips.notify_waiters();
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner).retain(WeakBell::ring);
+        self.workers.lock().retain(WeakBell::ring);
     }
 
     fn skipped(&self) -> Duration {
-        *self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.skipped.lock()
     }
 }
 
@@ -139,7 +140,7 @@ impl Clock {
     /// Rings the bell after each skip: a resting thread does not see one by itself.
     pub(super) fn wakes(&self, bell: &Bell) {
         if let Some((forward, _)) = &self.forward {
-            forward.workers.lock().unwrap_or_else(PoisonError::into_inner).push(bell.downgrade());
+            forward.workers.lock().push(bell.downgrade());
         }
     }
 }

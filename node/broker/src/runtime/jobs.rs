@@ -1,9 +1,9 @@
 //! Jobs that may block on a device and that nobody waits for under a lock: loads, checkpoints, removals.
 
 use crate::runtime::background::{Bell, Worker};
+use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -34,28 +34,24 @@ impl Jobs {
 
     /// Adds a job behind those that wait.
     pub fn submit(&self, job: impl FnOnce() + Send + 'static) {
-        self.lock().push_back(Box::new(job));
+        self.waiting.lock().push_back(Box::new(job));
         self.bell.ring();
     }
 
     /// How many jobs wait.
     pub fn len(&self) -> usize {
-        self.lock().len()
+        self.waiting.lock().len()
     }
 
     /// Whether none waits.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Job>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Worker for Jobs {
     fn turn(&self) -> Option<Duration> {
-        while let Some(job) = { self.lock().pop_front() } {
+        while let Some(job) = { self.waiting.lock().pop_front() } {
             job();
         }
         None

@@ -5,11 +5,12 @@
 //! longer cares ignores the call.
 
 use crate::runtime::clock::Clock;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 use tokio::sync::Notify;
 
 /// How many due entries one turn carries out before it lets other tasks run.
@@ -80,7 +81,7 @@ impl Timers {
 
     /// Calls `owner.due(at)` when `at` has passed, if the owner is still there.
     pub fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
-        let mut heap = self.lock();
+        let mut heap = self.heap.lock();
         let first = heap.entries.peek().map(|Reverse(e)| e.at);
         heap.sequence += 1;
         let sequence = heap.sequence;
@@ -93,7 +94,7 @@ impl Timers {
 
     /// How many entries wait, those of vanished owners included.
     pub fn armed(&self) -> usize {
-        self.lock().entries.len()
+        self.heap.lock().entries.len()
     }
 
     /// Fires deadlines until the task is dropped.
@@ -112,7 +113,7 @@ impl Timers {
     /// The first deadline whose owner is still there. Most fetches are over long before their deadline, and none of those
     /// is worth waking for: at a hundred fetches a second it would be a hundred times a second.
     fn next(&self) -> Option<Instant> {
-        let mut heap = self.lock();
+        let mut heap = self.heap.lock();
         while let Some(first) = heap.entries.peek_mut() {
             if first.0.owner.strong_count() > 0 {
                 return Some(first.0.at);
@@ -126,7 +127,7 @@ impl Timers {
     fn fire(&self) {
         for _ in 0..DUE_PER_TURN_MAX {
             let now = self.clock.mono();
-            let mut heap = self.lock();
+            let mut heap = self.heap.lock();
             if heap.entries.peek().is_none_or(|Reverse(e)| e.at > now) {
                 return;
             }
@@ -136,10 +137,6 @@ impl Timers {
                 owner.due(entry.at);
             }
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Heap> {
-        self.heap.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

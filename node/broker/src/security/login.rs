@@ -1,6 +1,6 @@
 //! SaslHandshake (17) and SaslAuthenticate (36) on a listener with SASL, and which other requests may pass (KIP-43, KIP-152, KIP-368).
 
-use super::{Gate, UNINFORMED, lock};
+use super::{Gate, UNINFORMED};
 use bytes::Bytes;
 use highwater_client::random_text;
 use highwater_core::security::quoted;
@@ -138,7 +138,7 @@ impl Session {
     ) -> (Reply, Duration) {
         let (gate, listener, mechanism) = (self.gate.clone(), self.conn.listener.clone(), exchange.mechanism);
         let (image, now, bearers) =
-            (gate.view.image(), gate.view.clock().now(), lock(&gate.bearers).get(&*listener).cloned());
+            (gate.view.image(), gate.view.clock().now(), gate.bearers.lock().get(&*listener).cloned());
         let settings = gate.settings(&image, &listener).with(mechanism);
         let realm = Realm {
             settings,
@@ -169,7 +169,7 @@ impl Session {
             Err(failure) => Err(failure),
         };
         let delays =
-            lock(&gate.attempts).delays(now.mono, self.conn.peer.ip(), &exchange.user, verdict.is_err());
+            gate.attempts.lock().delays(now.mono, self.conn.peer.ip(), &exchange.user, verdict.is_err());
         let delay = Duration::from_millis(
             settings.number("connection.failed.authentication.delay.ms").unsigned_abs(),
         ) * delays;

@@ -14,10 +14,11 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::notices::Notices;
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::{Authorizer, ListenerSettings};
+use highwater_core::sync::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Why a connection is closed while [`Gate::is_informed`] is false. Clients connect again; a refusal would end them.
 pub(crate) const UNINFORMED: &str =
@@ -50,7 +51,7 @@ impl Gate {
 
     /// Lets clients of a listener log in by OAUTHBEARER.
     pub fn check_bearers(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
-        lock(&self.bearers).insert(listener.to_owned(), validator);
+        self.bearers.lock().insert(listener.to_owned(), validator);
     }
 
     pub(crate) const fn has_acls(&self) -> bool {
@@ -81,8 +82,4 @@ impl Gate {
     ) -> ListenerSettings<'a> {
         ListenerSettings::new(image.layers(self.view.id(), self.view.fixed()), listener)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,13 +1,14 @@
 //! What the client of one connection may do.
 
-use super::{Gate, lock};
+use super::Gate;
 use highwater_core::planted;
 use highwater_core::security::{Acls, Authorizer, Operation, Resource, ResourceType, Subject};
+use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 /// The memory that the decisions of a connection may take, and what one takes beside its name.
 const CACHE_BYTES_MAX: usize = 128 << 10;
@@ -47,7 +48,7 @@ impl Rights {
     /// Decides by the present rules.
     pub(crate) fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let image = self.gate.view.image();
-        let (acls, mut cache) = (&image.security().acls, lock(&self.cache));
+        let (acls, mut cache) = (&image.security().acls, self.cache.lock());
         let is_current = planted!(DecisionOfPresentRules, true, cache.acls.as_ptr() == Arc::as_ptr(acls));
         if !is_current || cache.bytes > CACHE_BYTES_MAX {
             *cache = Cache { acls: Arc::downgrade(acls), ..Cache::default() };
@@ -76,7 +77,7 @@ impl Rights {
             self.host,
             operation.word()
         );
-        let Some(suppressed) = lock(refusals).are_due(view.clock().mono(), what.clone()) else { return };
+        let Some(suppressed) = refusals.lock().are_due(view.clock().mono(), what.clone()) else { return };
         let image = view.image();
         let why = self.authorizer.decide(&image.security().acls, self.subject(), operation, resource);
         tracing::warn!(request = request.name(), suppressed, "access denied: {what}; {why}");

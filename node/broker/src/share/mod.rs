@@ -23,11 +23,12 @@ use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
+use highwater_core::sync::Mutex;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::Uuid;
 use highwater_protocol::topics::TopicRef;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// What this broker does for share groups.
@@ -56,7 +57,7 @@ impl Inner {
 
 impl std::fmt::Debug for Shares {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shares").field("inner", &self.lock()).finish_non_exhaustive()
+        f.debug_struct("Shares").field("inner", &self.inner.lock()).finish_non_exhaustive()
     }
 }
 
@@ -80,10 +81,6 @@ impl Shares {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The way to the groups' states.
     pub const fn states(&self) -> &Arc<ShareStates> {
         &self.states
@@ -91,13 +88,13 @@ impl Shares {
 
     /// How many share sessions there are, and how many partitions are shared here, each counted for each of its groups.
     pub fn counts(&self) -> (usize, usize) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         (inner.sessions.len(), inner.cells.len())
     }
 
     /// What each group does with the partitions that this broker leads.
     pub fn figures(&self) -> BTreeMap<String, highwater_core::share::ShareFigures> {
-        let cells: Vec<_> = self.lock().cells.values().cloned().collect();
+        let cells: Vec<_> = self.inner.lock().cells.values().cloned().collect();
         let mut figures = BTreeMap::<String, highwater_core::share::ShareFigures>::new();
         for cell in cells {
             if let Some(of_cell) = cell.figures() {
@@ -117,23 +114,23 @@ impl Shares {
         forgotten: &[TopicPartition],
         sessions_max: usize,
     ) -> Result<ShareTurn, ErrorCode> {
-        self.lock().sessions.fetch((key, connection), epoch, named, forgotten, sessions_max)
+        self.inner.lock().sessions.fetch((key, connection), epoch, named, forgotten, sessions_max)
     }
 
     /// Takes the next step of a session with a ShareAcknowledge.
     pub(crate) fn acknowledge(&self, key: &ShareSessionKey, epoch: i32) -> Result<ShareTurn, ErrorCode> {
-        self.lock().sessions.acknowledge(key, epoch)
+        self.inner.lock().sessions.acknowledge(key, epoch)
     }
 
     /// A member has said goodbye.
     pub(crate) fn end_session(&self, key: &ShareSessionKey) {
-        let ended = self.lock().sessions.end(key);
+        let ended = self.inner.lock().sessions.end(key);
         self.release(ended);
     }
 
     /// The connection of a session is gone.
     pub(crate) fn disconnected(&self, key: &ShareSessionKey, connection: u64) {
-        let ended = self.lock().sessions.disconnected(key, connection);
+        let ended = self.inner.lock().sessions.disconnected(key, connection);
         self.release(ended);
     }
 
@@ -143,7 +140,7 @@ impl Shares {
         for partition in touched {
             let key = ShareKey { group_id: group_id.clone(), partition };
             let (cell, is_read) = {
-                let inner = self.lock();
+                let inner = self.inner.lock();
                 (inner.cells.get(&key).cloned(), inner.sessions.is_read(&group_id, partition))
             };
             if let Some(cell) = cell {
@@ -170,7 +167,7 @@ impl Shares {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let key = ShareKey { group_id: group_id.to_owned(), partition };
-        let known = self.lock().cells.get(&key).cloned();
+        let known = self.inner.lock().cells.get(&key).cloned();
         if let Some(cell) = known.filter(|cell| cell.is_of(state.leader_epoch)) {
             cell.enter();
             return Ok(cell);
@@ -178,7 +175,7 @@ impl Shares {
         let led = self.view.registry().find(topic, partition.partition.0)?;
         let config = Arc::new(self.view.share_group_config(group_id));
         let cell = ShareCell::new(key.clone(), state.leader_epoch, led, self, config);
-        let before = self.lock().cells.insert(key, cell.clone());
+        let before = self.inner.lock().cells.insert(key, cell.clone());
         if let Some(before) = before {
             before.end(ErrorCode::NotLeaderOrFollower);
         }
@@ -191,7 +188,7 @@ impl Shares {
     pub(crate) fn lock_duration(&self, group_id: &str) -> Duration {
         let first = ShareKey { group_id: group_id.to_owned(), partition: TopicPartition::default() };
         let known = {
-            let inner = self.lock();
+            let inner = self.inner.lock();
             let cell = inner.cells.range(first..).next().filter(|(key, _)| key.group_id == group_id);
             cell.map(|(_, cell)| cell.clone())
         };
@@ -203,12 +200,12 @@ impl Shares {
 
     /// A partition as a group sees it, if the group has read it here.
     pub(crate) fn known_cell(&self, group_id: &str, partition: TopicPartition) -> Option<Arc<ShareCell>> {
-        self.lock().cells.get(&ShareKey { group_id: group_id.to_owned(), partition }).cloned()
+        self.inner.lock().cells.get(&ShareKey { group_id: group_id.to_owned(), partition }).cloned()
     }
 
     /// A cell has ended.
     fn forget(&self, cell: &ShareCell) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.knows(cell) {
             inner.cells.remove(cell.key());
         }
@@ -217,7 +214,7 @@ impl Shares {
     /// A cell in which nobody reads has nothing left to do.
     fn forget_idle(&self, cell: &ShareCell) {
         let forgotten = {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             let ShareKey { group_id, partition } = cell.key();
             let is_left =
                 inner.knows(cell) && !inner.sessions.is_read(group_id, *partition) && cell.is_idle();
@@ -232,7 +229,7 @@ impl Shares {
     pub(crate) fn configure(&self, groups: &BTreeSet<String>) {
         for group_id in groups {
             let cells: Vec<_> = {
-                let inner = self.lock();
+                let inner = self.inner.lock();
                 let of_group = inner.cells.iter().filter(|(key, _)| key.group_id == *group_id);
                 of_group.map(|(_, cell)| cell.clone()).collect()
             };
@@ -245,7 +242,7 @@ impl Shares {
 
     /// An operator has moved or deleted what a group has read: who reads on begins with what is kept now.
     pub(crate) fn begin_anew(&self, key: &ShareKey) {
-        let cell = self.lock().cells.get(key).cloned();
+        let cell = self.inner.lock().cells.get(key).cloned();
         if let Some(cell) = cell {
             cell.end(ErrorCode::NotLeaderOrFollower);
         }

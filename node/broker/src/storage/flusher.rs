@@ -10,9 +10,10 @@
 use crate::runtime::background::{Bell, Worker};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
 use crate::storage::log::{FlushJob, FlushNote, RecoveryPoints, StartNote};
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the disk is asked while it owes something.
@@ -106,7 +107,7 @@ impl Flusher {
 
     /// Puts a cell on the list. The cell itself sees to it that it is there once.
     pub fn request(&self, cell: Arc<dyn Flush>) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         let was_empty = waiting.0.is_empty();
         waiting.0.push(cell);
         drop(waiting);
@@ -117,13 +118,13 @@ impl Flusher {
 
     /// Has a cell's log start noted, which is told once it is.
     pub fn keep_start(&self, cell: Arc<dyn Flush>) {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner).0.push(cell);
+        self.starts.lock().0.push(cell);
         self.bell.ring();
     }
 
     /// Writes the recovery points if a log start is to be kept. Whether another turn is to try again.
     fn keep_starts(&self) -> bool {
-        let cells = std::mem::take(&mut self.starts.lock().unwrap_or_else(PoisonError::into_inner).0);
+        let cells = std::mem::take(&mut self.starts.lock().0);
         let noted: Vec<_> =
             cells.into_iter().filter_map(|cell| cell.start_note().map(|note| (cell, note))).collect();
         if noted.is_empty() {
@@ -131,7 +132,7 @@ impl Flusher {
         }
         if let Err(error) = self.points.write() {
             tracing::error!(%error, "log starts were not noted; it is tried again");
-            let mut starts = self.starts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut starts = self.starts.lock();
             starts.0.extend(noted.into_iter().map(|(cell, _)| cell));
             return true;
         }
@@ -152,7 +153,7 @@ impl Flusher {
     }
 
     fn owed(&self) -> MutexGuard<'_, Owed> {
-        self.owed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.owed.lock()
     }
 
     /// Brings what the disk owed and now tells. Whether finished segments were synced.
@@ -204,7 +205,7 @@ impl Worker for Flusher {
     fn turn(&self) -> Option<Duration> {
         let mut seals = self.settle();
         loop {
-            let cells = std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner).0);
+            let cells = std::mem::take(&mut self.waiting.lock().0);
             if cells.is_empty() {
                 break;
             }

@@ -2,10 +2,10 @@
 
 use highwater_core::ids::TopicPartition;
 use highwater_core::replica::LostRange;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Running totals, and the records that are lost.
 #[derive(Debug, Default)]
@@ -20,22 +20,18 @@ pub struct Integrity {
 }
 
 impl Integrity {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Vec<LostRange>>> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// These offsets of a partition cannot be read here; none if all can.
     pub fn lost_are(&self, partition: TopicPartition, ranges: &[LostRange]) {
         if ranges.is_empty() {
-            self.lock().remove(&partition);
+            self.lost.lock().remove(&partition);
         } else {
-            self.lock().insert(partition, ranges.to_vec());
+            self.lost.lock().insert(partition, ranges.to_vec());
         }
     }
 
     /// The partitions of which records are lost, with their offsets.
     pub fn lost(&self) -> Vec<(TopicPartition, Vec<LostRange>)> {
-        self.lock().iter().map(|(partition, ranges)| (*partition, ranges.clone())).collect()
+        self.lost.lock().iter().map(|(partition, ranges)| (*partition, ranges.clone())).collect()
     }
 
     /// A pass over all finished segments has ended.

@@ -9,10 +9,11 @@ use crate::storage::log::{DataDir, DeletedLog};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::cleaning::Cleaner;
 use crate::view::View;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The longest time between two writes of recovery points and checkpoints: a simulated run is over in less than
@@ -75,7 +76,7 @@ impl Housekeeper {
 
 impl Worker for Housekeeper {
     fn turn(&self) -> Option<Duration> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         Some(state.turn(&self.house))
     }
 }

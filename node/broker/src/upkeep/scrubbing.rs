@@ -10,10 +10,11 @@ use crate::storage::integrity::Integrity;
 use crate::storage::log::{LogError, Scrub};
 use crate::view::View;
 use highwater_core::ids::Offset;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// After a start others have work for the disk.
@@ -64,7 +65,7 @@ impl Worker for Scrubber {
         if pace == 0 {
             return Some(REST_MAX);
         }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now = self.shell.clock.mono();
         if !state.is_busy() {
             let next = *state.next_pass.get_or_insert(now + FIRST_PASS_AFTER);

@@ -4,10 +4,10 @@ use super::super::dev::{Layout, NodeProcess, is_serving, metadata};
 use super::super::serve::EphemeralDir;
 use super::traffic::TOPIC;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_core::sync::Mutex;
 use highwater_report::CliError;
 use std::net::TcpListener;
 use std::process::Child;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -67,11 +67,11 @@ impl Nodes {
 
     /// Starts a node, unless it runs.
     pub(super) fn run(&self, id: u16) -> Result<(), CliError> {
-        if self.dir.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        if self.dir.lock().is_none() {
             return Err(CliError::new("the demo ends"));
         }
         let node = NodeProcess::of(&self.layout, id);
-        let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut children = self.children.lock();
         // The dead are buried on the way.
         children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         if node.running().is_none() {
@@ -108,13 +108,13 @@ impl Nodes {
 
     /// Leaves nothing. Whoever still looks at the page must not keep the nodes alive.
     pub(super) fn end(&self) {
-        let Some(dir) = self.dir.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+        let Some(dir) = self.dir.lock().take() else { return };
         for id in self.layout.ids() {
             if let Err(error) = self.kill(id) {
                 highwater_cli_common::output::note(error);
             }
         }
-        for child in self.children.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        for child in self.children.lock().iter_mut() {
             // It was killed just now, or had ended.
             let _ = child.wait();
         }

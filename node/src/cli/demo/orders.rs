@@ -7,6 +7,7 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_cli_common::output::note;
 use highwater_client::{Producer, ProducerOptions};
 use highwater_core::client::producer::NewRecord;
+use highwater_core::sync::Mutex;
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
 use highwater_report::groups::describe::describe;
@@ -18,7 +19,7 @@ use highwater_report::offsets::{self, Place};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const TOPIC: &str = "orders";
@@ -94,7 +95,7 @@ impl Orders {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let kitchen = command.spawn().map_err(failed)?;
-        *orders.kitchen.lock().unwrap_or_else(PoisonError::into_inner) = Some(kitchen);
+        *orders.kitchen.lock() = Some(kitchen);
         let orders = Arc::new(orders);
         tokio::spawn(take_orders(producer));
         let watched = Arc::downgrade(&orders);
@@ -102,7 +103,7 @@ impl Orders {
             while let Some(orders) = watched.upgrade() {
                 // Unknown for as long as a coordinator is missing.
                 if let Ok(look) = orders.count().await {
-                    *orders.look.lock().unwrap_or_else(PoisonError::into_inner) = look;
+                    *orders.look.lock() = look;
                 }
                 drop(orders);
                 tokio::time::sleep(LOOK_INTERVAL).await;
@@ -130,7 +131,7 @@ impl Orders {
     }
 
     pub(super) fn look(&self) -> Look {
-        self.look.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.look.lock().clone()
     }
 
     /// Mends the kitchen, and sends the dead letters back to it.
@@ -142,7 +143,7 @@ impl Orders {
 
     /// Closes the kitchen.
     pub(super) fn end(&self) {
-        let kitchen = self.kitchen.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kitchen = self.kitchen.lock().take();
         if let Some(mut kitchen) = kitchen {
             drop(kitchen.stdin.take());
             // It has ended by itself, or ends now.

@@ -11,11 +11,12 @@ use highwater_client::{
     ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Producer, ProducerOptions, Reset,
 };
 use highwater_core::client::producer::NewRecord;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_report::client::{Client, Route};
 use highwater_report::{CliError, datetime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -114,7 +115,7 @@ impl Traffic {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     async fn connect(&self) -> Result<Client, CliError> {

@@ -12,10 +12,11 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use highwater_admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
+use highwater_core::sync::Mutex;
 use highwater_report::CliError;
 use serde::Serialize;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -41,7 +42,7 @@ pub(super) struct Demo {
 async fn watch_leaders(demo: Weak<Demo>) {
     while let Some(demo) = demo.upgrade() {
         let leaders = timeout(LEADERS_MAX, demo.nodes.leaders()).await.ok().flatten();
-        *demo.leaders.lock().unwrap_or_else(PoisonError::into_inner) = leaders.unwrap_or_default();
+        *demo.leaders.lock() = leaders.unwrap_or_default();
         drop(demo);
         sleep(LEADERS_INTERVAL).await;
     }
@@ -150,7 +151,7 @@ impl View for Riding {
             riders: riders.into_iter().map(|(known, figures)| RiderLook { known, figures }).collect(),
             waiting,
             pauses,
-            partitions: self.demo.leaders.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            partitions: self.demo.leaders.lock().clone(),
             nodes: nodes.layout.ids().map(node).collect(),
             consumers: consumers.into_iter().collect(),
             orders: self.demo.orders.look(),

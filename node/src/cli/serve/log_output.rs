@@ -5,9 +5,10 @@
 //! queued; those that find no room, or cannot be written, are counted, and the log tells of its gaps as soon as it can.
 
 use super::LogFormat;
+use highwater_core::sync::{Condvar, Mutex, MutexGuard};
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -133,13 +134,12 @@ impl LogOutput {
             if left.is_zero() {
                 return;
             }
-            let waited = self.shared.changed.wait_timeout(queue, left);
-            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            queue = self.shared.changed.wait_timeout(queue, left);
         }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.queue.lock()
     }
 
     fn write_to(&self, mut out: impl Write) {
@@ -167,7 +167,7 @@ impl LogOutput {
     fn next_text(&self) -> Vec<u8> {
         let mut queue = self.queue();
         while queue.text.is_empty() {
-            queue = self.shared.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = self.shared.changed.wait(queue);
         }
         queue.writing = queue.text.len();
         std::mem::take(&mut queue.text)
@@ -230,7 +230,7 @@ mod tests {
 
     impl Write for Reader {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-            let mut room = self.room.lock().unwrap();
+            let mut room = self.room.lock();
             let taken = text.len().min(*room);
             *room -= taken;
             if taken == 0 {
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(log.lines_lost(), 2, "one of them in the middle");
         say("fourth\n");
         assert_eq!(log.lines_lost(), 3);
-        *room.lock().unwrap() = 100;
+        *room.lock() = 100;
         say("fifth\n");
         assert_eq!(log.lines_lost(), 3);
         let read: Vec<u8> = lines.try_iter().flatten().collect();

@@ -5,6 +5,7 @@ use super::obstacle::{obstacle, refusal};
 use super::variables::Variables;
 use highwater_broker::runtime::os::{self, ProcessSignal};
 use highwater_client::{FailureReason, SharedRecord};
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_report::CliError;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,7 +13,6 @@ use std::io::{self, Seek, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The exit code with which a command asks for a later try: `EX_TEMPFAIL` of sysexits.
 const COMES_AGAIN: i32 = 75;
@@ -134,7 +134,7 @@ impl Job {
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeSet<u32>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     fn start(&self, record: &SharedRecord, errors: &ErrorOutput) -> io::Result<Running> {

@@ -4,9 +4,10 @@ use super::command::{Job, Outcome};
 use super::error_output::ErrorOutput;
 use super::troubles::Task;
 use highwater_broker::runtime::os::ProcessSignal;
+use highwater_core::sync::Mutex;
 use highwater_report::CliError;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc as async_mpsc;
@@ -37,7 +38,7 @@ impl Crew {
         for _ in 0..size {
             let (job, queue, tell, output) = (job.clone(), queue.clone(), tell.clone(), output.clone());
             let work = move || {
-                let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                let next = || queue.lock().recv();
                 while let Ok(task) = next() {
                     let outcome = job.run(&task.record, &output);
                     // Nobody may wait any more.

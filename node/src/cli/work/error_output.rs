@@ -1,7 +1,8 @@
 //! What commands write to standard error: it goes on to ours as it comes, and the last lines of each command are kept.
 
+use highwater_core::sync::Mutex;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc as async_mpsc;
@@ -51,7 +52,7 @@ impl LastWords {
     pub(super) fn text(self) -> String {
         // Either the pipe is closed, or somebody else holds it open.
         let _ = self.ended.recv_timeout(END_MAX);
-        let tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let tail = self.tail.lock();
         let last = &tail[tail.len().saturating_sub(TAIL_BYTES_MAX)..];
         let cut = if last.len() < tail.len() { last.iter().position(|byte| *byte == b'\n') } else { None };
         String::from_utf8_lossy(&last[cut.map_or(0, |at| at + 1)..]).trim().to_owned()
@@ -69,7 +70,7 @@ fn copy(mut from: PipeReader, tail: &Mutex<Vec<u8>>) {
         };
         // Nobody may read it: no reason for the command to fail.
         let _ = io::stderr().write_all(read);
-        let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = tail.lock();
         tail.extend_from_slice(read);
         let surplus = tail.len().saturating_sub(TAIL_BYTES_MAX + 1);
         tail.drain(..surplus);

@@ -1,15 +1,15 @@
 //! A node's disk and store, in memory. A test that is killed leaves no file, and none waits for a device.
 
-use crate::lock;
 use bytes::Bytes;
 use highwater_broker::storage::disk::{
     DirEntry, DirLock, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted,
 };
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_core::sync::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const SIZE: u64 = 1 << 40;
 
@@ -50,7 +50,7 @@ fn create(names: &mut Names, path: &Path, file: Option<Arc<File>>) -> io::Result
 
 impl Disk for Memory {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut names = lock(&self.names);
+        let mut names = self.names.lock();
         match (names.get(path).cloned().flatten(), mode) {
             (Some(file), OpenMode::Read | OpenMode::Write) => Ok(file),
             (None, OpenMode::Read | OpenMode::Write) => Err(ErrorKind::NotFound.into()),
@@ -63,7 +63,7 @@ impl Disk for Memory {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut names = lock(&self.names);
+        let mut names = self.names.lock();
         let moved: Vec<_> = tree(&names, from).map(|(path, _)| path.clone()).collect();
         moved.first().ok_or(ErrorKind::NotFound)?;
         if tree(&names, to).nth(1).is_some() {
@@ -77,11 +77,11 @@ impl Disk for Memory {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        lock(&self.names).remove(path).map(drop).ok_or_else(|| ErrorKind::NotFound.into())
+        self.names.lock().remove(path).map(drop).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        create(&mut lock(&self.names), path, None)
+        create(&mut self.names.lock(), path, None)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -89,13 +89,13 @@ impl Disk for Memory {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let names = lock(&self.names);
+        let names = self.names.lock();
         need_dir(&names, dir)?;
         let entries =
             tree(&names, dir).filter(|(path, _)| path.parent() == Some(dir)).filter_map(|(path, file)| {
                 let (kind, len) = file
                     .as_ref()
-                    .map_or((EntryKind::Dir, 0), |it| (EntryKind::File, lock(&it.0).len() as u64));
+                    .map_or((EntryKind::Dir, 0), |it| (EntryKind::File, it.0.lock().len() as u64));
                 Some(DirEntry { name: path.file_name()?.to_str()?.to_owned(), kind, len, allocated: len })
             });
         Ok(entries.collect())
@@ -120,18 +120,18 @@ impl Disk for Memory {
 
 impl DiskFile for File {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
-        let mut bytes = lock(&self.0);
+        let mut bytes = self.0.lock();
         let mut cursor = io::Cursor::new(&mut *bytes);
         cursor.set_position(position);
         Submitted::Done(parts.iter().try_for_each(|part| io::Write::write_all(&mut cursor, part)))
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        io::Read::read(&mut lock(&self.0).get(position as usize..).unwrap_or_default(), buf)
+        io::Read::read(&mut self.0.lock().get(position as usize..).unwrap_or_default(), buf)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(lock(&self.0).len() as u64)
+        Ok(self.0.lock().len() as u64)
     }
 
     fn sync(&self) -> Submitted<()> {
@@ -139,7 +139,7 @@ impl DiskFile for File {
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        lock(&self.0).resize(len as usize, 0);
+        self.0.lock().resize(len as usize, 0);
         Ok(())
     }
 
@@ -151,11 +151,11 @@ impl DiskFile for File {
 
 impl MetaStore for Memory {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
-        Ok(lock(&self.store).get(key).cloned())
+        Ok(self.store.lock().get(key).cloned())
     }
 
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError> {
-        let mut store = lock(&self.store);
+        let mut store = self.store.lock();
         for (key, value) in puts.iter().cloned() {
             store.remove(&key);
             store.extend(value.map(|value| (key, value.into())));
@@ -168,7 +168,7 @@ impl MetaStore for Memory {
     }
 
     fn scan(&self, prefix: &[u8], count_max: usize) -> Result<Vec<(Bytes, Bytes)>, MetaStoreError> {
-        let store = lock(&self.store);
+        let store = self.store.lock();
         let found = store.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
         Ok(found.take(count_max).map(|(key, value)| (key.clone().into(), value.clone())).collect())
     }

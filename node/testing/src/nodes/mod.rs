@@ -7,7 +7,7 @@ mod running;
 
 pub(crate) use running::Running;
 
-use crate::{Error, lock};
+use crate::Error;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
@@ -18,12 +18,13 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_core::random::SplitMix64;
+use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
 use host::{Host, run_on};
 use memory::Memory;
 use network::{Network, PeerDial, Port};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 const LISTENER: &str = "PLAINTEXT";
@@ -88,7 +89,7 @@ impl Machine {
         if self.running().is_some() {
             return Ok(false);
         }
-        let seed = std::array::from_fn(|_| lock(&self.random).next_u64() as u8);
+        let seed = std::array::from_fn(|_| self.random.lock().next_u64() as u8);
         let setup = NodeSetup { seed, ..self.setup.clone() };
         let (id, network, memory, time) =
             (self.id, self.network.clone(), self.memory.clone(), self.time.clone());
@@ -110,17 +111,17 @@ impl Machine {
         });
         let broker = starting.await.unwrap_or_else(|| Err("it has panicked".to_owned()));
         let broker = broker.map_err(|why| Error(format!("node {id} does not start: {why}")))?;
-        *lock(&self.life) = Some((host, broker));
+        *self.life.lock() = Some((host, broker));
         Ok(true)
     }
 
     /// Returns false if the node is dead already.
     pub(crate) fn kill(&self) -> bool {
-        lock(&self.life).take().is_some()
+        self.life.lock().take().is_some()
     }
 
     pub(crate) fn running(&self) -> Option<Running> {
-        let life = lock(&self.life);
+        let life = self.life.lock();
         life.as_ref()
             .map(|(host, broker)| Running { node: broker.node().clone(), host: host.spawner.clone() })
     }

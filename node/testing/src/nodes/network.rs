@@ -1,12 +1,12 @@
 //! The network in memory on which nodes are reached, by each other and by their proxies.
 
-use crate::lock;
 use highwater_client::Dial;
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::Listen;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::{Notify, mpsc};
 
@@ -30,27 +30,27 @@ pub(crate) struct Network {
 impl Network {
     pub(super) fn listen(&self, port: Port) -> Listener {
         let (sender, connections) = mpsc::unbounded_channel();
-        lock(&self.listeners).insert(port, sender);
+        self.listeners.lock().insert(port, sender);
         Listener(connections)
     }
 
     /// None if the node is dead.
     pub(crate) fn connect(&self, port: Port) -> Option<DuplexStream> {
         let (near, far) = duplex(BUFFER_BYTES);
-        lock(&self.listeners).get(&port)?.send(far).ok().map(|()| near)
+        self.listeners.lock().get(&port)?.send(far).ok().map(|()| near)
     }
 
     pub(crate) fn set_cut(&self, node: i32, is_cut: bool) {
         if is_cut {
-            lock(&self.cut).insert(node)
+            self.cut.lock().insert(node)
         } else {
-            lock(&self.cut).remove(&node)
+            self.cut.lock().remove(&node)
         };
         self.changed.notify_waiters();
     }
 
     pub(crate) fn is_cut(&self, node: i32) -> bool {
-        lock(&self.cut).contains(&node)
+        self.cut.lock().contains(&node)
     }
 
     /// Lets `traffic` stand still while one of the nodes is cut off.

@@ -5,7 +5,7 @@ use super::{Connection, Proxy};
 use crate::nodes::Running;
 use crate::timeline::Fact;
 use crate::trouble::plan::Sighting;
-use crate::{Effect, Request, Trouble, lock};
+use crate::{Effect, Request, Trouble};
 use bytes::Bytes;
 use highwater_protocol::{ErrorCode, RequestHeader};
 
@@ -82,7 +82,7 @@ impl Connection {
             self.carry_out(&mut it).await?;
         }
         if it.counts() {
-            let mut plan = lock(&self.proxy.shared.plan);
+            let mut plan = self.proxy.shared.plan.lock();
             if it.trouble.is_none() {
                 // Only its answer shows whether a fetch counts. It changes nothing, so it can still be refused.
                 it.trouble =
@@ -99,12 +99,12 @@ impl Connection {
     /// Before the broker sees the request.
     async fn meet_trouble(&mut self, it: &mut Exchange<'_>) {
         let plan = &self.proxy.shared.plan;
-        if it.seen.request == Request::Fetch || lock(plan).is_empty() {
+        if it.seen.request == Request::Fetch || plan.lock().is_empty() {
             return;
         }
         it.outcome = it.request.refused(ErrorCode::NotEnoughReplicas, &mut self.context);
         let member = it.request.sender().filter(|(_, member)| !member.is_empty());
-        it.trouble = lock(plan).due(it.sighting(), |effect| {
+        it.trouble = plan.lock().due(it.sighting(), |effect| {
             comes_first(effect) && (effect != Effect::Rebalance || member.is_some())
         });
         if let (Some(Effect::Rebalance), Some((group, member))) = (it.effect(), member) {
@@ -135,7 +135,9 @@ impl Connection {
         if let Some((group, member)) =
             it.request.sender().filter(|(_, member)| it.counts() && !member.is_empty())
         {
-            lock(&shared.members)
+            shared
+                .members
+                .lock()
                 .entry(group.to_owned())
                 .or_default()
                 .insert(member.to_owned(), it.seen.client.to_owned());
@@ -149,7 +151,7 @@ impl Connection {
         }
         let mut facts = std::mem::take(&mut it.outcome.facts);
         facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
-        let mut journal = lock(&shared.journal);
+        let mut journal = shared.journal.lock();
         journal.see_node(&running.node);
         journal.request(it.seen, proxy.machine.id, facts, mishap);
     }

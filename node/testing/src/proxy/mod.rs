@@ -7,17 +7,17 @@ mod offsets;
 mod records;
 mod watched;
 
-use crate::lock;
 use crate::nodes::network::{Network, Port};
 use crate::nodes::{Machine, Running};
 use crate::timeline::{Journal, Lane};
 use crate::trouble::plan::Plan;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use highwater_protocol::{ApiKey, Message, Reader, RequestHeader, messages as wire};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
@@ -34,13 +34,13 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn note(&self, lane: Lane, text: &str) {
-        lock(&self.journal).note(lane, text);
+        self.journal.lock().note(lane, text);
     }
 
     pub(crate) async fn note_rebalances(&self, coordinator: &Running, group: &str) {
         let rebalances = coordinator.rebalances(group).await;
-        let members = lock(&self.members).get(group).cloned().unwrap_or_default();
-        lock(&self.journal).see_rebalances(group, rebalances, &members);
+        let members = self.members.lock().get(group).cloned().unwrap_or_default();
+        self.journal.lock().see_rebalances(group, rebalances, &members);
     }
 }
 

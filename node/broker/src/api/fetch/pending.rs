@@ -15,9 +15,10 @@ use highwater_core::cell::{
 use highwater_core::fetch::{FetchPartition, ReadLimit, Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// A fetch that is not answered yet. Its connection keeps it alive; watches and timers hold it weakly.
 #[derive(Debug)]
@@ -67,10 +68,6 @@ impl Pending {
         Arc::new_cyclic(|me| Self { broker, wanted, rack, caller, session, me: me.clone(), inner })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reads what has news and answers if that is enough.
     pub(super) fn advance(&self) -> Progress {
         self.step(|cell| cell.advance(&mut &*self, self.me.clone()))
@@ -78,7 +75,7 @@ impl Pending {
 
     /// Takes a step under the lock, and carries it out without.
     fn step(&self, step: impl FnOnce(&mut FetchCell<Session, Records>) -> Step) -> Progress {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let step = step(&mut inner.cell);
         let responder = inner.responder.take_if(|_| step.reply.is_some());
         let mut progress = if inner.responder.is_none() { Progress::Over } else { Progress::Waits };
@@ -107,7 +104,7 @@ impl Pending {
         let watch = (Arc::downgrade(&partition), token);
         let needless = match &self.session {
             Some(session) => session.with(|cell| cell.watched(place, watch)),
-            None => self.lock().cell.watched(place, watch),
+            None => self.inner.lock().cell.watched(place, watch),
         };
         unwatch(needless);
     }
@@ -142,12 +139,12 @@ impl Pending {
 
     /// Whether the answer has left, or nobody waits for it.
     pub(crate) fn is_over(&self) -> bool {
-        self.lock().responder.is_none()
+        self.inner.lock().responder.is_none()
     }
 
     /// Nobody waits any more: the connection is gone.
     pub(crate) fn cancel(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.responder = None;
         let watches = inner.cell.end();
         drop(inner);
@@ -225,7 +222,9 @@ impl Woken for Waker {
     fn wake(&self, _index: usize) {
         let waiting = match self {
             Self::Session(session, place) => session.with(|cell| cell.fired(*place)),
-            Self::Fetch(fetch, place) => fetch.upgrade().and_then(|fetch| fetch.lock().cell.fired(*place)),
+            Self::Fetch(fetch, place) => {
+                fetch.upgrade().and_then(|fetch| fetch.inner.lock().cell.fired(*place))
+            }
         };
         if let Some(fetch) = waiting.as_ref().and_then(Weak::upgrade) {
             fetch.advance();

@@ -13,9 +13,10 @@ use highwater_core::cell::{ShareFetchCell, ShareLeader, ShareWanted};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{AcquireLimits, Acquired, Holder};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// A ShareFetch that is not answered yet. Its connection keeps it alive; cells and timers hold it weakly.
 #[derive(Debug)]
@@ -42,20 +43,16 @@ impl Pending {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, ShareFetchCell<Responder>> {
-        self.cell.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The answer waits for what became of acknowledgements in this partition.
     pub(super) fn expect_acknowledgement(
         &self,
         at: TopicPartition,
     ) -> impl FnOnce(Result<(), ErrorCode>) + Send + use<> {
-        self.lock().expect_acknowledgement();
+        self.cell.lock().expect_acknowledgement();
         let me = self.me.clone();
         move |result| {
             let Some(me) = me.upgrade() else { return };
-            let is_next = me.lock().acknowledged(at, result);
+            let is_next = me.cell.lock().acknowledged(at, result);
             if is_next {
                 me.advance();
             }
@@ -64,7 +61,7 @@ impl Pending {
 
     /// Everything was handed in. Whether the answer has left already.
     pub(super) fn start(&self, responder: Responder) -> bool {
-        self.lock().start(responder);
+        self.cell.lock().start(responder);
         self.advance();
         let is_over = self.is_over();
         if !is_over {
@@ -94,19 +91,19 @@ impl Pending {
 
     /// Whether the answer has left, or nobody waits for it.
     pub(crate) fn is_over(&self) -> bool {
-        self.lock().is_over()
+        self.cell.lock().is_over()
     }
 
     /// Answers with what there is to tell, and takes no records any more: the member waits for the answer to a later request,
     /// or has ended its session with it.
     pub(crate) fn hurry(&self) {
-        self.lock().hurry();
+        self.cell.lock().hurry();
         self.advance();
     }
 
     /// Nobody waits any more: the connection is gone.
     pub(crate) fn cancel(&self) {
-        self.lock().cancel();
+        self.cell.lock().cancel();
     }
 }
 
@@ -116,7 +113,7 @@ impl ShareLeader for &Pending {
     type Records = Vec<FileRegion>;
 
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Responder>) -> T) -> T {
-        step(&mut self.lock())
+        step(&mut self.cell.lock())
     }
 
     fn now(&self) -> Instant {

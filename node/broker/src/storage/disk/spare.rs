@@ -16,12 +16,13 @@
 use super::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted};
 use crate::runtime::background::Bell;
 use highwater_core::random::SplitMix64;
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The file's name in the data directory.
 pub const SPARE_ROOM_FILE: &str = "spare-room";
@@ -166,7 +167,7 @@ impl SpareRoom {
     }
 
     fn keeper(&self) -> MutexGuard<'_, Option<Bell>> {
-        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keeper.lock()
     }
 }
 

@@ -11,10 +11,11 @@
 
 use super::{DirtyMemory, Disk, DiskFile};
 use crate::runtime::background::{Bell, Worker};
+use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The most ranges that are remembered. Older ones the kernel has written by itself, or does so soon.
@@ -126,7 +127,7 @@ impl Writeback {
     }
 
     fn ranges(&self) -> MutexGuard<'_, VecDeque<Range>> {
-        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ranges.lock()
     }
 }
 

@@ -8,12 +8,13 @@ use super::error::{Corruption, LogError};
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicPartition};
+use highwater_core::sync::Mutex;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The file's name within the data directory.
 pub const RECOVERY_POINTS_FILE: &str = "recovery-points";
@@ -131,13 +132,13 @@ impl RecoveryPoints {
     /// this page cache they were written to. Not before: a crash in the middle of recovery leaves torn logs behind,
     /// which the next start must not take for corruption.
     pub fn logs_are_recovered(&self) {
-        lock(&self.content).page_cache_id.clone_from(&self.page_cache_id);
+        self.content.lock().page_cache_id.clone_from(&self.page_cache_id);
     }
 
     /// Remembers the registration of the process that writes here from now on. On the device once this returns; a
     /// process that dies before has stopped uncleanly.
     pub fn remember_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
-        if lock(&self.content).broker_epoch.replace(epoch) == Some(epoch) {
+        if self.content.lock().broker_epoch.replace(epoch) == Some(epoch) {
             return Ok(());
         }
         self.write()
@@ -145,32 +146,32 @@ impl RecoveryPoints {
 
     /// What is known of a log; `None` if it was made after the last write.
     pub fn point(&self, tp: TopicPartition) -> Option<RecoveryPoint> {
-        lock(&self.content).points.get(&tp).copied()
+        self.content.lock().points.get(&tp).copied()
     }
 
     /// Every log known.
     pub fn all(&self) -> Vec<(TopicPartition, RecoveryPoint)> {
-        lock(&self.content).points.iter().map(|(tp, point)| (*tp, *point)).collect()
+        self.content.lock().points.iter().map(|(tp, point)| (*tp, *point)).collect()
     }
 
     /// Notes a log's point; [`RecoveryPoints::write`] makes it last.
     pub fn note(&self, tp: TopicPartition, point: RecoveryPoint) {
-        lock(&self.content).points.insert(tp, point);
+        self.content.lock().points.insert(tp, point);
     }
 
     /// Forgets a deleted log.
     pub fn forget(&self, tp: TopicPartition) {
-        lock(&self.content).points.remove(&tp);
+        self.content.lock().points.remove(&tp);
     }
 
     /// Replaces the file by what is noted now. Returns once it is on the device.
     pub fn write(&self) -> Result<(), LogError> {
-        self.write_locked(&mut lock(&self.written))
+        self.write_locked(&mut self.written.lock())
     }
 
     fn write_locked(&self, written: &mut BTreeMap<TopicPartition, Offset>) -> Result<(), LogError> {
         let (bytes, flushed) = {
-            let content = lock(&self.content);
+            let content = self.content.lock();
             let flushed = content.points.iter().map(|(tp, point)| (*tp, point.flushed)).collect();
             (encode(&content), flushed)
         };
@@ -181,7 +182,7 @@ impl RecoveryPoints {
 
     /// Writes the file unless it already says that the log is flushed up to `end`.
     pub(super) fn ensure_flushed(&self, tp: TopicPartition, end: Offset) -> Result<(), LogError> {
-        let mut written = lock(&self.written);
+        let mut written = self.written.lock();
         if written.get(&tp).is_some_and(|flushed| *flushed >= end) {
             return Ok(());
         }
@@ -190,9 +191,9 @@ impl RecoveryPoints {
 
     /// The last write of a process that has flushed and noted every log.
     pub(super) fn write_clean(&self) -> Result<(), LogError> {
-        lock(&self.content).is_clean = true;
+        self.content.lock().is_clean = true;
         let written = self.write();
-        lock(&self.content).is_clean = false;
+        self.content.lock().is_clean = false;
         written
     }
 
@@ -200,7 +201,7 @@ impl RecoveryPoints {
     /// like lost records.
     pub(super) fn lower(&self, tp: TopicPartition, flushed: Offset, end: Offset) -> Result<(), LogError> {
         {
-            let mut content = lock(&self.content);
+            let mut content = self.content.lock();
             match content.points.get_mut(&tp) {
                 Some(point) if point.flushed > flushed || point.log_start > end => {
                     point.flushed = point.flushed.min(flushed);
@@ -268,11 +269,6 @@ fn decode(bytes: &[u8]) -> Result<Content, &'static str> {
     content.map_err(|_| "the content does not parse")
 }
 
-/// A panic elsewhere while the lock was held leaves the map whole.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -324,7 +320,7 @@ mod tests {
         assert_eq!(open().1.broker_epoch, Some(BrokerEpoch(7)));
 
         // The machine died: its next boot has another page cache.
-        lock(&points.content).page_cache_id = "another boot".to_owned();
+        points.content.lock().page_cache_id = "another boot".to_owned();
         points.write().unwrap();
         assert_eq!(open().1.broker_epoch, None);
         assert_eq!(open().1.broker_epoch, None, "what is lost does not come back");

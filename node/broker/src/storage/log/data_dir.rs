@@ -12,12 +12,13 @@ use crate::storage::disk::{DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, 
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::planted;
+use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::Timestamp;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// The version of the directory's layout that this build writes and reads.
 pub const FORMAT_VERSION: u32 = 1;
@@ -239,7 +240,7 @@ impl DataDir {
 
     /// The cluster it belongs to; `None` if that is not known yet.
     pub fn cluster_id(&self) -> Option<String> {
-        self.cluster_id.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.cluster_id.read().clone()
     }
 
     /// The directory's own id, drawn when it was made.
@@ -268,7 +269,7 @@ impl DataDir {
     /// Takes the id of the cluster that a directory without one has joined. Durable when it returns; a directory of
     /// a cluster keeps to it.
     pub fn join_cluster(&self, cluster_id: &str) -> Result<(), DataDirError> {
-        let mut known = self.cluster_id.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.cluster_id.write();
         match known.as_deref() {
             Some(same) if same == cluster_id => return Ok(()),
             Some(other) => {
@@ -307,7 +308,7 @@ impl DataDir {
 
     /// What [`DataDir::take_deleted`] takes.
     pub(super) fn newly_deleted(&self) -> MutexGuard<'_, Vec<DeletedLog>> {
-        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deleted.lock()
     }
 
     /// The recovery points; the shell writes them every minute or so, after retention, and before it answers

@@ -7,12 +7,13 @@
 use super::error::{LogError, is_loss};
 use super::trust::Trust;
 use crate::storage::disk::{Disk, DiskFile, OpenMode, read_exact_at};
+use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// How much [`SegmentFile::rewrite`] holds in memory.
 const REWRITE_BYTES: usize = 256 * 1024;
@@ -34,7 +35,7 @@ impl OpenFiles {
 
     /// How many files the pool counts as open.
     pub fn len(&self) -> usize {
-        lock(&self.open).len()
+        self.open.lock().len()
     }
 
     /// Whether no file is open.
@@ -44,7 +45,7 @@ impl OpenFiles {
 
     /// Counts a file that has just been opened, and closes one that was not used since the sweep last saw it.
     fn admit(&self, file: Weak<SegmentFile>) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         open.push_back(file);
         // Each file has at most one second chance a sweep, so the loop ends.
         let mut chances = open.len();
@@ -58,7 +59,7 @@ impl OpenFiles {
             }
             // A file in use by its own thread right now is not worth waiting for, and waiting could deadlock.
             match file.state.try_lock() {
-                Ok(mut state) if !state.is_pinned => state.handle = None,
+                Some(mut state) if !state.is_pinned => state.handle = None,
                 _ => open.push_back(oldest),
             }
         }
@@ -138,7 +139,7 @@ impl SegmentFile {
     pub fn handle(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.used.store(true, Ordering::Relaxed);
         let opened = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if let Some(handle) = &state.handle {
                 return Ok(handle.clone());
             }
@@ -161,17 +162,17 @@ impl SegmentFile {
 
     /// Where the file is.
     pub fn path(&self) -> PathBuf {
-        lock(&self.state).path.clone()
+        self.state.lock().path.clone()
     }
 
     /// Whether a descriptor is held now.
     pub fn is_open(&self) -> bool {
-        lock(&self.state).handle.is_some()
+        self.state.lock().handle.is_some()
     }
 
     /// Follows a rename that has been made.
     pub(super) fn moved_to(&self, path: &Path) {
-        lock(&self.state).path = path.to_owned();
+        self.state.lock().path = path.to_owned();
     }
 
     /// Its log is about to remove it: whoever comes later must not take it for lost.
@@ -191,7 +192,7 @@ impl SegmentFile {
     /// Opens the file for good, before its path is removed or given to another: readers that hold this file go on.
     pub(super) fn pin(&self) -> io::Result<()> {
         let handle = self.handle()?;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.handle = Some(handle);
         state.is_pinned = true;
         Ok(())
@@ -291,11 +292,6 @@ impl FileRegion {
         let handle = self.file.handle()?;
         Ok(handle.descriptor().map(send))
     }
-}
-
-/// A panic elsewhere while the lock was held leaves these small states whole.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -20,9 +20,10 @@ use super::index::{SavedSpans, SpanCheck, SpanWalk};
 use super::scan::{Batches, Checked, Fault};
 use crate::storage::disk::DiskFile;
 use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::sync::Mutex;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How many checked stretches are remembered. Readers that jump about have some of them checked again.
 const CHECKED_MAX: usize = 64;
@@ -74,10 +75,6 @@ pub(super) struct Check {
 }
 
 impl Trust {
-    fn lock(&self) -> MutexGuard<'_, Doubts> {
-        self.doubts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether there is nothing to check and no damage.
     fn is_given(&self) -> bool {
         !self.has_doubts.load(Ordering::Acquire)
@@ -85,7 +82,7 @@ impl Trust {
 
     /// What lies before `until` was found by this process and not read yet.
     pub(super) fn begin_doubts(&self, until: u64, base: Offset, spans: Option<SavedSpans>) {
-        let mut doubts = self.lock();
+        let mut doubts = self.doubts.lock();
         *doubts =
             Doubts { until, base, spans, checked: Vec::new(), holes: std::mem::take(&mut doubts.holes) };
         self.has_doubts.store(doubts.are_left(), Ordering::Release);
@@ -93,7 +90,7 @@ impl Trust {
 
     /// The device has refused to read what was good: it is to be checked again.
     pub(super) fn doubt(&self, range: Range<u64>) {
-        let mut doubts = self.lock();
+        let mut doubts = self.doubts.lock();
         if doubts.until < range.end {
             let known = doubts.until..range.end;
             doubts.until = range.end;
@@ -112,7 +109,7 @@ impl Trust {
         if self.is_given() {
             return;
         }
-        let mut doubts = self.lock();
+        let mut doubts = self.doubts.lock();
         doubts.until = doubts.until.min(position);
         let until = doubts.until;
         doubts.checked.retain_mut(|known| {
@@ -128,7 +125,7 @@ impl Trust {
 
     /// The first stretch of `range` that is to be checked.
     fn next_check(&self, range: &Range<u64>) -> Option<Check> {
-        let doubts = self.lock();
+        let doubts = self.doubts.lock();
         let end = range.end.min(doubts.until);
         let mut from = range.start;
         let mut until = end;
@@ -151,13 +148,13 @@ impl Trust {
 
     /// These bytes are good.
     pub(super) fn checked(&self, range: Range<u64>) {
-        let mut doubts = self.lock();
+        let mut doubts = self.doubts.lock();
         doubts.remember(range);
         self.has_doubts.store(doubts.are_left(), Ordering::Release);
     }
 
     pub(super) fn add_hole(&self, hole: Hole) {
-        let mut doubts = self.lock();
+        let mut doubts = self.doubts.lock();
         doubts.holes.retain(|known| known.from < hole.from || known.to > hole.to);
         let at = doubts.holes.partition_point(|known| known.from < hole.from);
         doubts.holes.insert(at, hole);
@@ -166,7 +163,7 @@ impl Trust {
 
     /// The damaged stretches.
     pub(super) fn holes(&self) -> Vec<Hole> {
-        if self.is_given() { Vec::new() } else { self.lock().holes.clone() }
+        if self.is_given() { Vec::new() } else { self.doubts.lock().holes.clone() }
     }
 }
 

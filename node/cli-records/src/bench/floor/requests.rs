@@ -3,6 +3,7 @@
 use super::Part;
 use super::log::{Log, Stretch};
 use bytes::Bytes;
+use highwater_core::sync::{Condvar, Mutex};
 use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
 use highwater_protocol::messages::{
     ApiVersionsResponse, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODE: i32 = 1;
@@ -51,10 +52,6 @@ pub(super) struct Floor {
     /// How many fetches wait for `appended`.
     waiting: Mutex<usize>,
     appended: Condvar,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Floor {
@@ -90,7 +87,7 @@ impl Floor {
 
     fn partition(&self, topic: TopicRef<'_>, index: i32) -> Option<Partition> {
         let TopicRef::Name(name) = topic else { return None };
-        lock(&self.topics).get(name)?.get(usize::try_from(index).ok()?).cloned()
+        self.topics.lock().get(name)?.get(usize::try_from(index).ok()?).cloned()
     }
 
     fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<Part>> {
@@ -98,13 +95,13 @@ impl Floor {
         for asked in request.partitions() {
             let mut answer = PartitionProduceResponse { index: asked.partition.index, ..Default::default() };
             match self.partition(asked.topic, answer.index).zip(asked.partition.records) {
-                Some((log, batch)) => answer.base_offset = lock(&log).append(&self.dir, &batch)?,
+                Some((log, batch)) => answer.base_offset = log.lock().append(&self.dir, &batch)?,
                 None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
             }
             writer.topic(asked.topic, 1);
             writer.partition(&answer);
         }
-        if *lock(&self.waiting) > 0 {
+        if *self.waiting.lock() > 0 {
             self.appended.notify_all();
         }
         let frame = writer.finish(0, &Vec::new()).map_err(io::Error::other)?;
@@ -114,14 +111,14 @@ impl Floor {
     fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<Part>> {
         let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
         // Held while reading, so that no append is missed.
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         let found = loop {
             let (found, left) = (self.read(request), deadline.saturating_duration_since(Instant::now()));
             if left.is_zero() || found.iter().any(|(_, _, stretch)| stretch.is_some()) {
                 break found;
             }
             *waiting += 1;
-            waiting = self.appended.wait_timeout(waiting, left).unwrap_or_else(PoisonError::into_inner).0;
+            waiting = self.appended.wait_timeout(waiting, left);
             *waiting -= 1;
         };
         drop(waiting);
@@ -138,7 +135,7 @@ impl Floor {
         for asked in request.partitions() {
             let (topic, asked) = (asked.topic, asked.partition);
             let mut data = PartitionData { partition_index: asked.partition, ..Default::default() };
-            let stretch = match self.partition(topic, asked.partition).as_deref().map(lock) {
+            let stretch = match self.partition(topic, asked.partition).as_deref().map(|log| log.lock()) {
                 Some(log) => {
                     (data.high_watermark, data.last_stable_offset) = (log.end(), log.end());
                     log.read(asked.fetch_offset, asked.partition_max_bytes.try_into().unwrap_or(0))
@@ -154,7 +151,7 @@ impl Floor {
     }
 
     fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
-        let topics = lock(&self.topics);
+        let topics = self.topics.lock();
         let names: Vec<String> = match request.topics {
             Some(named) => named.into_iter().filter_map(|topic| topic.name).collect(),
             None => topics.keys().cloned().collect(),
@@ -185,7 +182,7 @@ impl Floor {
         let mut answer = CreateTopicsResponse::default();
         for topic in request.topics {
             let partitions = (0..topic.num_partitions.clamp(1, PARTITIONS_MAX)).map(|_| Partition::default());
-            lock(&self.topics).insert(topic.name.clone(), partitions.collect());
+            self.topics.lock().insert(topic.name.clone(), partitions.collect());
             answer.topics.push(CreatableTopicResult { name: topic.name, ..Default::default() });
         }
         answer
@@ -194,7 +191,7 @@ impl Floor {
     fn delete(&self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
         let mut answer = DeleteTopicsResponse::default();
         for name in request.topic_names {
-            lock(&self.topics).remove(&name);
+            self.topics.lock().remove(&name);
             answer.responses.push(DeletableTopicResult { name: Some(name), ..Default::default() });
         }
         answer
@@ -212,7 +209,7 @@ impl Floor {
     fn offset(&self, topic: &str, asked: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
         let partition_index = asked.partition_index;
         let mut answer = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
-        match self.partition(TopicRef::Name(topic), partition_index).as_deref().map(lock) {
+        match self.partition(TopicRef::Name(topic), partition_index).as_deref().map(|log| log.lock()) {
             Some(log) => answer.offset = if asked.timestamp == EARLIEST { log.start() } else { log.end() },
             None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
         }

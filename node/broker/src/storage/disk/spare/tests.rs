@@ -35,7 +35,7 @@ fn taken(files: &BTreeMap<PathBuf, Vec<u8>>) -> u64 {
 
 impl DiskFile for CopiedFile {
     fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
-        let mut files = self.disk.lock().unwrap();
+        let mut files = self.disk.lock();
         let before = files.clone();
         let file = files.get_mut(&self.path).unwrap();
         let end = usize::try_from(position).unwrap();
@@ -58,7 +58,7 @@ impl DiskFile for CopiedFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.disk.lock().unwrap()[&self.path].len() as u64)
+        Ok(self.disk.lock()[&self.path].len() as u64)
     }
 
     fn sync(&self) -> Submitted<()> {
@@ -80,7 +80,7 @@ impl DiskFile for CopiedFile {
 
 impl Disk for Copying {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut files = self.files.lock().unwrap();
+        let mut files = self.files.lock();
         if !files.contains_key(path) && mode != OpenMode::CreateNew {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -90,7 +90,7 @@ impl Disk for Copying {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut files = self.files.lock().unwrap();
+        let mut files = self.files.lock();
         let before = taken(&files);
         files.remove(path).ok_or(io::ErrorKind::NotFound)?;
         self.dying.fetch_add(before - taken(&files), Relaxed);
@@ -106,7 +106,7 @@ impl Disk for Copying {
     }
 
     fn space(&self, _path: &Path) -> io::Result<Space> {
-        let available = self.blocks_max - taken(&self.files.lock().unwrap()) - self.dying.load(Relaxed);
+        let available = self.blocks_max - taken(&self.files.lock()) - self.dying.load(Relaxed);
         Ok(Space { total: self.blocks_max * BLOCK, available: available * BLOCK })
     }
 
@@ -146,11 +146,11 @@ fn room_is_kept_where_reservations_hold_nothing() {
     let disk = Arc::new(Copying { blocks_max, ..Copying::default() });
     let room = SpareRoom::new(disk.clone(), Path::new("/data"));
     room.restore();
-    let kept = taken(&disk.files.lock().unwrap());
+    let kept = taken(&disk.files.lock());
     assert!(kept > 0, "a file that is there and takes no room");
     assert!(room.has_room());
     room.restore();
-    assert_eq!(taken(&disk.files.lock().unwrap()), kept, "it is written once");
+    assert_eq!(taken(&disk.files.lock()), kept, "it is written once");
 
     let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     let block = |n: u64| [n.to_le_bytes(); BLOCK as usize / 8].concat();
