@@ -41,6 +41,7 @@ pub mod ids;
 pub mod machine;
 pub mod metadata;
 pub mod notices;
+pub mod pattern;
 pub mod quorum;
 pub mod quota;
 pub mod random;

@@ -1,10 +1,7 @@
 //! The clients that a metrics subscription is for (KIP-714), as in
 //! `client_id=rider-.*,client_software_name=librdkafka`.
-//!
-//! Kafka's patterns are Java's. Those with look-around or back-references are refused here, because the time to match
-//! them has no limit. All others mean the same.
 
-use regex::RegexBuilder;
+use crate::pattern::{Pattern, PatternLimits};
 
 /// The parameters of a client that a pattern can be for, as in KIP-714.
 const PARAMETERS: [&str; 6] = [
@@ -16,9 +13,6 @@ const PARAMETERS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// The most bytes that a compiled pattern takes.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
-
 /// Checks one word of `match`: a parameter that clients have, and a pattern for its value.
 pub(super) fn check(word: &str) -> Result<(), String> {
     let illegal = |why: &str| Err(format!("match cannot have '{word}': {why}"));
@@ -27,9 +21,9 @@ pub(super) fn check(word: &str) -> Result<(), String> {
     if !PARAMETERS.contains(&parameter.trim()) {
         return illegal(&format!("the parameter is none of {}", PARAMETERS.join(", ")));
     }
-    match RegexBuilder::new(pattern.trim()).size_limit(PATTERN_BYTES_MAX).build() {
+    match Pattern::compile(pattern.trim(), PatternLimits::CLIENT) {
         Ok(_) => Ok(()),
-        Err(error) => illegal(error.to_string().lines().last().unwrap_or_default()),
+        Err(error) => illegal(&error.to_string()),
     }
 }
 

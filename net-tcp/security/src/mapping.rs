@@ -1,11 +1,11 @@
 //! `ssl.principal.mapping.rules`: from the name in a certificate to a user (KIP-371).
 
-use regex::Regex;
+use highwater_core::pattern::{Pattern, PatternLimits};
 
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
-    Replace { whole: Regex, part: Regex, replacement: String, case: fn(&str) -> String },
+    Replace { pattern: Pattern, replacement: String, case: fn(&str) -> String },
 }
 
 #[derive(Clone, Debug)]
@@ -13,30 +13,27 @@ pub(crate) struct MappingRules(Vec<Rule>);
 
 impl MappingRules {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let regex = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-        let form = regex(r"^\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,|$)")?;
-        let special = regex(r"\$[0-9]|\\.")?;
-        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let mut rules = Vec::new();
+        let mut rest = text.trim();
         while !rest.is_empty() {
-            let rule = form
-                .captures(rest)
-                .ok_or_else(|| format!("'{rest}' is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/[LU]"))?;
-            rest = &rest[rule[0].len()..];
-            rules.push(match rule.get(1).map(|pattern| pattern.as_str()) {
-                None => Rule::Default,
-                Some(pattern) => Rule::Replace {
-                    part: regex(pattern)?,
-                    whole: regex(&format!("^(?:{pattern})$"))?,
-                    replacement: special
-                        .replace_all(&rule[2], |found: &regex::Captures<'_>| of_java(&found[0]))
-                        .into_owned(),
-                    case: match &rule[3] {
-                        "L" => str::to_lowercase,
-                        "U" => str::to_uppercase,
-                        _ => str::to_owned,
-                    },
-                },
-            });
+            let malformed = || format!("'{rest}' is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/[LU]");
+            let (rule, after_rule) = match rest.strip_prefix("DEFAULT") {
+                Some(after) => (Rule::Default, after),
+                None => {
+                    let fields = rest.strip_prefix("RULE:").ok_or_else(malformed)?;
+                    let (pattern, after) = split_at_slash(fields).ok_or_else(malformed)?;
+                    let (replacement, after) = split_at_slash(after).ok_or_else(malformed)?;
+                    let (case, after) = split_case(after);
+                    let pattern = Pattern::compile(pattern, PatternLimits::OPERATOR)
+                        .map_err(|error| format!("'{pattern}' is not a valid pattern: {error}"))?;
+                    (Rule::Replace { pattern, replacement: replacement.to_owned(), case }, after)
+                }
+            };
+            rules.push(rule);
+            rest = match after_rule.trim_start() {
+                "" => "",
+                more => more.strip_prefix(',').ok_or_else(malformed)?.trim_start(),
+            };
         }
         Ok(Self(rules))
     }
@@ -45,18 +42,31 @@ impl MappingRules {
     pub(crate) fn user(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
-            Rule::Replace { whole, part, replacement, case } => {
-                whole.is_match(name).then(|| case(&part.replace_all(name, replacement)))
+            Rule::Replace { pattern, replacement, case } => {
+                pattern.matches(name).then(|| case(&pattern.replace_all(name, replacement)))
             }
         })
     }
 }
 
-/// In Java `$1_x` is the first group and `_x`, and a backslash takes the meaning from the next character.
-fn of_java(special: &str) -> String {
-    match special.split_at(1) {
-        ("$", group) => format!("${{{group}}}"),
-        (_, escaped) => escaped.replace('$', "$$"),
+/// The text before and after the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|character| {
+        let is_separator = character == '/' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        is_separator
+    })
+}
+
+/// The change of case that may end a rule, and the text after it.
+fn split_case(text: &str) -> (fn(&str) -> String, &str) {
+    if let Some(after) = text.strip_prefix('L') {
+        (str::to_lowercase, after)
+    } else if let Some(after) = text.strip_prefix('U') {
+        (str::to_uppercase, after)
+    } else {
+        (str::to_owned, text)
     }
 }
 

@@ -8,16 +8,14 @@ use highwater_protocol::messages::{
     DescribeTransactionsResponseTopicData, DescribeTransactionsResponseTransactionState,
     ListTransactionsRequest, ListTransactionsResponseTransactionState,
 };
-use regex::RegexBuilder;
 
 use super::{Status, Transaction, TransactionDurable, TransactionVolatile};
 use crate::ids::TopicPartition;
+use crate::pattern::{Pattern, PatternLimits};
 use crate::time::Timestamp;
 
 /// States that Kafka has and we do not. A filter may name them.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
-/// The memory of a compiled pattern.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// One id. Of a transaction that ends it names the partitions that still lack their marker.
 pub(super) fn describe(
@@ -99,11 +97,11 @@ impl ListFilter {
 
 /// A test whether a whole id matches a regular expression (KIP-1152). It may be slow, so it is for use without a lock.
 pub fn id_pattern(pattern: Option<&str>) -> Result<impl Fn(&str) -> bool + use<>, ErrorCode> {
-    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
-    // By itself first: `a)|(b` would be valid between our brackets.
-    let whole = pattern
-        .filter(|pattern| !pattern.is_empty())
-        .map(|pattern| compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$"))));
-    let whole = whole.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
-    Ok(move |id: &str| whole.as_ref().is_none_or(|whole| whole.is_match(id)))
+    let pattern = match pattern {
+        None | Some("") => None,
+        Some(text) => Some(
+            Pattern::compile(text, PatternLimits::CLIENT).map_err(|_| ErrorCode::InvalidRegularExpression)?,
+        ),
+    };
+    Ok(move |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(id)))
 }

@@ -6,7 +6,6 @@ use highwater_protocol::messages::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use regex::RegexBuilder;
 
 use super::super::{GroupReply, Groups, Turn};
 use super::membership::{Beat, JOINS};
@@ -14,10 +13,7 @@ use super::records::{Kind, Profile, Role, Unit};
 use super::{AssignedGroup, HeartbeatContext, Refusal, Units, by_source, invalid};
 use crate::ids::{Offset, Token};
 use crate::metadata::MetadataImage;
-
-/// The longest pattern, and the most memory for its automaton.
-const PATTERN_BYTES_MAX: usize = 32 << 10;
-const AUTOMATON_BYTES_MAX: usize = 2 << 20;
+use crate::pattern::{Pattern, PatternError, PatternLimits};
 
 /// What the coordinator makes of a heartbeat.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,44 +45,16 @@ impl Matches {
         image: &MetadataImage,
         shows: impl Fn(&str) -> bool,
     ) -> Result<Self, String> {
-        if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(format!("The pattern is longer than {PATTERN_BYTES_MAX} bytes."));
-        }
-        let compile = |text: &str| {
-            RegexBuilder::new(text).size_limit(AUTOMATON_BYTES_MAX).build().map_err(|error| {
-                let error = error.to_string();
-                let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        let whole = Pattern::compile(&pattern, PatternLimits::CLIENT).map_err(|error| match error {
+            PatternError::TooLong(bytes_max) => format!("The pattern is longer than {bytes_max} bytes."),
+            PatternError::Invalid(why) => {
                 format!("The pattern {pattern} is not valid in the syntax of RE2: {why}")
-            })
-        };
-        // By itself first: `a)(b` would be valid between brackets.
-        let plain = from_re2(&pattern);
-        let whole = compile(&plain).and_then(|_| compile(&format!("^(?:{plain})$")))?;
+            }
+        })?;
         let names =
-            image.topics().map(|topic| &*topic.name).filter(|name| whole.is_match(name) && shows(name));
+            image.topics().map(|topic| &*topic.name).filter(|name| whole.matches(name) && shows(name));
         Ok(Self { topics: names.map(str::to_owned).collect(), seen: image.offset(), pattern })
     }
-}
-
-/// RE2 has `\Q...\E`, which Java's `Pattern.quote` writes, and its `\w` and `\d` are ASCII.
-fn from_re2(mut pattern: &str) -> String {
-    let mut plain = String::new();
-    while let Some((before, escaped)) = pattern.split_once('\\') {
-        let (letter, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
-        plain.push_str(before);
-        match letter {
-            "Q" => {
-                let quoted;
-                (quoted, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
-                plain.push_str(&regex::escape(quoted));
-            }
-            "w" => plain.push_str("[0-9A-Za-z_]"),
-            "d" => plain.push_str("[0-9]"),
-            _ => plain.extend(["\\", letter]),
-        }
-        pattern = rest;
-    }
-    plain + pattern
 }
 
 impl Turn<'_> {

@@ -1,0 +1,168 @@
+//! Regular expressions that users write: subscriptions, filters of transactional ids, `match` of client metrics, and the
+//! rules that map certificates to users.
+//!
+//! Kafka reads the first two as RE2 and the others as Java's `Pattern`. Both mean the same for what is accepted here.
+//! Look-around and back-references are refused, because the time to match them has no limit.
+
+use regex::{Regex, RegexBuilder};
+use std::fmt;
+
+/// What a pattern may cost.
+#[derive(Clone, Copy, Debug)]
+pub struct PatternLimits {
+    text_bytes_max: usize,
+    automaton_bytes_max: usize,
+}
+
+impl PatternLimits {
+    /// For a pattern that arrives in a request.
+    pub const CLIENT: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
+    /// For a pattern in a node's settings.
+    pub const OPERATOR: Self = Self { text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
+}
+
+/// Why a text is not accepted as a pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PatternError {
+    /// The text has more than this many bytes.
+    TooLong(usize),
+    /// The syntax is wrong or not supported, or the automaton would be too large. The text says which.
+    Invalid(String),
+}
+
+impl fmt::Display for PatternError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TooLong(bytes_max) => write!(f, "it is longer than {bytes_max} bytes"),
+            Self::Invalid(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for PatternError {}
+
+/// A compiled pattern. Compiling and matching may be slow, so neither happens under a lock.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    anywhere: Regex,
+    whole: Regex,
+}
+
+impl Pattern {
+    /// Compiles a pattern in the syntax of RE2 or Java.
+    pub fn compile(text: &str, limits: PatternLimits) -> Result<Self, PatternError> {
+        if text.len() > limits.text_bytes_max {
+            return Err(PatternError::TooLong(limits.text_bytes_max));
+        }
+        let translated = translate(text);
+        // The pattern must be valid by itself: between our brackets, `a)(b` would be valid, too.
+        let anywhere = build(&translated, limits)?;
+        let whole = build(&format!("^(?:{translated})$"), limits)?;
+        Ok(Self { anywhere, whole })
+    }
+
+    /// Whether the whole text matches, as by Java's `Matcher.matches`.
+    pub fn matches(&self, text: &str) -> bool {
+        self.whole.is_match(text)
+    }
+
+    /// Replaces every match in the text, as Java's `String.replaceAll` does. `$1` in the replacement is the first group.
+    pub fn replace_all(&self, text: &str, replacement: &str) -> String {
+        self.anywhere.replace_all(text, translate_replacement(replacement)).into_owned()
+    }
+}
+
+fn build(text: &str, limits: PatternLimits) -> Result<Regex, PatternError> {
+    RegexBuilder::new(text).size_limit(limits.automaton_bytes_max).build().map_err(|error| {
+        // The lines before the last quote the translated pattern, which the user did not write.
+        let message = error.to_string();
+        let why = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        PatternError::Invalid(why.to_owned())
+    })
+}
+
+/// Rewrites what the crate `regex` reads differently: `\Q...\E`, which Java's `Pattern.quote` writes, and the classes of word
+/// characters and digits, which are ASCII in RE2 and Java.
+fn translate(mut pattern: &str) -> String {
+    let mut translated = String::new();
+    while let Some((before, escaped)) = pattern.split_once('\\') {
+        let (letter, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
+        translated.push_str(before);
+        match letter {
+            "Q" => {
+                let quoted;
+                (quoted, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
+                translated.push_str(&regex::escape(quoted));
+            }
+            "w" => translated.push_str("[0-9A-Za-z_]"),
+            "W" => translated.push_str("[^0-9A-Za-z_]"),
+            "d" => translated.push_str("[0-9]"),
+            "D" => translated.push_str("[^0-9]"),
+            _ => translated.extend(["\\", letter]),
+        }
+        pattern = rest;
+    }
+    translated + pattern
+}
+
+/// In Java, `$1_x` is the first group followed by `_x`, and a backslash makes the next character literal.
+fn translate_replacement(replacement: &str) -> String {
+    let mut translated = String::new();
+    let mut characters = replacement.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
+                Some('$') => translated.push_str("$$"),
+                escaped => translated.push(escaped.unwrap_or('\\')),
+            },
+            '$' => match characters.next_if(char::is_ascii_digit) {
+                Some(group) => translated.extend(['$', '{', group, '}']),
+                None => translated.push('$'),
+            },
+            other => translated.push(other),
+        }
+    }
+    translated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compile(text: &str) -> Result<Pattern, PatternError> {
+        Pattern::compile(text, PatternLimits::CLIENT)
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_java_and_re2() {
+        for (pattern, text, matches) in [
+            ("orders|bills", "orders", true),
+            ("orders|bills", "orders-eu", false),
+            (r"\Qa.b\E-\d", "a.b-7", true),
+            (r"\Qa.b\E", "axb", false),
+            (r"\Qa(b", "a(b", true),
+            (r"[\w.]+", "a_1.b", true),
+            (r"\w", "ü", false),
+            (r"\W", "ü", true),
+            (r"\d", "٣", false),
+            (r"\D", "٣", true),
+            (r"\\w", r"\w", true),
+        ] {
+            assert_eq!(compile(pattern).expect(pattern).matches(text), matches, "{pattern} and {text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_that_is_wrong_or_costly_is_refused() {
+        assert_eq!(compile("a)(b").err(), Some(PatternError::Invalid("unopened group".to_owned())));
+        assert_eq!(compile(&"a".repeat(40_000)).err(), Some(PatternError::TooLong(32 << 10)));
+        let costly = compile("(a{1000}){1000}").expect_err("a million states");
+        assert!(costly.to_string().contains("size limit"), "{costly}");
+    }
+
+    #[test]
+    fn replacements_are_javas() {
+        let pattern = compile("(?<user>a+)").expect("it is valid");
+        assert_eq!(pattern.replace_all("aa-a", r"$1_x\$\/${user}"), "aa_x$/aa-a_x$/a");
+    }
+}
