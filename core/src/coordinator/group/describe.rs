@@ -1,7 +1,6 @@
 //! DescribeGroups, ListGroups, DeleteGroups: groups as operators see them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
@@ -33,6 +32,7 @@ impl Turn<'_> {
         groups: &Groups,
         token: Token,
         api_version: i16,
+        image: &MetadataImage,
         request: DescribeGroupsRequest,
     ) {
         let with_operations = request.include_authorized_operations;
@@ -44,7 +44,7 @@ impl Turn<'_> {
                 }
                 Some(group) => described(group),
                 None if with_rebalances => match groups.get::<AssignedGroup>(&group_id) {
-                    Some(group) => group.described(self.now.mono),
+                    Some(group) => group.described(image, self.now.mono),
                     None => DescribedGroup {
                         rebalances: groups
                             .get::<ShareGroup>(&group_id)
@@ -65,25 +65,15 @@ impl Turn<'_> {
         self.plan.reply_committed(token, GroupReply::DescribeGroups(answer));
     }
 
-    /// Lends the names of topics to groups that have none yet.
-    pub(super) fn name_topics(
-        &mut self,
-        groups: &mut Groups,
-        token: Token,
-        ids: &[String],
-        image: &Arc<MetadataImage>,
-    ) {
-        for id in ids {
-            if let Some(group) = groups.get_mut::<AssignedGroup>(id) {
-                group.borrow_names(image);
-            }
-        }
-        self.plan.reply_now(token, GroupReply::NameTopics(()));
-    }
-
     /// Plans a ConsumerGroupDescribe.
-    pub(super) fn describe_consumer_groups(&mut self, groups: &Groups, token: Token, ids: &[String]) {
-        let answer = each_assigned(groups, ids, AssignedGroup::as_consumer_group);
+    pub(super) fn describe_consumer_groups(
+        &mut self,
+        groups: &Groups,
+        token: Token,
+        image: &MetadataImage,
+        ids: &[String],
+    ) {
+        let answer = each_assigned(groups, ids, |group| group.as_consumer_group(image));
         self.plan.reply_committed(token, GroupReply::ConsumerDescribe(answer));
     }
 
@@ -157,10 +147,10 @@ impl Turn<'_> {
 fn each_assigned<G>(
     groups: &Groups,
     ids: &[String],
-    describe: fn(&AssignedGroup) -> Result<G, ErrorCode>,
+    describe: impl Fn(&AssignedGroup) -> Result<G, ErrorCode>,
 ) -> Described<G> {
     ids.iter()
-        .map(|id| (id.clone(), groups.get(id).ok_or(ErrorCode::GroupIdNotFound).and_then(describe)))
+        .map(|id| (id.clone(), groups.get(id).ok_or(ErrorCode::GroupIdNotFound).and_then(&describe)))
         .collect()
 }
 

@@ -357,8 +357,8 @@ impl Coordinator for GroupCoordinator {
             }
             GroupRequest::StableOffsetFetch(request) => turn.fetch_stable_offsets(groups, token, request),
             GroupRequest::OffsetDelete(request) => turn.delete_offsets(groups, token, &request),
-            GroupRequest::DescribeGroups(version, request) => {
-                turn.describe(groups, token, version, request);
+            GroupRequest::DescribeGroups(version, image, request) => {
+                turn.describe(groups, token, version, &image, request);
             }
             GroupRequest::ListGroups(request) => turn.list(groups, token, &request),
             GroupRequest::DeleteGroups(asked) => turn.delete(groups, token, asked),
@@ -372,8 +372,9 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::StreamsHeartbeat(context, request) => {
                 turn.streams_heartbeat(groups, token, &context, &request);
             }
-            GroupRequest::NameTopics(ids, image) => turn.name_topics(groups, token, &ids, &image),
-            GroupRequest::ConsumerDescribe(ids) => turn.describe_consumer_groups(groups, token, &ids),
+            GroupRequest::ConsumerDescribe(image, ids) => {
+                turn.describe_consumer_groups(groups, token, &image, &ids);
+            }
             GroupRequest::StreamsDescribe(ids) => turn.describe_streams_groups(groups, token, &ids),
             GroupRequest::ShareGroupDescribe(request) => turn.describe_share_groups(groups, token, request),
             GroupRequest::ShareMembers(group_id) => turn.count_share_members(groups, token, &group_id),

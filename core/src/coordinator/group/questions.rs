@@ -45,8 +45,8 @@ questions! {
     StableOffsetFetch(request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup;
     /// Offsets are deleted.
     OffsetDelete(request: OffsetDeleteRequest) -> OffsetDeleteResponse;
-    /// Groups are described; with the request's version.
-    DescribeGroups(version: i16, request: DescribeGroupsRequest) -> DescribeGroupsResponse;
+    /// Groups are described; with the request's version. Groups log their topics by id, and the image has the names.
+    DescribeGroups(version: i16, image: Arc<MetadataImage>, request: DescribeGroupsRequest) -> DescribeGroupsResponse;
     /// All groups are listed.
     ListGroups(request: ListGroupsRequest) -> ListGroupsResponse;
     /// Groups are deleted.
@@ -63,14 +63,12 @@ questions! {
     ShareCreate(group_id: String) -> Result<usize, ErrorCode>;
     /// A member of a consumer group is alive, comes or goes.
     ConsumerHeartbeat(context: HeartbeatContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerAnswer;
-    /// Consumer groups are described.
-    ConsumerDescribe(group_ids: Vec<String>) -> Described<ConsumerGroupDescribeResponseDescribedGroup>;
+    /// Consumer groups are described. The image has the names of their topics.
+    ConsumerDescribe(image: Arc<MetadataImage>, group_ids: Vec<String>) -> Described<ConsumerGroupDescribeResponseDescribedGroup>;
     /// A member of a streams group is alive, comes or goes.
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsAnswer;
     /// Streams groups are described.
     StreamsDescribe(group_ids: Vec<String>) -> Described<DescribedStreamsGroup>;
-    /// These groups are about to be described. They log topics by id, and a new coordinator has no names before a member asks.
-    NameTopics(group_ids: Vec<String>, image: Arc<MetadataImage>) -> ();
     /// A test is about to skip this time. Members keep real time, so it must not count against them.
     Skip(time: std::time::Duration) -> ();
     /// A test ends a member's session. Was it a member?

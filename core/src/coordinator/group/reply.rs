@@ -37,7 +37,7 @@ impl GroupReply {
             Self::DeleteGroups(answer) => {
                 delete_refusal(answer.results.into_iter().map(|result| result.group_id), error_code)
             }
-            Self::TopicsDeleted(()) | Self::NameTopics(()) | Self::Skip(()) | Self::Expire(_) => self,
+            Self::TopicsDeleted(()) | Self::Skip(()) | Self::Expire(_) => self,
             Self::ShareHeartbeat(_) => share::refusal(error_code, None),
             Self::ShareGroupDescribe(answer) => {
                 describe_share_refusal(answer.groups.into_iter().map(|group| group.group_id), error_code)
@@ -88,13 +88,14 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         GroupRequest::OffsetDelete(_) => {
             GroupReply::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
         }
-        GroupRequest::DescribeGroups(_, request) => describe_refusal(request.groups.into_iter(), error_code),
+        GroupRequest::DescribeGroups(_, _, request) => {
+            describe_refusal(request.groups.into_iter(), error_code)
+        }
         GroupRequest::ListGroups(_) => {
             GroupReply::ListGroups(ListGroupsResponse { error_code, ..Default::default() })
         }
         GroupRequest::DeleteGroups(asked) => delete_refusal(asked.into_iter(), error_code),
         GroupRequest::TopicsDeleted(_) => GroupReply::TopicsDeleted(()),
-        GroupRequest::NameTopics(..) => GroupReply::NameTopics(()),
         GroupRequest::Skip(_) => GroupReply::Skip(()),
         GroupRequest::Expire(..) => GroupReply::Expire(false),
         GroupRequest::ShareHeartbeat(..) => share::refusal(error_code, None),
@@ -104,7 +105,7 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         GroupRequest::ConsumerHeartbeat(..) => {
             GroupReply::ConsumerHeartbeat(ConsumerAnswer::refusal(error_code, None))
         }
-        GroupRequest::ConsumerDescribe(ids) => {
+        GroupRequest::ConsumerDescribe(_, ids) => {
             GroupReply::ConsumerDescribe(ids.into_iter().map(|id| (id, Err(error_code))).collect())
         }
         GroupRequest::StreamsHeartbeat(..) => {

@@ -194,14 +194,12 @@ fn in_a_move() -> (Stage, i32, i32) {
 fn a_new_coordinator_never_describes_members_without_their_partitions() {
     let (mut stage, ..) = in_a_move();
     stage.fail_over();
-    let partitions = |stage: &mut Stage| {
-        let (_, group) = stage.ask(ConsumerDescribe(vec!["g".into()])).remove(0);
-        let topics = group?.members.into_iter().flat_map(|member| member.assignment.topic_partitions);
-        Ok(topics.map(|topic| (topic.topic_name, topic.partitions)).collect::<Vec<_>>())
-    };
-    assert_eq!(partitions(&mut stage), Err(ErrorCode::CoordinatorLoadInProgress));
-    stage.ask(NameTopics(vec!["g".into()], stage.environment.image.clone()));
-    assert_eq!(partitions(&mut stage), Ok(vec![("t".to_owned(), vec![0])]));
+    let (_, group) = stage.ask(ConsumerDescribe(stage.environment.image.clone(), vec!["g".into()])).remove(0);
+    let members =
+        group.expect("no member has sent a heartbeat yet, and it is described all the same").members;
+    let topics = members.into_iter().flat_map(|member| member.assignment.topic_partitions);
+    let partitions: Vec<_> = topics.map(|topic| (topic.topic_name, topic.partitions)).collect();
+    assert_eq!(partitions, [("t".to_owned(), vec![0])]);
 }
 
 #[test]
@@ -236,9 +234,11 @@ fn a_partition_that_comes_back_is_given_once_its_revocation_has_ended() {
 #[test]
 fn a_member_that_does_not_let_go_is_named_and_removed() {
     let (mut stage, a, b) = in_a_move();
+    let image = stage.environment.image.clone();
     let question = || {
         DescribeGroups(
             6,
+            image.clone(),
             DescribeGroupsRequest {
                 groups: vec!["g".into()],
                 include_rebalances: true,

@@ -191,7 +191,7 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
         "offset-delete" => GroupRequest::OffsetDelete(offset_delete(words, group_id)),
         "describe" => {
             let request = DescribeGroupsRequest { groups: vec![group_id], ..Default::default() };
-            GroupRequest::DescribeGroups(words.number("v", 6), request)
+            GroupRequest::DescribeGroups(words.number("v", 6), Default::default(), request)
         }
         "list" => GroupRequest::ListGroups(ListGroupsRequest {
             states_filter: words.text("state").into_iter().collect(),
@@ -314,7 +314,6 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
         | GroupReply::ConsumerDescribe(_)
-        | GroupReply::NameTopics(())
         | GroupReply::Skip(())
         | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)

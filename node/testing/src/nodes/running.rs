@@ -76,7 +76,8 @@ impl Running {
             include_rebalances: true,
             ..Default::default()
         };
-        let answer = tokio::time::timeout(DESCRIPTION_MAX, self.ask(group, DescribeGroups(6, request))).await;
+        let question = DescribeGroups(6, self.node.image(), request);
+        let answer = tokio::time::timeout(DESCRIPTION_MAX, self.ask(group, question)).await;
         answer
             .into_iter()
             .flatten()

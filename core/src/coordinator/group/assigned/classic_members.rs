@@ -53,9 +53,13 @@ impl AssignedGroup {
         offers.all(|offers| offers.iter().any(|(name, _)| name == protocol))
     }
 
-    pub(super) fn classic_assignment<'a>(&self, units: impl IntoIterator<Item = &'a Unit>) -> Bytes {
+    pub(super) fn classic_assignment<'a>(
+        &self,
+        image: &MetadataImage,
+        units: impl IntoIterator<Item = &'a Unit>,
+    ) -> Bytes {
         let topics = self
-            .named(units)
+            .named(image, units)
             .into_iter()
             .map(|it| ConsumerProtocolTopicPartition { topic: it.topic_name, partitions: it.partitions });
         let assignment = ConsumerProtocolAssignment {
@@ -157,7 +161,7 @@ impl Turn<'_> {
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
-            assignment: group.classic_assignment(member.holdings.assigned.keys()),
+            assignment: group.classic_assignment(&group.last_image(), member.holdings.assigned.keys()),
             ..Default::default()
         })
     }

@@ -41,28 +41,17 @@ impl AssignedGroup {
         self.header.epoch - i32::from(!self.target.is_current && !self.is_empty())
     }
 
-    pub(in super::super) fn borrow_names(&mut self, image: &Arc<MetadataImage>) {
-        if self.environment.is_none() && !self.is_empty() {
-            self.borrowed_names = Some(image.clone());
-        }
-    }
-
-    fn image(&self) -> Option<&MetadataImage> {
-        self.environment.as_ref().map(|environment| &*environment.image).or(self.borrowed_names.as_deref())
-    }
-
-    /// Without the names of topics, members would seem to have no partitions.
-    fn check_names(&self) -> Result<(), ErrorCode> {
-        if self.is_empty() || self.image().is_some() {
-            Ok(())
-        } else {
-            Err(ErrorCode::CoordinatorLoadInProgress)
-        }
+    /// The metadata of the last request of a member. A new coordinator has had none, and knows no topic.
+    pub(super) fn last_image(&self) -> Arc<MetadataImage> {
+        self.environment.as_ref().map(|environment| environment.image.clone()).unwrap_or_default()
     }
 
     /// The partitions that are read for these units.
-    pub(super) fn named<'a>(&self, units: impl IntoIterator<Item = &'a Unit>) -> Vec<TopicPartitions> {
-        let Some(image) = self.image() else { return Vec::new() };
+    pub(super) fn named<'a>(
+        &self,
+        image: &MetadataImage,
+        units: impl IntoIterator<Item = &'a Unit>,
+    ) -> Vec<TopicPartitions> {
         let mut named = Vec::new();
         for (source, partitions) in by_source(units, Role::Active) {
             let own = image
@@ -94,11 +83,13 @@ impl AssignedGroup {
     }
 
     /// For ConsumerGroupDescribe.
-    pub(in super::super) fn as_consumer_group(&self) -> Result<ConsumerGroup, ErrorCode> {
+    pub(in super::super) fn as_consumer_group(
+        &self,
+        image: &MetadataImage,
+    ) -> Result<ConsumerGroup, ErrorCode> {
         if self.header.kind != Kind::Consumer {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        self.check_names()?;
         let member = |(id, member): (&String, &Member)| ConsumerMember {
             member_id: id.clone(),
             instance_id: member.profile.instance_id.clone(),
@@ -108,8 +99,8 @@ impl AssignedGroup {
             client_host: member.profile.client_host.clone(),
             subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
             subscribed_topic_regex: member.profile.pattern.clone(),
-            assignment: Assignment { topic_partitions: self.named(member.holdings.assigned.keys()) },
-            target_assignment: Assignment { topic_partitions: self.named(&member.target) },
+            assignment: Assignment { topic_partitions: self.named(image, member.holdings.assigned.keys()) },
+            target_assignment: Assignment { topic_partitions: self.named(image, &member.target) },
             member_type: i8::from(!member.is_classic()),
         };
         Ok(ConsumerGroup {
@@ -125,17 +116,15 @@ impl AssignedGroup {
     }
 
     /// For our own commands, which ask for groups of all types with DescribeGroups.
-    pub(in super::super) fn described(&self, now: Instant) -> DescribedGroup {
-        if let Err(error_code) = self.check_names() {
-            return DescribedGroup { group_id: self.id.clone(), error_code, ..Default::default() };
-        }
+    pub(in super::super) fn described(&self, image: &MetadataImage, now: Instant) -> DescribedGroup {
         let member = |(id, member): (&String, &Member)| DescribedGroupMember {
             member_id: id.clone(),
             group_instance_id: member.profile.instance_id.clone(),
             client_id: member.profile.client_id.clone(),
             client_host: member.profile.client_host.clone(),
-            member_assignment: self.classic_assignment(&member.holdings.units().collect::<super::Units>()),
-            target_assignment: self.classic_assignment(&member.target),
+            member_assignment: self
+                .classic_assignment(image, &member.holdings.units().collect::<super::Units>()),
+            target_assignment: self.classic_assignment(image, &member.target),
             awaited_ms: member
                 .awaited_since
                 .map_or(-1, |since| i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX)),

@@ -58,7 +58,6 @@ impl AssignedGroup {
             application,
             id: _,
             environment: _,
-            borrowed_names: _,
             patterns: _,
             target: _,
             history: _,

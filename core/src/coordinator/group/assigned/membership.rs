@@ -239,7 +239,9 @@ impl Turn<'_> {
         group.application.touch();
         if group.is_empty() {
             group.history.settle(self.now.wall);
-            (group.environment, group.borrowed_names, group.patterns, group.target) = Default::default();
+            group.environment = None;
+            group.patterns.clear();
+            group.target = Default::default();
         }
     }
 

@@ -179,7 +179,7 @@ impl AssignedGroup {
                 .find(|(name, _)| Some(name) == protocol)
                 .map(|(_, it)| it.clone().into())
                 .unwrap_or_default(),
-            assignment: self.classic_assignment(holdings.assigned.keys()),
+            assignment: self.classic_assignment(&self.last_image(), holdings.assigned.keys()),
         };
         GroupMetadataValue {
             protocol_type: CONSUMER.to_owned(),

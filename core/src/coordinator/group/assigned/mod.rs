@@ -82,8 +82,6 @@ pub(super) struct AssignedGroup {
     holders: BTreeSet<(Unit, String)>,
     /// As of the last request. A new coordinator has none.
     environment: Option<Arc<Environment>>,
-    /// Until it has one, these metadata name its topics for operators. Nothing is decided by them.
-    borrowed_names: Option<Arc<MetadataImage>>,
     patterns: BTreeMap<String, Matches>,
     target: target::Basis,
     application: streams::Application,

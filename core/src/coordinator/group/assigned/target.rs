@@ -38,7 +38,6 @@ impl AssignedGroup {
             self.target.is_current &=
                 self.environment.as_ref().is_some_and(|known| known.config == environment.config);
             self.environment = Some(environment.clone());
-            self.borrowed_names = None;
         }
     }
 

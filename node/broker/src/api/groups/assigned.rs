@@ -1,6 +1,6 @@
 //! Requests of groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
 
-use super::{by_partition, name_topics, sort_as_asked};
+use super::{by_partition, sort_as_asked};
 use crate::api::doors::Operation::{Describe, Read};
 use crate::api::doors::{Access, Coordinator, lacks};
 use crate::api::{Call, Responder};
@@ -138,7 +138,7 @@ pub(in crate::api) fn streams_heartbeat(call: Call<'_>, request: StreamsGroupHea
 fn gather<Q, G: Send + 'static>(
     broker: &Access,
     order: Vec<String>,
-    question: fn(Vec<String>) -> Q,
+    question: impl Fn(Vec<String>) -> Q,
     then: impl FnOnce(Described<G>) + Send + 'static,
 ) where
     Q: Question<Answer = Described<G>>,
@@ -151,7 +151,6 @@ fn gather<Q, G: Send + 'static>(
     });
     for (partition, group_ids) in asked {
         let part = gathering.clone();
-        name_topics(broker, &partition, &group_ids);
         partition.ask(question(group_ids), move |groups| part.complete(groups));
     }
 }
@@ -184,7 +183,8 @@ pub(in crate::api) fn consumer_describe(call: Call<'_>, request: ConsumerGroupDe
         );
         Ok(ConsumerGroup { authorized_operations, ..group })
     };
-    gather(call.broker, request.group_ids, ConsumerDescribe, move |groups| {
+    let question = |group_ids| ConsumerDescribe(call.broker.metadata().image(), group_ids);
+    gather(call.broker, request.group_ids, question, move |groups| {
         let groups = groups.into_iter().map(|(group_id, group)| {
             let group = group.map_err(|code| explained(code, "consumer", &group_id)).and_then(&shown);
             group.unwrap_or_else(|(error_code, error_message)| ConsumerGroup {

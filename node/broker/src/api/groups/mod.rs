@@ -25,7 +25,7 @@ use crate::requests::gathering::collect;
 use highwater_core::config::AssignedGroupConfig;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::questions::{
-    DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, NameTopics, SyncGroup,
+    DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
 use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
 use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
@@ -271,11 +271,6 @@ fn sort_as_asked<T>(answers: &mut [T], order: &[String], group_id: impl Fn(&T) -
     answers.sort_by_cached_key(|answer| places.get(group_id(answer)).copied());
 }
 
-/// Comes before a question whose answer names the partitions of members.
-fn name_topics(broker: &Access, partition: &Arc<Partition>, group_ids: &[String]) {
-    partition.ask(NameTopics(group_ids.to_vec(), broker.metadata().image()), |()| {});
-}
-
 /// Serves DescribeGroups.
 pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
     let order = std::mem::take(&mut request.groups);
@@ -294,11 +289,9 @@ pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
     });
     for (partition, groups) in asked {
         let part = gathering.clone();
-        if request.include_rebalances {
-            name_topics(call.broker, &partition, &groups);
-        }
         let request = DescribeGroupsRequest { groups, ..request.clone() };
-        partition.ask(DescribeGroups(version, request), move |response| part.complete(response.groups));
+        let question = DescribeGroups(version, call.broker.metadata().image(), request);
+        partition.ask(question, move |response| part.complete(response.groups));
     }
 }
 

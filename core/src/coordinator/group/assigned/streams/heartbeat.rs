@@ -202,8 +202,9 @@ impl AssignedGroup {
                 of_endpoint[usize::from(unit.role != Role::Active)].insert(unit.with(Role::Active));
             }
         }
+        let image = self.last_image();
         let partitions = |tasks: Units| {
-            self.named(&tasks)
+            self.named(&image, &tasks)
                 .into_iter()
                 .map(|it| StreamsTopicPartitions { topic: it.topic_name, partitions: it.partitions })
                 .collect()
