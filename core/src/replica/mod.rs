@@ -51,7 +51,7 @@ pub use message::{
     FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, MalformedMessage, PartitionAnswer, PartitionFetch,
     REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
 };
-pub use producers::{EndedTransaction, Predecessors, Producer, Producers};
+pub use producers::{EndedTransaction, Producer, ProducerBatches, Producers};
 pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffset};
 pub use recovery::{CorruptLog, Recovered, Recovery};
 pub use session::{ReplicaSession, SessionConfig, SessionRefusal};

@@ -110,18 +110,24 @@ pub struct EndedTransaction {
     pub marker: Marker,
 }
 
-/// Batches that no producer's state remembers, but that become its newest again if the log is cut.
+/// The batches from which a replica rebuilds the state of its producers. Compaction keeps them, if only as empty headers.
 #[derive(Clone, Debug, Default)]
-pub struct Predecessors {
-    /// The sequence that follows each of them.
-    next: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+pub struct ProducerBatches {
+    /// The last offsets of the batches and markers that the state remembers.
+    last_offsets: BTreeSet<Offset>,
+    /// For each producer whose remembered batches a cut could all take: the epoch and sequence of the oldest of them.
+    oldest_uncommitted: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
 
-impl Predecessors {
-    /// Whether this batch is one of them.
+impl ProducerBatches {
+    /// Whether compaction has to keep this batch.
     pub fn contains(&self, batch: &BatchHeader) -> bool {
+        if self.last_offsets.contains(&batch.last_offset()) {
+            return true;
+        }
         let next = (batch.producer_epoch, batch.last_sequence().plus(1));
-        !batch.attributes.is_control() && self.next.get(&batch.producer_id) == Some(&next)
+        let precedes_remembered_batches = self.oldest_uncommitted.get(&batch.producer_id) == Some(&next);
+        precedes_remembered_batches && !batch.attributes.is_control()
     }
 }
 
@@ -260,24 +266,25 @@ impl Producers {
         self.producers.values().filter_map(Producer::last_offset).chain(markers)
     }
 
-    /// The last offsets of the batches from which this state follows. Compaction keeps them: a replica that reads its state
-    /// from the log has to recognise each batch that may be sent again, not only the newest (ST-10).
-    pub fn retained_offsets(&self) -> impl Iterator<Item = Offset> {
+    /// The batches that compaction has to keep while the log may be cut at `committed`.
+    pub fn batches_to_keep(&self, committed: Offset) -> ProducerBatches {
+        // A replica that reads its state from the log has to recognise each batch that may be sent again, not only the
+        // newest (ST-10).
         let older = planted!(RetainedBatchesStay, 0, RETAINED_BATCHES_MAX - 1);
-        let batches = self.producers.values().flat_map(move |it| it.batches.iter().rev().skip(1).take(older));
-        batches.map(|batch| batch.last_offset).chain(self.last_offsets())
-    }
+        let batches = self.producers.values().flat_map(|it| it.batches.iter().rev().skip(1).take(older));
+        let last_offsets = batches.map(|batch| batch.last_offset).chain(self.last_offsets()).collect();
 
-    /// What compaction has to keep, too, while the log may be cut at `committed`.
-    ///
-    /// A cut can take all the remembered batches of a producer. It takes no older one, which was acknowledged before the
-    /// newest was sent. The batch right before them then tells which sequence comes next.
-    pub fn predecessors(&self, committed: Offset) -> Predecessors {
-        let next = self.producers.iter().filter_map(|(id, producer)| {
-            let oldest = producer.batches.front().filter(|oldest| oldest.last_offset >= committed)?;
-            Some((*id, (producer.epoch, oldest.base_sequence)))
-        });
-        Predecessors { next: next.collect() }
+        // A cut can take all the remembered batches of a producer. It takes no older one, which was acknowledged before the
+        // newest was sent. The batch right before them then tells which sequence comes next.
+        let mut oldest_uncommitted = BTreeMap::new();
+        for (id, producer) in &self.producers {
+            if let Some(oldest) = producer.batches.front()
+                && oldest.last_offset >= committed
+            {
+                oldest_uncommitted.insert(*id, (producer.epoch, oldest.base_sequence));
+            }
+        }
+        ProducerBatches { last_offsets, oldest_uncommitted }
     }
 
     /// The aborted transactions of the log. A [snapshot](Producers::snapshot) leaves them out.

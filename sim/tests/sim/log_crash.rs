@@ -16,7 +16,7 @@ use highwater_core::ids::{
 use highwater_core::time::Timestamp;
 use highwater_sim::disk::{DiskFaults, SimDisk};
 use proptest::prelude::*;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -200,7 +200,7 @@ impl Model {
     }
 
     fn clean(log: &mut Log) -> Result<(), LogError> {
-        let rules = CleaningRules { bound: log.end(), producer_offsets: BTreeSet::new(), keys_max: 1000 };
+        let rules = CleaningRules { bound: log.end(), producer_batches: Default::default(), keys_max: 1000 };
         let Some(mut cleaning) = log.plan_cleaning(rules, NOW) else { return Ok(()) };
         loop {
             match cleaning.step(500)? {

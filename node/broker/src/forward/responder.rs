@@ -162,15 +162,6 @@ impl Responder {
         self.send_throttled(body, Duration::ZERO);
     }
 
-    /// Answers with what the controller planned. If it is another node by now, the connection is closed, as when a
-    /// controller dies: the client asks again, and the answer to that tells whether it was done.
-    pub fn send_planned(self, planned: Result<impl Message + Clone, NotController>) {
-        match planned {
-            Ok(body) => self.send(&body),
-            Err(_) => self.not_controller(),
-        }
-    }
-
     /// Another node is the active controller by now.
     pub(crate) fn not_controller(self) {
         match self.target {

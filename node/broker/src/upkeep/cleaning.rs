@@ -146,13 +146,11 @@ impl Partition {
             }
             let rules = CleaningRules {
                 bound: replica.high_watermark().min(replica.last_stable_offset()),
-                producer_offsets: replica.producers().retained_offsets().collect(),
+                producer_batches: replica.producers().batches_to_keep(replica.high_watermark()),
                 keys_max,
             };
             // A segment that has waited long enough is finished even if nobody appends any more.
             let cleaning = log.plan_cleaning(rules, now)?;
-            let cleaning =
-                cleaning.with_predecessors(replica.producers().predecessors(replica.high_watermark()));
             let aborted =
                 replica.producers().aborted().marked_within(replica.log_start(), replica.next_offset());
             Some(cleaning.with_transactions(CleanedTransactions::new(aborted, are_all_in_sync)))

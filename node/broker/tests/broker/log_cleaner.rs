@@ -12,7 +12,6 @@ use highwater_core::ids::{
 use highwater_core::replica::Producers;
 use highwater_core::replica::producers::Verdict;
 use highwater_core::time::Timestamp;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
@@ -61,7 +60,7 @@ fn put_batch(log: &mut Log, builder: Builder) {
 }
 
 fn rules(log: &Log) -> CleaningRules {
-    CleaningRules { bound: log.end(), producer_offsets: BTreeSet::new(), keys_max: 1000 }
+    CleaningRules { bound: log.end(), producer_batches: Default::default(), keys_max: 1000 }
 }
 
 /// One whole pass, in small steps; whether there was anything to do.
@@ -224,7 +223,8 @@ fn markers_and_the_last_batches_of_producers_stay() {
     log.roll(Timestamp(0)).unwrap();
     put(&mut log, Codec::None, &[("last", Some("new"))]);
     log.roll(Timestamp(0)).unwrap();
-    let rules = CleaningRules { producer_offsets: BTreeSet::from([Offset(0)]), ..rules(&log) };
+    let rules =
+        CleaningRules { producer_batches: producers_of(&log).batches_to_keep(log.end()), ..rules(&log) };
     assert!(clean_with(&mut log, rules, 0));
     let batches: Vec<_> = log.batches_from(Offset(0)).map(|b| b.unwrap().header).collect();
     let seen: Vec<_> = batches.iter().map(|b| (b.base_offset.0, b.last_offset().0, b.record_count)).collect();
@@ -266,9 +266,9 @@ fn a_producer_goes_on_with_a_replica_that_knows_only_the_compacted_log() {
         let bound = sent.get(committed).map_or(log.end(), |batch| batch.base_offset);
         let producers = producers_of(&log);
         let rules =
-            CleaningRules { bound, producer_offsets: producers.retained_offsets().collect(), ..rules(&log) };
+            CleaningRules { bound, producer_batches: producers.batches_to_keep(bound), ..rules(&log) };
         let cleaning = log.plan_cleaning(rules, Timestamp(0)).expect("all of it is dirty");
-        carry_out(&mut log, cleaning.with_predecessors(producers.predecessors(bound)));
+        carry_out(&mut log, cleaning);
         log.truncate_to(bound, Timestamp(0)).unwrap();
 
         let rebuilt = producers_of(&log);
@@ -303,7 +303,7 @@ fn a_batch_that_stays_without_records_has_no_codec() {
     log.roll(Timestamp(0)).unwrap();
     put(&mut log, Codec::None, &[("b", Some("active"))]);
     let mut rules = rules(&log);
-    rules.producer_offsets = BTreeSet::from([Offset(0)]);
+    rules.producer_batches = producers_of(&log).batches_to_keep(log.end());
     assert!(clean_with(&mut log, rules, 10_000));
     let kept = log.batches_from(Offset(0)).next().expect("the producer's last batch").unwrap().header;
     assert_eq!((kept.base_offset, kept.record_count), (Offset(0), 0));

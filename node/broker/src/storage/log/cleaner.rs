@@ -29,7 +29,7 @@ use super::{CleanedTransactions, Log, LogConfig};
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, Builder, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
-use highwater_core::replica::Predecessors;
+use highwater_core::replica::ProducerBatches;
 use highwater_core::time::Timestamp;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -43,8 +43,8 @@ const WRITE_BYTES: usize = 1 << 20;
 pub struct CleaningRules {
     /// Nothing at or above is touched: the lower of high watermark and last stable offset.
     pub bound: Offset,
-    /// The last offsets of the batches that live idempotent producers are known by: they stay, if only emptied.
-    pub producer_offsets: BTreeSet<Offset>,
+    /// The batches by which live idempotent producers are known. They stay, if only as empty headers.
+    pub producer_batches: ProducerBatches,
     /// How many keys a pass remembers; more need another pass.
     pub keys_max: usize,
 }
@@ -103,7 +103,6 @@ pub struct Cleaning {
     context: LogContext,
     config: LogConfig,
     transactions: CleanedTransactions,
-    predecessors: Predecessors,
     rules: CleaningRules,
     now: Timestamp,
     generation: u64,
@@ -171,7 +170,6 @@ impl Log {
             copy: None,
             stats: CleaningStats::default(),
             transactions: CleanedTransactions::default(),
-            predecessors: Predecessors::default(),
             rules,
             now,
         })
@@ -314,12 +312,6 @@ impl Cleaning {
     #[must_use]
     pub fn with_transactions(self, transactions: CleanedTransactions) -> Self {
         Self { transactions, ..self }
-    }
-
-    /// Tells the pass which further batches of producers stay, before its first step.
-    #[must_use]
-    pub fn with_predecessors(self, predecessors: Predecessors) -> Self {
-        Self { predecessors, ..self }
     }
 
     /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
@@ -513,9 +505,7 @@ impl Cleaning {
         bytes: &Bytes,
         is_last: bool,
     ) -> Result<Option<(BatchHeader, Bytes)>, String> {
-        let must_stay = is_last
-            || self.rules.producer_offsets.contains(&header.last_offset())
-            || self.predecessors.contains(header);
+        let must_stay = is_last || self.rules.producer_batches.contains(header);
         let is_needless_marker = self.transactions.observe(header) && !must_stay;
         if (header.attributes.is_control() && !is_needless_marker) || header.base_offset >= self.map_end {
             return Ok(Some((*header, bytes.clone())));
