@@ -3,6 +3,7 @@
 use super::committed::{self, DEAD};
 use super::describe_share::{self, Sharing};
 use super::lag::{self, Lag};
+use super::names::{MemberIds, member_names};
 use super::share;
 use super::work::Work;
 use crate::CliError;
@@ -72,6 +73,8 @@ pub struct Rebalance {
 pub struct Member {
     /// Its member id.
     pub member: String,
+    /// What people call it: its instance id, or its client id if no other member has that, or else its member id.
+    pub name: String,
     /// Its `group.instance.id`, if it is a static member.
     pub instance: Option<String>,
     /// Its `client.id`.
@@ -111,6 +114,11 @@ pub struct Partition {
 }
 
 impl Group {
+    /// The names of the members, by their ids.
+    pub fn member_names(&self) -> BTreeMap<&str, &str> {
+        self.members.iter().map(|member| (member.member.as_str(), member.name.as_str())).collect()
+    }
+
     /// Leaves out all partitions but those that are furthest behind. Answers how many there were.
     pub fn keep_latest(&mut self, count: usize) -> usize {
         let all = self.partitions.len();
@@ -160,15 +168,22 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     let broker = cluster.coordinator(name).await;
     let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
     let lag = lags.values().copied().reduce(Lag::and);
+    let ids: Vec<_> = described.members.iter().map(ids_of).collect();
+    let names = member_names(&ids);
     Ok(Group {
         group: name.to_owned(),
         lag: lag.map_or(Some(0), |lag| lag.records),
         lag_seconds: lag.and_then(|lag| lag.seconds),
-        members: described.members.iter().map(Member::new).collect(),
+        members: described
+            .members
+            .iter()
+            .zip(&names)
+            .map(|(member, name)| Member::new(member, name))
+            .collect(),
         held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances,
-        waits_for: waits_for(&described),
+        waits_for: waits_for(&described, &names),
         group_type: if described.group_type.is_empty() { "classic".to_owned() } else { described.group_type },
         coordinator: broker.0,
         state: described.group_state,
@@ -181,9 +196,17 @@ fn seconds(ms: i64) -> Option<f64> {
     Some(std::time::Duration::from_millis(u64::try_from(ms).ok()?).as_secs_f64())
 }
 
-fn waits_for(group: &DescribedGroup) -> Vec<String> {
-    let members = group.members.iter().filter_map(|member| {
-        let name = member.group_instance_id.as_ref().unwrap_or(&member.client_id);
+fn ids_of(member: &DescribedGroupMember) -> MemberIds<'_> {
+    MemberIds {
+        member: &member.member_id,
+        instance: member.group_instance_id.as_deref(),
+        client: &member.client_id,
+    }
+}
+
+/// `names` are those of the group's members, in their order.
+fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
+    let members = group.members.iter().zip(names).filter_map(|(member, name)| {
         let who = format!("{name} at {}", member.client_host.trim_start_matches('/'));
         if member.is_away {
             return Some(format!("Static member {who} has stopped. Its partitions wait for it."));
@@ -234,12 +257,13 @@ impl Rebalance {
 }
 
 impl Member {
-    fn new(member: &DescribedGroupMember) -> Self {
+    fn new(member: &DescribedGroupMember, name: &str) -> Self {
         let count = |bytes| {
             Some(assignment(bytes)?.assigned_partitions.iter().map(|topic| topic.partitions.len()).sum())
         };
         Self {
             member: member.member_id.clone(),
+            name: name.to_owned(),
             instance: member.group_instance_id.clone(),
             client: member.client_id.clone(),
             host: member.client_host.clone(),

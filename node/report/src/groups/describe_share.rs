@@ -2,6 +2,7 @@
 
 use super::describe::{Group, Member, Partition};
 use super::lag::Lag;
+use super::names::{MemberIds, member_names};
 use super::share::{self, SHARE};
 use super::work::Work;
 use crate::CliError;
@@ -72,7 +73,7 @@ pub async fn describe(
         group: name.clone(),
         lag: lag.map_or(Some(0), |lag| lag.records),
         lag_seconds: lag.and_then(|lag| lag.seconds),
-        members: described.members.iter().map(member).collect(),
+        members: members(&described.members),
         held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances: Vec::new(),
@@ -85,8 +86,17 @@ pub async fn describe(
     })
 }
 
-fn member(member: &ShareGroupDescribeResponseMember) -> Member {
+fn members(described: &[ShareGroupDescribeResponseMember]) -> Vec<Member> {
+    let ids: Vec<_> = described
+        .iter()
+        .map(|member| MemberIds { member: &member.member_id, instance: None, client: &member.client_id })
+        .collect();
+    described.iter().zip(member_names(&ids)).map(|(described, name)| member(described, name)).collect()
+}
+
+fn member(member: &ShareGroupDescribeResponseMember, name: &str) -> Member {
     Member {
+        name: name.to_owned(),
         member: member.member_id.clone(),
         instance: None,
         target_partitions: None,

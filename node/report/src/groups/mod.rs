@@ -6,6 +6,7 @@ pub mod describe;
 pub mod describe_share;
 pub mod lag;
 pub mod list;
+mod names;
 pub mod settings;
 pub mod share;
 pub mod work;

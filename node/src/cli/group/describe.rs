@@ -7,12 +7,11 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
-use highwater_report::groups::describe::{Group, Member, describe};
+use highwater_report::groups::describe::{Group, describe};
 use highwater_report::groups::lag;
 use highwater_report::transactions::holds::HeldBy;
 use highwater_report::{CliError, datetime};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -92,19 +91,6 @@ fn towards<T: std::fmt::Display + PartialEq>(present: &T, target: Option<T>) -> 
         .map_or_else(|| present.to_string(), |target| format!("{present} -> {target}"))
 }
 
-/// Better names for members, by their ids. A member of KIP-848 has a random id; its client id says more, if no other has it.
-fn names(members: &[Member]) -> BTreeMap<&str, &str> {
-    let mut of_client = BTreeMap::<&str, Vec<&str>>::new();
-    for Member { member, client, .. } in members {
-        of_client.entry(client).or_default().push(member);
-    }
-    let named = of_client.into_iter().filter_map(|(client, ids)| match ids[..] {
-        [id] if !id.starts_with(client) => Some((id, client)),
-        _ => None,
-    });
-    named.collect()
-}
-
 fn human(group: &Group) -> String {
     let members = count(group.members.len() as u64, "member", "members");
     let behind = match group.lag {
@@ -123,7 +109,7 @@ fn human(group: &Group) -> String {
         let mut table =
             table(["TOPIC", "PARTITION", "COMMITTED", "HIGH WATERMARK", "LAG", "MEMBER", "TIME BEHIND"]);
         align_right(&mut table, &[1, 2, 3, 4, 6]);
-        let names = if group.group_type == "classic" { BTreeMap::new() } else { names(&group.members) };
+        let names = group.member_names();
         let name = |id| names.get(id).copied().unwrap_or(id);
         for p in &group.partitions {
             let or_dash = |n: Option<i64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
@@ -164,30 +150,4 @@ fn human(group: &Group) -> String {
         out.push_str(&text(&table));
     }
     out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_is_called_by_its_client_id_where_that_tells_it_from_the_others() {
-        let members = [
-            ("6v7l", "web-1"),
-            ("b+Bz", "rdkafka"),
-            ("Xl9h", "rdkafka"),
-            ("F9p3", ""),
-            ("web-3-bc5b", "web-3"),
-        ];
-        let members = members.map(|(member, client)| Member {
-            member: member.to_owned(),
-            instance: None,
-            client: client.to_owned(),
-            host: String::new(),
-            partitions: 0,
-            target_partitions: None,
-            awaited_seconds: None,
-        });
-        assert_eq!(names(&members), BTreeMap::from([("6v7l", "web-1")]));
-    }
 }

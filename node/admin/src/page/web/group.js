@@ -25,11 +25,11 @@ function changes(look) {
 
 /** @param {any} look */
 function render(look) {
-  const client = (/** @type {string} */ member) => look.members.find((/** @type {any} */ m) => m.member === member)?.client ?? "–";
+  const name = (/** @type {string} */ member) => look.members.find((/** @type {any} */ m) => m.member === member)?.name ?? "–";
   const owned = (/** @type {string} */ member) =>
     look.partitions.filter((/** @type {any} */ p) => p.member === member).map((/** @type {any} */ p) => h("span", { class: "chip" }, `${p.topic}-${p.partition}`));
   const members = look.members.map((/** @type {any} */ member) => [
-    h("span", { title: member.member }, member.instance ?? member.client),
+    h("span", { title: member.member }, member.name),
     member.host.replace(/^\//, ""),
     (member.target_partitions ?? member.partitions) === member.partitions ? member.partitions : `${member.partitions} → ${member.target_partitions}`,
     h("span", { class: "chips" }, owned(member.member)),
@@ -40,7 +40,7 @@ function render(look) {
     number(p.high_watermark),
     known(p.lag),
     p.lag_seconds === null ? "unknown" : duration(p.lag_seconds),
-    (p.target_member ?? p.member) === p.member ? client(p.member) : `${client(p.member)} → ${client(p.target_member)}`,
+    (p.target_member ?? p.member) === p.member ? name(p.member) : `${name(p.member)} → ${name(p.target_member)}`,
   ]);
   const more = look.partition_count - look.partitions.length;
   return [

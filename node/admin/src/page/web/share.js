@@ -32,7 +32,7 @@ function deadLetters({ group, share }) {
 /** @param {any} look */
 export function renderShare(look) {
   const { share } = look;
-  const members = look.members.map((/** @type {any} */ member) => [h("span", { title: member.member }, member.client), member.host.replace(/^\//, ""), member.partitions]);
+  const members = look.members.map((/** @type {any} */ member) => [h("span", { title: member.member }, member.name), member.host.replace(/^\//, ""), member.partitions]);
   const partitions = look.partitions.map((/** @type {any} */ p) => [
     h("a", { href: `#/topic/${encodeURIComponent(p.topic)}` }, `${p.topic}-${p.partition}`),
     number(p.committed_offset),

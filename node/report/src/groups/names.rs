@@ -1,0 +1,48 @@
+//! What the commands and the page call a member of a group.
+
+use std::collections::BTreeMap;
+
+/// The ids that a member has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MemberIds<'a> {
+    pub(super) member: &'a str,
+    pub(super) instance: Option<&'a str>,
+    pub(super) client: &'a str,
+}
+
+/// A name for each member, in their order, that tells it from the others.
+///
+/// People choose instance ids and client ids, so they recognise those. A member id is random, and is the last resort.
+pub(super) fn member_names<'a>(members: &[MemberIds<'a>]) -> Vec<&'a str> {
+    let mut uses = BTreeMap::<&str, usize>::new();
+    for ids in members {
+        *uses.entry(ids.instance.unwrap_or(ids.client)).or_default() += 1;
+    }
+    let name = |ids: &MemberIds<'a>| {
+        if let Some(instance) = ids.instance {
+            return instance;
+        }
+        let client_id_is_unique = !ids.client.is_empty() && uses[ids.client] == 1;
+        if client_id_is_unique { ids.client } else { ids.member }
+    };
+    members.iter().map(name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_called_by_its_client_id_where_that_tells_it_from_the_others() {
+        let members = [
+            ("6v7l", None, "web-1", "web-1"),
+            ("b+Bz", None, "rdkafka", "b+Bz"),
+            ("Xl9h", None, "rdkafka", "Xl9h"),
+            ("F9p3", None, "", "F9p3"),
+            ("till-bc5b", Some("till"), "rdkafka", "till"),
+            ("Qq0e", None, "till", "Qq0e"),
+        ];
+        let ids = members.map(|(member, instance, client, _)| MemberIds { member, instance, client });
+        assert_eq!(member_names(&ids), members.map(|(.., name)| name));
+    }
+}
