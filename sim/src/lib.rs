@@ -15,6 +15,7 @@ pub mod meta_store;
 mod migrants;
 pub mod rng;
 pub mod scenario;
+mod small_scale;
 mod transactions;
 
 #[cfg(madsim)]

@@ -12,6 +12,7 @@ use crate::history::PartitionKey;
 use crate::meta_store::SimMetaStore;
 use crate::network::{SimDial, SimListen};
 use crate::rng::Rng;
+use crate::small_scale::SMALL_SCALE;
 use crate::workload::PLACES;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
@@ -116,6 +117,9 @@ impl Machine {
         // So that runs of minutes see snapshots of the metadata come and go.
         let snapshots = "metadata.log.max.record.bytes.between.snapshots".to_owned();
         config.entry(snapshots).or_insert_with(|| SNAPSHOT_BYTES.to_string());
+        for (name, value) in SMALL_SCALE {
+            config.entry(name.to_owned()).or_insert_with(|| value.to_string());
+        }
         let ip = node_host(id).parse().expect("a node's host is an address");
         let machine = Handle::current().create_node().name(format!("node-{id}")).ip(ip).build();
         let disk = SimDisk::new(rng.next_u64());

@@ -10,6 +10,7 @@ use super::value::{list, parse_boolean, parse_long};
 use super::{BROKER, InvalidValue};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 /// The effective settings of a broker. Times are in milliseconds, `None` is "no limit".
 #[derive(Clone, Debug, PartialEq)]
@@ -99,6 +100,8 @@ pub struct BrokerConfig {
     pub disk_free_bytes_min: i64,
     /// `highwater.scrub.bytes.per.second`
     pub scrub_bytes_per_second: i64,
+    /// The sizes and intervals of work in the background.
+    pub upkeep: UpkeepConfig,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i32,
 
@@ -171,6 +174,29 @@ pub struct OffsetsConfig {
     pub commit_timeout_ms: i32,
 }
 
+/// The sizes and intervals of work in the background. The defaults suit real disks; the simulator shrinks them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UpkeepConfig {
+    /// `highwater.checkpoint.rolled.interval.ms`
+    pub rolled_interval: Duration,
+    /// `highwater.cleaner.step.bytes`
+    pub cleaner_step_bytes: u32,
+    /// `highwater.cleaner.steps.per.turn`
+    pub cleaner_steps_per_turn: u32,
+    /// `highwater.disk.full.check.interval.ms`
+    pub full_disk_check_interval: Duration,
+    /// `highwater.disk.spare.bytes`
+    pub disk_spare_bytes: u64,
+    /// `highwater.metadata.spare.bytes`
+    pub metadata_spare_bytes: u32,
+    /// `highwater.scrub.initial.delay.ms`
+    pub scrub_initial_delay: Duration,
+    /// `highwater.scrub.interval.ms`
+    pub scrub_interval: Duration,
+    /// `highwater.scrub.read.bytes.max`
+    pub scrub_read_bytes_max: u32,
+}
+
 /// The topic of transactions and what is kept in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionsConfig {
@@ -186,6 +212,8 @@ pub struct TransactionsConfig {
     pub id_expiration_ms: i32,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
     pub expiration_check_interval_ms: i32,
+    /// `highwater.transaction.epoch.max`
+    pub epoch_max: i16,
 }
 
 /// Over how many windows of which length a quota's rate is measured.
@@ -259,6 +287,7 @@ impl BrokerConfig {
                 .is_some_and(|class| class.ends_with("RackAwareReplicaSelector")),
             disk_free_bytes_min: read.long("highwater.disk.free.bytes.min"),
             scrub_bytes_per_second: read.long("highwater.scrub.bytes.per.second"),
+            upkeep: UpkeepConfig::resolve(&read),
             producer_id_expiration_ms: read.int("producer.id.expiration.ms"),
             group: GroupLimits::resolve(&read),
             offsets: OffsetsConfig::resolve(&read),
@@ -285,6 +314,10 @@ impl BrokerConfig {
                 return Err(InvalidValue(why));
             }
         }
+        if let Some(text) = read.text("log.segment.bytes") {
+            let definition = BROKER.definition("log.segment.bytes").expect("it was just read");
+            definition.check_segment_bytes(&text, segment_bytes_min(layers))?;
+        }
         if let Some(text) = read.text("max.connections.per.ip.overrides") {
             per_ip_overrides(&text)?;
         }
@@ -310,6 +343,34 @@ impl GroupLimits {
     }
 }
 
+impl UpkeepConfig {
+    fn resolve(read: &Reader<'_>) -> Self {
+        // The table allows no negative value for any of them.
+        Self {
+            rolled_interval: Duration::from_millis(
+                read.long("highwater.checkpoint.rolled.interval.ms").unsigned_abs(),
+            ),
+            cleaner_step_bytes: read.int("highwater.cleaner.step.bytes").unsigned_abs(),
+            cleaner_steps_per_turn: read.int("highwater.cleaner.steps.per.turn").unsigned_abs(),
+            full_disk_check_interval: Duration::from_millis(
+                read.long("highwater.disk.full.check.interval.ms").unsigned_abs(),
+            ),
+            disk_spare_bytes: read.long("highwater.disk.spare.bytes").unsigned_abs(),
+            metadata_spare_bytes: read.int("highwater.metadata.spare.bytes").unsigned_abs(),
+            scrub_initial_delay: Duration::from_millis(
+                read.long("highwater.scrub.initial.delay.ms").unsigned_abs(),
+            ),
+            scrub_interval: Duration::from_millis(read.long("highwater.scrub.interval.ms").unsigned_abs()),
+            scrub_read_bytes_max: read.int("highwater.scrub.read.bytes.max").unsigned_abs(),
+        }
+    }
+}
+
+/// The smallest size of segments that may be set. A size that is set already stays in force, whatever this says.
+pub(super) fn segment_bytes_min(layers: &Layers<'_>) -> i32 {
+    Reader::new(layers).int("highwater.segment.bytes.min")
+}
+
 impl TransactionsConfig {
     fn resolve(read: &Reader<'_>) -> Self {
         Self {
@@ -320,6 +381,7 @@ impl TransactionsConfig {
             id_expiration_ms: read.int("transactional.id.expiration.ms"),
             expiration_check_interval_ms: read
                 .int("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            epoch_max: read.short("highwater.transaction.epoch.max"),
         }
     }
 }
@@ -483,6 +545,9 @@ mod tests {
     #[test]
     fn settings_must_fit_together() {
         assert_eq!(with(&[("log.retention.hours", "-1")], BrokerConfig::validate), Ok(()));
+        let small_segments = [("log.segment.bytes", "4096"), ("highwater.segment.bytes.min", "1024")];
+        assert!(with(&small_segments[..1], BrokerConfig::validate).is_err());
+        assert_eq!(with(&small_segments, BrokerConfig::validate), Ok(()));
         assert!(with(&[("log.retention.ms", "0")], BrokerConfig::validate).is_err());
         assert!(with(&[("group.min.session.timeout.ms", "9999999")], BrokerConfig::validate).is_err());
     }

@@ -106,6 +106,8 @@ pub enum Valid {
     OffsetReset,
     /// `PARAMETER=PATTERN` words that pick clients (KIP-714).
     ClientMatch,
+    /// The size of a segment. Its minimum is a setting, `highwater.segment.bytes.min`, so it is checked with the other settings.
+    SegmentBytes,
 }
 
 /// How much a user should care about a setting, in Kafka's opinion.

@@ -27,7 +27,7 @@ mod value;
 pub use assigned::AssignedGroupConfig;
 pub use broker::{
     BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, OffsetsConfig, QuotaWindow,
-    TransactionsConfig,
+    TransactionsConfig, UpkeepConfig,
 };
 pub use definition::{Class, Definition, Importance, Kind, Update, Valid};
 pub use layers::{ConfigMap, ConfigSource, Layers, Synonym, Value, client_metrics, client_metrics_synonyms};

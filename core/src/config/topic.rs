@@ -1,5 +1,6 @@
 //! A topic's settings in the types that the rest of the code works with, and the check before they are accepted.
 
+use super::broker::segment_bytes_min;
 use super::layers::{ConfigMap, Layers};
 use super::throttled::ThrottledReplicas;
 use super::value::{list, parse_boolean, parse_long};
@@ -216,8 +217,10 @@ impl std::error::Error for InvalidTopicConfig {}
 
 /// Checks a topic's overrides: names, values, and that they do not contradict each other.
 pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
+    let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {
         let definition = TOPIC.lookup(name).map_err(InvalidTopicConfig::Unknown)?;
+        definition.check_segment_bytes(value, segment_bytes_min).map_err(InvalidTopicConfig::Value)?;
         definition.validate(value).map_err(InvalidTopicConfig::Value)?;
     }
     let config = TopicConfig::resolve(layers, overrides);
@@ -248,6 +251,18 @@ mod tests {
         let empty = ConfigMap::new();
         let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &empty };
         validate_topic(&layers, &map(overrides)).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn segments_are_smaller_than_kafkas_only_where_the_broker_allows_it() {
+        let small = [("segment.bytes", "4096")];
+        assert!(refusal(&small).is_some_and(|why| why.ends_with("the minimum is 1048576")));
+
+        let empty = ConfigMap::new();
+        let fixed = map(&[("highwater.segment.bytes.min", "4096")]);
+        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed };
+        assert_eq!(validate_topic(&layers, &map(&small)), Ok(()));
+        assert!(validate_topic(&layers, &map(&[("segment.bytes", "4095")])).is_err());
     }
 
     #[test]

@@ -6,6 +6,11 @@ use super::client_match;
 use super::definition::{Class, Definition, Kind, Valid};
 use std::fmt;
 
+/// The lowest that `highwater.segment.bytes.min` can be.
+pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
+/// Its default, which is Kafka's limit.
+const SEGMENT_BYTES_MIN_DEFAULT: i64 = 1 << 20;
+
 /// Why a value cannot be one of its setting, for the person who wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidValue(pub String);
@@ -71,15 +76,26 @@ impl Definition {
         self.canonical(text) == self.default.unwrap_or_default()
     }
 
+    /// Refuses a size of segments below `bytes_min`. Any other setting passes.
+    pub(super) fn check_segment_bytes(&self, text: &str, bytes_min: i32) -> Result<(), InvalidValue> {
+        if self.valid != Valid::SegmentBytes {
+            return Ok(());
+        }
+        Self { valid: Valid::AtLeast(bytes_min.into()), ..*self }.validate(text)
+    }
+
     fn check_integer(&self, text: &str, lowest: i64, highest: i64) -> Result<(), InvalidValue> {
         let (min, max) = match self.valid {
             Valid::AtLeast(min) => (min, highest),
             Valid::Between(min, max) => (min, max),
+            Valid::SegmentBytes => (SEGMENT_BYTES_FLOOR, highest),
             _ => (lowest, highest),
         };
         // Wider than any setting, so that a number with too many digits is still called too large.
         let number: i128 = text.parse().map_err(|_| self.invalid(text, "it takes a whole number"))?;
         if number < i128::from(min) {
+            // The floor is of no use to somebody who has not lowered `highwater.segment.bytes.min`.
+            let min = if self.valid == Valid::SegmentBytes { SEGMENT_BYTES_MIN_DEFAULT } else { min };
             return Err(self.invalid(text, &format!("the minimum is {min}")));
         }
         if number > i128::from(max) {

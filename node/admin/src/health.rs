@@ -3,7 +3,7 @@
 use crate::page::Viewer;
 use crate::{Running, Stage};
 use highwater_broker::node::Node;
-use highwater_broker::storage::disk::{Space, is_roomy};
+use highwater_broker::storage::disk::{Space, SpareBytes};
 use highwater_core::metadata::BrokerState;
 use highwater_core::registration::Standing;
 use highwater_protocol::messages::DescribeLogDirsRequest;
@@ -49,6 +49,7 @@ pub(crate) async fn service(stage: &Stage) -> Result<(), String> {
 
 async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
     let Ok(client) = viewer.client() else { return false };
+    let spare_bytes = SpareBytes::of(&node.broker_config());
     let mut asked = JoinSet::new();
     let image = node.image();
     let others =
@@ -60,7 +61,10 @@ async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
             let answer = timeout(ROOM_ANSWER_MAX, client.send_to(id, &request)).await.ok()?.ok()?;
             let dir = answer.results.into_iter().next()?;
             let bytes = |bytes| u64::try_from(bytes).ok();
-            Some(is_roomy(Space { total: bytes(dir.total_bytes)?, available: bytes(dir.usable_bytes)? }))
+            Some(
+                spare_bytes
+                    .fit_into(Space { total: bytes(dir.total_bytes)?, available: bytes(dir.usable_bytes)? }),
+            )
         });
     }
     while let Some(answer) = asked.join_next().await {

@@ -193,6 +193,7 @@ fn format(
             directory_id_if_new: directory_id,
             initial_controllers_if_new: (!args.standalone).then_some(named),
             available_bytes_min: 0,
+            spare_bytes: Default::default(),
         },
     )?;
     Ok(Formatted {

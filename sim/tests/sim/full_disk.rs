@@ -28,6 +28,7 @@ fn open_dir(disk: &SimDisk) -> DataDir {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     };
     DataDir::open(LogContext::new(disk, 4), &config).expect("the directory can be used")
 }
@@ -85,8 +86,8 @@ fn a_small_file_is_replaced_on_a_full_disk_and_whole_whenever_the_power_goes() {
 
 #[test]
 fn records_on_their_way_get_in_and_the_metadata_go_on() {
-    // Runs of the simulator are short, and so is the room that it keeps.
-    let (bytes, records) = if cfg!(sim) { (3_000, 3) } else { (10_000, 1000) };
+    let bytes = 10_000;
+    let records = 1000;
     let disk = SimDisk::new(1);
     let dir = open_dir(&disk);
     let mut metadata = open(&dir, METADATA_TOPIC, 1, &LogConfig::default());

@@ -101,6 +101,7 @@ fn open_dir(disk: &SimDisk) -> Result<DataDir, String> {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     };
     DataDir::open(context, &dir_config).map_err(|e| e.to_string())
 }

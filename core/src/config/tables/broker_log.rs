@@ -1,7 +1,7 @@
 //! Broker settings of partition logs. Those of Apache Kafka 4.3.
 
-use super::SEGMENT_BYTES_MIN;
 use crate::config::definition::{Valid, definitions};
+use crate::config::value::SEGMENT_BYTES_FLOOR;
 
 definitions! {
     /// Broker settings of partition logs.
@@ -29,13 +29,38 @@ definitions! {
         "Whether a producer with acks=all gets its answer only once the records are on the disks of \
          the in-sync replicas. Turn it on if records must survive a power cut of every replica at \
          once. Topics can override it.";
+    "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
+        "The least milliseconds between two writes of the checkpoints of finished segments, so that \
+         small segments do not keep the disk busy.";
+    "highwater.cleaner.step.bytes", Int, Some("1048576"), Valid::AtLeast(1024), Low, ClusterWide, Implemented,
+        "Bytes that compaction reads in one step.";
+    "highwater.cleaner.steps.per.turn", Int, Some("32"), Valid::Between(1, 1024), Low, ClusterWide, Implemented,
+        "Steps of compaction after which the broker does other work that is due, such as retention. \
+         A broker that stops waits for so many steps at most.";
     "highwater.disk.free.bytes.min", Long, Some("1073741824"),
         Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Bytes of free disk space below which the broker logs a warning; 0 turns the warning off.";
+    "highwater.disk.full.check.interval.ms", Long, Some("1000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
+        "Milliseconds between two checks whether a disk that was full has room again.";
+    "highwater.disk.spare.bytes", Long, Some("4194304"), Valid::AtLeast(4096), Low, ReadOnly, Implemented,
+        "Bytes that the broker reserves for the batches that are being written when the disk becomes \
+         full. It never reserves more than a 32nd of the disk.";
+    "highwater.metadata.spare.bytes", Int, Some("262144"), Valid::AtLeast(1024), Low, ReadOnly, Implemented,
+        "Bytes that are reserved for the metadata log, so that topics can be deleted on a full disk.";
     "highwater.scrub.bytes.per.second", Long, Some("4194304"),
         Valid::AtLeast(0), Low, ClusterWide, Implemented,
-        "Bytes per second at which the broker reads finished segments again, once a day at most, to find \
-         damaged records while another replica still has them. 0 turns it off.";
+        "Bytes per second at which the broker reads finished segments again, to find damaged records \
+         while another replica still has them. 0 turns it off.";
+    "highwater.scrub.initial.delay.ms", Long, Some("300000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Milliseconds after a start before the broker first reads its finished segments again.";
+    "highwater.scrub.interval.ms", Long, Some("86400000"), Valid::AtLeast(1000), Low, ReadOnly, Implemented,
+        "The least milliseconds between the beginnings of two passes over the finished segments.";
+    "highwater.scrub.read.bytes.max", Int, Some("1048576"), Valid::AtLeast(1024), Low, ClusterWide, Implemented,
+        "The most bytes that a pass over the finished segments reads at once.";
+    "highwater.segment.bytes.min", Int, Some("1048576"),
+        Valid::AtLeast(SEGMENT_BYTES_FLOOR), Low, ReadOnly, Implemented,
+        "The smallest value that segment.bytes and log.segment.bytes may be set to. The default is \
+         Kafka's limit. Lower it on every node for a test in which a few records must fill a segment.";
     "log.cleaner.backoff.ms", Long, Some("15000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds between two rounds of compaction. Lower it if compacted topics shrink too late.";
     "log.cleaner.dedupe.buffer.size", Long, Some("134217728"), Valid::Any, Medium, ClusterWide, Implemented,
@@ -152,7 +177,7 @@ definitions! {
     "log.roll.ms", Long, None, Valid::Any, High, ClusterWide, Implemented,
         "Age of a segment, in milliseconds, from which the next record begins a new one, even if there \
          is room. If it is not set, log.roll.hours applies. Topics override it with segment.ms.";
-    "log.segment.bytes", Int, Some("1073741824"), Valid::AtLeast(SEGMENT_BYTES_MIN), High, ClusterWide, Implemented,
+    "log.segment.bytes", Int, Some("1073741824"), Valid::SegmentBytes, High, ClusterWide, Implemented,
         "Bytes at which a partition begins a new segment file. Records are deleted by whole segments, \
          so smaller ones free disk space sooner. Topics override it with segment.bytes.";
     "log.segment.delete.delay.ms", Long, Some("60000"), Valid::AtLeast(0), High, ClusterWide, Implemented,

@@ -1,6 +1,5 @@
 //! The settings of a topic. Names, types, defaults and ranges are those of Apache Kafka 4.3.
 
-use super::SEGMENT_BYTES_MIN;
 use crate::config::definition::{Valid, definitions};
 
 definitions! {
@@ -100,7 +99,7 @@ definitions! {
     "retention.ms", Long, Some("604800000"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds for which records are kept; -1 keeps them for ever. It counts only if \
          cleanup.policy has 'delete'.";
-    "segment.bytes", Int, Some("1073741824"), Valid::AtLeast(SEGMENT_BYTES_MIN), Medium, ClusterWide, Implemented,
+    "segment.bytes", Int, Some("1073741824"), Valid::SegmentBytes, Medium, ClusterWide, Implemented,
         "Bytes at which a partition begins a new segment file. Records are deleted by whole segments, \
          so smaller ones free disk space sooner.";
     "segment.index.bytes", Int, Some("10485760"), Valid::AtLeast(4), Medium, ClusterWide, Implemented,

@@ -51,8 +51,7 @@ impl Default for TransactionConfig {
             timeout_ms_max: 900_000,
             id_expiration_ms: 604_800_000,
             expiration_check_interval: Duration::from_secs(3600),
-            // A simulated run is too short to use up 32,767 epochs.
-            epoch_last: ProducerEpoch(if cfg!(sim) { 12 } else { i16::MAX - 1 }),
+            epoch_last: ProducerEpoch(i16::MAX - 1),
         }
     }
 }

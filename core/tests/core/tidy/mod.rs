@@ -201,6 +201,8 @@ fn only_workers_start_threads() {
 fn the_broker_is_the_same_in_both_builds() {
     let found = offences(|s| broker_but(s, &[]), &["madsim"]);
     assert_none("what differs comes in by Platform or Runtime", &found);
+    let found = offences(|s| production(s, &["core", "net-tcp", "node"]), &["cfg!(sim)"]);
+    assert_none("a value that the simulator changes is a setting: see sim/src/small_scale.rs", &found);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use highwater_core::config::{BROKER, BrokerConfig, ConfigMap, TopicConfig};
 use highwater_core::coordinator::CoordinatorConfig;
 use highwater_core::coordinator::group::GroupConfig;
 use highwater_core::coordinator::transaction::TransactionConfig;
+use highwater_core::ids::ProducerEpoch;
 use highwater_core::ids::TopicPartition;
 use highwater_core::quorum::QuorumConfig;
 use highwater_core::replica;
@@ -114,7 +115,7 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
         timeout_ms_max: broker.transaction_timeout_ms_max,
         id_expiration_ms: i64::from(broker.transactions.id_expiration_ms),
         expiration_check_interval: millis(i64::from(broker.transactions.expiration_check_interval_ms)),
-        ..TransactionConfig::default()
+        epoch_last: ProducerEpoch(broker.transactions.epoch_max),
     };
     CoordinatorConfig { append_bytes_max, offsets_commit_timeout, group, transaction }
 }

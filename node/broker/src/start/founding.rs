@@ -9,6 +9,7 @@ use crate::registration::{Beginning, remember, session_limits};
 use crate::runtime::clock::Clock;
 use crate::start::setup::{NodeSetup, Platform, StartError};
 use crate::storage::disk::Disk;
+use crate::storage::disk::SpareBytes;
 use crate::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use crate::upkeep::checkpoints::Checkpoints;
 use highwater_core::config::{BrokerConfig, ConfigMap, Layers};
@@ -98,6 +99,7 @@ fn open_data_dir(
             initial_controllers_if_new: (!founds)
                 .then(|| InitialController::join(&config.initial_controllers)),
             available_bytes_min: u64::try_from(broker.disk_free_bytes_min).unwrap_or(0),
+            spare_bytes: SpareBytes::of(broker),
         },
     )
 }

@@ -12,12 +12,6 @@ use highwater_core::time::Timestamp;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-/// How much a step reads before it looks up again.
-const STEP_BYTES: u64 = if cfg!(sim) { 1 << 10 } else { 1 << 20 };
-
-/// How many steps a slice has.
-const SLICE_STEPS: usize = if cfg!(sim) { 8 } else { 32 };
-
 /// The round that is under way, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
@@ -46,13 +40,14 @@ impl Cleaner {
             let compacted = partitions.filter(|partition| partition.config().cleanup_policy.compact);
             self.waiting = compacted.map(|partition| Arc::downgrade(&partition)).collect();
         }
-        for _ in 0..SLICE_STEPS {
+        let upkeep = view.broker_config().upkeep;
+        for _ in 0..upkeep.cleaner_steps_per_turn {
             let Some(mut pass) = self.pass.take().or_else(|| self.next_pass(view)) else { return false };
             let Some(partition) = pass.partition.upgrade() else {
                 pass.abandon();
                 continue;
             };
-            match pass.step(&partition) {
+            match pass.step(&partition, upkeep.cleaner_step_bytes.into()) {
                 Ok(false) => self.pass = Some(pass),
                 Ok(true) => self.finish(pass, &partition),
                 Err(error) => {
@@ -103,9 +98,9 @@ fn keys_max(config: &BrokerConfig) -> usize {
 
 impl Pass {
     /// Goes on for a step. Whether the pass is done. The cell's lock is held to swap, not to read and write.
-    fn step(&mut self, partition: &Partition) -> Result<bool, LogError> {
+    fn step(&mut self, partition: &Partition, step_bytes: u64) -> Result<bool, LogError> {
         let broken = |broken: CellBroken| LogError::Poisoned { cause: broken.to_string() };
-        match self.cleaning.step(STEP_BYTES)? {
+        match self.cleaning.step(step_bytes)? {
             CleaningStep::More => Ok(false),
             CleaningStep::Done => Ok(true),
             CleaningStep::Swap => {

@@ -16,16 +16,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The longest time between two writes of recovery points and checkpoints: a simulated run is over in less than
-/// Kafka's minute (`log.flush.offset.checkpoint.interval.ms`).
-const CHECKPOINT_INTERVAL_MAX: Duration =
-    if cfg!(sim) { Duration::from_millis(150) } else { Duration::from_secs(3600) };
-
-/// Checkpoints of finished segments are written no oftener: small segments must not keep the disk busy.
-const ROLLED_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 10 } else { 1000 });
-
-/// How often a full disk is looked at.
-const RESTORE_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 20 } else { 1000 });
+/// The longest time between two writes of recovery points and checkpoints, whatever
+/// `log.flush.offset.checkpoint.interval.ms` says.
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
 /// Directories that are removed in one turn, for which a node that stops has to wait.
 const REMOVED_MAX: usize = 500;
@@ -109,7 +102,7 @@ impl State {
         if has_rolled && self.rolled_at <= now {
             let partitions: Vec<_> = house.shell.rolled.take().iter().filter_map(Weak::upgrade).collect();
             checkpoint(house, &partitions);
-            self.rolled_at = now + ROLLED_INTERVAL;
+            self.rolled_at = now + config.upkeep.rolled_interval;
         }
         self.deleted.remove_due(house, now);
         self.outdated.remove_due(house, now);
@@ -133,7 +126,7 @@ impl State {
         }
         if !room.has_room() && self.restore_at <= now {
             room.restore();
-            self.restore_at = now + RESTORE_INTERVAL;
+            self.restore_at = now + house.view.broker_config().upkeep.full_disk_check_interval;
         }
         (!room.has_room()).then_some(self.restore_at)
     }

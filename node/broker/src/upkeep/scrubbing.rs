@@ -2,7 +2,8 @@
 //! records.
 //!
 //! A pass goes over the logs of all partitions, a piece at a time, with a rest behind each that keeps the pace at
-//! `highwater.scrub.bytes.per.second`. Then it rests for a day. What is read here is not kept in memory.
+//! `highwater.scrub.bytes.per.second`. The next pass begins `highwater.scrub.interval.ms` after this one began. What is
+//! read here is not kept in memory.
 
 use crate::partition::{Partition, Shell};
 use crate::runtime::background::{Bell, Worker};
@@ -17,17 +18,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// After a start others have work for the disk.
-const FIRST_PASS_AFTER: Duration = Duration::from_millis(if cfg!(sim) { 300 } else { 300_000 });
+/// The longest rest while there is nothing to do: the pace may be set meanwhile.
+const REST_MAX: Duration = Duration::from_secs(30);
 
-/// The least time between the beginnings of two passes.
-const PASS_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 5000 } else { 24 * 3_600_000 });
-
-/// How long to rest while there is nothing to do: the pace may be set meanwhile.
-const REST_MAX: Duration = Duration::from_secs(if cfg!(sim) { 1 } else { 30 });
-
-/// The most and the least that is read at once.
-const PIECE_BYTES: (u64, u64) = if cfg!(sim) { (1 << 10, 4 << 10) } else { (64 << 10, 1 << 20) };
+/// The least that is read at once, however slow the pace and however small `highwater.scrub.read.bytes.max`.
+const READ_BYTES_MIN: u64 = 1024;
 
 /// The worker.
 #[derive(Debug)]
@@ -61,20 +56,25 @@ impl Scrubber {
 
 impl Worker for Scrubber {
     fn turn(&self) -> Option<Duration> {
-        let pace = u64::try_from(self.view.broker_config().scrub_bytes_per_second).unwrap_or(0);
+        let config = self.view.broker_config();
+        let pace = u64::try_from(config.scrub_bytes_per_second).unwrap_or(0);
+        // With a short interval, a new pace must be noticed well before a pass would be due.
+        let rest_max = REST_MAX.min(config.upkeep.scrub_interval / 5);
         if pace == 0 {
-            return Some(REST_MAX);
+            return Some(rest_max);
         }
         let mut state = self.state.lock();
         let now = self.shell.clock.mono();
         if !state.is_busy() {
-            let next = *state.next_pass.get_or_insert(now + FIRST_PASS_AFTER);
+            let next = *state.next_pass.get_or_insert(now + config.upkeep.scrub_initial_delay);
             if next > now {
-                return Some(next.since(now).min(REST_MAX));
+                return Some(next.since(now).min(rest_max));
             }
             state.begin(&self.view, now);
         }
-        let piece_bytes = (pace / 8).clamp(PIECE_BYTES.0, PIECE_BYTES.1);
+        // Eight reads a second, but none so small that the seek costs more than the read.
+        let bytes_max = u64::from(config.upkeep.scrub_read_bytes_max);
+        let piece_bytes = (pace / 8).clamp(bytes_max / 16, bytes_max).max(READ_BYTES_MIN);
         let read = state.step(piece_bytes, &self.shell.integrity);
         if !state.is_busy() {
             self.shell.integrity.pass_ended(self.shell.clock.now().wall);
@@ -93,7 +93,7 @@ impl State {
 
     /// Begins a pass. Not always with the same log: a node that is often restarted comes to all of them in time.
     fn begin(&mut self, view: &View, now: Instant) {
-        self.next_pass = Some(now + PASS_INTERVAL);
+        self.next_pass = Some(now + view.broker_config().upkeep.scrub_interval);
         self.waiting = view.registry().all().iter().map(Arc::downgrade).collect();
         if !self.waiting.is_empty() {
             let first = usize::try_from(view.clock().now().wall.0 / 1000).unwrap_or(0) % self.waiting.len();

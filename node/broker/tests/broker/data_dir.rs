@@ -15,6 +15,7 @@ fn config(path: &Path) -> DataDirConfig {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     }
 }
 

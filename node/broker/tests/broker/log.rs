@@ -44,6 +44,7 @@ impl House {
             directory_id_if_new: DirectoryId([7; 16]),
             initial_controllers_if_new: None,
             available_bytes_min: 0,
+            spare_bytes: Default::default(),
         }
     }
 
@@ -609,6 +610,7 @@ fn many_logs_live_with_few_descriptors() {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     };
     let dir = DataDir::open(context.clone(), &config).unwrap();
     let mut logs: Vec<Log> = (0..100)

@@ -38,6 +38,7 @@ fn open(root: &std::path::Path, config: LogConfig) -> (DataDir, Log) {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     };
     let dir = DataDir::open(context, &dir_config).unwrap();
     let log = dir.open_log("t", TP, config, Timestamp(0)).unwrap().0;

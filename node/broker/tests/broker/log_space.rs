@@ -26,6 +26,7 @@ fn open_dir(path: &Path) -> DataDir {
         directory_id_if_new: DirectoryId([7; 16]),
         initial_controllers_if_new: None,
         available_bytes_min: 0,
+        spare_bytes: Default::default(),
     };
     DataDir::open(context, &config).unwrap()
 }

@@ -182,6 +182,7 @@ fn values(definition: &Definition) -> String {
         Valid::GzipLevel => format!("{kind} from 1 to 9, or -1"),
         Valid::ThrottledReplicas => format!("{kind} of `PARTITION:BROKER`, or `*`"),
         Valid::OffsetReset => "`earliest`, `latest`, `by_duration:DURATION`".to_owned(),
+        Valid::SegmentBytes => format!("{kind} from `highwater.segment.bytes.min`"),
         Valid::ClientMatch => format!("{kind} of `PARAMETER=PATTERN`"),
     }
 }

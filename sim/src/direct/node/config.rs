@@ -4,10 +4,13 @@ use super::directory_of;
 use super::here::broker_of;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::small_scale::TRANSACTION_EPOCH_MAX;
 use highwater_core::config::ConfigMap;
 use highwater_core::coordinator::group::GroupConfig;
+use highwater_core::coordinator::transaction::TransactionConfig;
 use highwater_core::coordinator::{CoordinatorConfig, ShardConfig};
 use highwater_core::fetch::SessionsLimits;
+use highwater_core::ids::ProducerEpoch;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::{Voter, VoterSet};
@@ -83,6 +86,9 @@ pub(crate) fn of_coordinators() -> CoordinatorConfig {
         append_bytes_max,
         offsets_commit_timeout: commit_timeout,
         group,
-        transaction: Default::default(),
+        transaction: TransactionConfig {
+            epoch_last: ProducerEpoch(TRANSACTION_EPOCH_MAX),
+            ..TransactionConfig::default()
+        },
     }
 }

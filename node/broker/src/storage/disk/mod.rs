@@ -19,7 +19,7 @@ mod writeback;
 
 pub use passing::passing;
 pub use real::RealDisk;
-pub use spare::{SPARE_ROOM_FILE, SpareRoom, is_full, is_roomy};
+pub use spare::{SPARE_ROOM_FILE, SpareBytes, SpareRoom, is_full};
 pub use writeback::Writeback;
 
 use std::fmt::Debug;

@@ -15,6 +15,7 @@
 
 use super::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted};
 use crate::runtime::background::Bell;
+use highwater_core::config::BrokerConfig;
 use highwater_core::random::SplitMix64;
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::cell::Cell;
@@ -27,8 +28,37 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 /// The file's name in the data directory.
 pub const SPARE_ROOM_FILE: &str = "spare-room";
 
-/// The most that is kept: for the batches that several threads write when the disk turns out to be full.
-const BYTES_MAX: u64 = if cfg!(sim) { 4 << 10 } else { 4 << 20 };
+/// How much of a disk is reserved for the time when it is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpareBytes {
+    /// The most that is kept for the batches that several threads write when the disk turns out to be full.
+    pub records: u64,
+    /// What the metadata log can always grow by. The default is enough to delete thousands of topics.
+    pub metadata: u32,
+}
+
+impl SpareBytes {
+    /// As the settings say.
+    pub const fn of(config: &BrokerConfig) -> Self {
+        Self { records: config.upkeep.disk_spare_bytes, metadata: config.upkeep.metadata_spare_bytes }
+    }
+
+    /// How much is kept for records on a disk of this size.
+    fn on(self, space: Space) -> u64 {
+        (self.records.min(space.total / PART_MAX) / BLOCK_BYTES).max(1) * BLOCK_BYTES
+    }
+
+    /// Whether a disk that was full takes records again: there is room for what is kept, and for something besides.
+    pub fn fit_into(self, space: Space) -> bool {
+        space.available >= 2 * self.on(space)
+    }
+}
+
+impl Default for SpareBytes {
+    fn default() -> Self {
+        Self::of(&BrokerConfig::default())
+    }
+}
 
 /// The part of a small file system that is kept.
 const PART_MAX: u64 = 32;
@@ -41,6 +71,7 @@ const BLOCK_BYTES: u64 = 4096;
 pub struct SpareRoom {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    bytes: SpareBytes,
     /// Who is to restore it. The lock is held by whoever changes something.
     keeper: Mutex<Option<Bell>>,
     /// It was given up, or there never was any.
@@ -54,21 +85,17 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// How much is kept on a disk of this size.
-fn spare_bytes(space: Space) -> u64 {
-    (BYTES_MAX.min(space.total / PART_MAX) / BLOCK_BYTES).max(1) * BLOCK_BYTES
-}
-
-/// Whether a disk that was full takes records again: there is room for what is kept, and for something besides.
-pub fn is_roomy(space: Space) -> bool {
-    space.available >= 2 * spare_bytes(space)
-}
-
 impl SpareRoom {
     /// The room of a data directory, where an earlier process may have left it. Nothing is written yet.
-    pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
-        let (keeper, is_short) = (Mutex::default(), AtomicBool::new(false));
-        Arc::new(Self { disk, dir: dir.to_owned(), keeper, is_short, awaited: AtomicU32::new(0) })
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: SpareBytes) -> Arc<Self> {
+        Arc::new(Self {
+            disk,
+            dir: dir.to_owned(),
+            bytes,
+            keeper: Mutex::default(),
+            is_short: AtomicBool::new(false),
+            awaited: AtomicU32::new(0),
+        })
     }
 
     /// The disk as one that has room for whoever writes when there is none left.
@@ -103,11 +130,11 @@ impl SpareRoom {
 
     fn try_restore(&self) -> io::Result<bool> {
         let space = self.disk.space(&self.dir)?;
-        let bytes = spare_bytes(space);
+        let bytes = self.bytes.on(space);
         let path = self.dir.join(SPARE_ROOM_FILE);
         let file = match self.disk.open(&path, OpenMode::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if !is_roomy(space) {
+                if !self.bytes.fit_into(space) {
                     return Ok(false);
                 }
                 self.disk.open(&path, OpenMode::CreateNew)?

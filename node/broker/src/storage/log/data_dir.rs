@@ -8,7 +8,9 @@ use super::recovery::{Opening, RecoveryReport};
 use super::removal::{DeletedLog, deleted_in, free_what_was_left};
 use super::segment::LogContext;
 use super::{Log, LogConfig};
-use crate::storage::disk::{DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareRoom, read_all};
+use crate::storage::disk::{
+    DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareRoom, read_all,
+};
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::planted;
@@ -25,9 +27,6 @@ pub const FORMAT_VERSION: u32 = 1;
 
 /// The lock against a second process.
 pub(super) const LOCK_FILE: &str = ".lock";
-
-/// What the metadata log can always grow by, however full the disk is: thousands of deleted topics.
-const METADATA_SPARE_BYTES: u32 = if cfg!(sim) { 1 << 10 } else { 256 << 10 };
 
 /// What a node expects of its data directory.
 #[derive(Clone, Debug)]
@@ -48,6 +47,8 @@ pub struct DataDirConfig {
     pub initial_controllers_if_new: Option<String>,
     /// Below so many available bytes [`DataDir::is_low`] warns.
     pub available_bytes_min: u64,
+    /// What is reserved for the time when the disk is full.
+    pub spare_bytes: SpareBytes,
 }
 
 /// Why a data directory cannot be used.
@@ -150,6 +151,7 @@ pub struct DataDir {
     cluster_id: RwLock<Option<String>>,
     initial_controllers: Option<String>,
     available_bytes_min: u64,
+    metadata_spare_bytes: u32,
     points: Arc<RecoveryPoints>,
     last_run: LastRun,
     /// The logs that are to be removed and that nobody has taken over yet.
@@ -172,6 +174,7 @@ impl DataDir {
             directory_id_if_new: DirectoryId([7; 16]),
             initial_controllers_if_new: None,
             available_bytes_min: 0,
+            spare_bytes: Default::default(),
         };
         Self::open(context, &config).expect("a directory of our own")
     }
@@ -182,7 +185,7 @@ impl DataDir {
     pub fn open(context: LogContext, config: &DataDirConfig) -> Result<Self, DataDirError> {
         let path = config.path.clone();
         create_dirs(&*context.disk, &path)?;
-        let room = SpareRoom::new(context.disk.clone(), &path);
+        let room = SpareRoom::new(context.disk.clone(), &path, config.spare_bytes);
         let context = context.on(room.disk());
         let disk = &*context.disk;
         let lock = disk.lock(&path.join(LOCK_FILE)).map_err(|source| match source.kind() {
@@ -225,6 +228,7 @@ impl DataDir {
             cluster_id: RwLock::new(owner.cluster_id),
             initial_controllers: owner.initial_controllers,
             available_bytes_min,
+            metadata_spare_bytes: config.spare_bytes.metadata,
             points,
             last_run,
             deleted_before: deleted.iter().map(|log| log.dir.clone()).collect(),
@@ -380,7 +384,7 @@ impl DataDir {
     ) -> Result<(Log, RecoveryReport), LogError> {
         if topic == METADATA_TOPIC {
             // On a full disk nothing can be deleted before this log says so.
-            config.spare_bytes = METADATA_SPARE_BYTES;
+            config.spare_bytes = self.metadata_spare_bytes;
         }
         let dir = self.path.join(dir_name(topic, tp.partition));
         let is_new = match self.context.disk.create_dir(&dir) {

@@ -144,7 +144,7 @@ impl Disk for Copying {
 fn room_is_kept_where_reservations_hold_nothing() {
     let blocks_max = 128;
     let disk = Arc::new(Copying { blocks_max, ..Copying::default() });
-    let room = SpareRoom::new(disk.clone(), Path::new("/data"));
+    let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
     room.restore();
     let kept = taken(&disk.files.lock());
     assert!(kept > 0, "a file that is there and takes no room");
@@ -171,7 +171,7 @@ fn room_is_kept_where_reservations_hold_nothing() {
 #[test]
 fn whoever_writes_while_another_waits_for_the_room_waits_as_well() {
     let disk = Arc::new(Copying { blocks_max: 64, ..Copying::default() });
-    let room = SpareRoom::new(disk.clone(), Path::new("/data"));
+    let room = SpareRoom::new(disk.clone(), Path::new("/data"), SpareBytes::default());
     let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     disk.dying.store(64, Relaxed);
     assert!(log.write_now(0, &[1]).is_err(), "nothing was given up");
@@ -181,7 +181,7 @@ fn whoever_writes_while_another_waits_for_the_room_waits_as_well() {
 
 #[test]
 fn reads_in_the_background_leave_the_page_cache_alone_here_too() {
-    let room = SpareRoom::new(Arc::new(Copying::default()), Path::new("/data"));
+    let room = SpareRoom::new(Arc::new(Copying::default()), Path::new("/data"), SpareBytes::default());
     let log = room.disk().open(Path::new("/data/log"), OpenMode::CreateNew).unwrap();
     assert_eq!(log.read_passing_at(&mut [0; 3], 0).unwrap(), 3);
 }
