@@ -68,7 +68,8 @@ impl<L> Waits<L> {
 /// What waits in a cell for coordinators of transactions.
 pub(super) struct Verifications<L> {
     waiting: BTreeMap<Producer, Waits<L>>,
-    /// Where producers that the log does not know have to begin: they will send that batch again.
+    /// The base sequence of the first batch that was refused, for each producer that the log does not know yet. The producer
+    /// will retry that batch, so a later one must not be appended before it.
     refused: BTreeMap<Producer, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,

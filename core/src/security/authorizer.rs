@@ -46,11 +46,12 @@ impl Acls {
     pub fn of(&self, Resource(kind, name): Resource<'_>) -> impl Iterator<Item = &Acl> {
         let literal =
             [name, WILDCARD].into_iter().filter_map(move |name| self.named(kind, Pattern::Literal, name));
-        // The search ends with the first beginning of the name that no rule shares.
-        let beginnings = name.char_indices().map(|(at, last)| &name[..at + last.len_utf8()]);
-        let prefixed = beginnings.map_while(move |beginning| {
-            let (prefix, rules) = self.0.get(&(kind, Pattern::Prefixed))?.iter_from(beginning).next()?;
-            prefix.starts_with(beginning).then(|| (prefix == beginning).then_some(rules))
+        // Try the prefixes of the name from the shortest on. If no rule starts with a prefix, none starts with a longer one,
+        // so the search ends there.
+        let prefixes = name.char_indices().map(|(at, last)| &name[..at + last.len_utf8()]);
+        let prefixed = prefixes.map_while(move |prefix| {
+            let (pattern, rules) = self.0.get(&(kind, Pattern::Prefixed))?.iter_from(prefix).next()?;
+            pattern.starts_with(prefix).then(|| (pattern == prefix).then_some(rules))
         });
         literal.chain(prefixed.flatten()).flat_map(CowMap::iter).map(|(acl, ())| acl)
     }

@@ -83,7 +83,8 @@ struct Held {
     token: Token,
     request: TransactionRequest,
     until: Instant,
-    /// It is the InitProducerId that has ended the epoch, so the new one is for it.
+    /// This InitProducerId request aborted the open transaction and raised the epoch. When it is handled again, it gets that
+    /// epoch and does not raise it a second time.
     has_fenced: bool,
 }
 

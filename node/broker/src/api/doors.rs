@@ -57,7 +57,8 @@ impl Access {
         self.rights.is_some()
     }
 
-    /// Whether the client has a right. For what it has not asked for by name: a no is not reported.
+    /// Whether the client has a right. A denial is neither logged nor counted, so use this to filter resources that the client
+    /// did not name, such as the list of all topics.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.rights.as_ref().is_none_or(|rights| {
             tracing::trace!("{} needs {}:{}", self.request.name(), resource.0.word(), operation.word());
@@ -65,7 +66,7 @@ impl Access {
         })
     }
 
-    /// The same for what it has asked for.
+    /// Checks a right on a resource that the client named. A denial is logged and counted.
     pub(super) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
             return Ok(());

@@ -332,8 +332,10 @@ impl Service for NodeService {
     }
 }
 
-/// Who behind a request of a connection waits for its answer, so as not to be answered from before it. Groups and their
-/// offsets need no such care: a coordinator answers from what it has decided, once that is committed.
+/// Which later requests of a connection wait for the answer to this one, so that they see its effect.
+///
+/// Requests about groups and their offsets hold back nothing: a coordinator answers them in order, from what it has decided,
+/// once that is committed.
 const fn holds_back(key: ApiKey) -> HoldsBack {
     match key {
         ApiKey::Produce => HoldsBack::OtherApis,
@@ -343,7 +345,8 @@ const fn holds_back(key: ApiKey) -> HoldsBack {
     }
 }
 
-/// Whether the controller answers by planning. Changes of voters have deadlines of their own, and who only asks does not wait.
+/// Whether the controller plans metadata records for this request. A change of voters has its own deadline, and DescribeQuorum
+/// changes nothing.
 const fn is_planned(key: ApiKey) -> bool {
     forward::is_for_controller(key)
         && !matches!(key, ApiKey::DescribeQuorum | ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter)

@@ -11,29 +11,31 @@ use std::io;
 
 use super::{OpenError, open};
 
-/// A log on its way through the node's lists: each is asked to take the cell once.
+/// A partition's log, and the work that it needs from the flusher and the housekeeper.
+///
+/// Each of those workers has a list of cells. The flags here make sure that a cell is on each list once at most.
 #[derive(Debug)]
 pub(super) struct Storage {
     pub(super) log: Log,
-    /// The disk owes the outcome of this append, and nobody asks for it yet.
+    /// An append that the disk has not finished, and for which no task waits yet.
     owed: Option<OpId>,
     /// A flush of everything is asked for and not yet on the flusher's list.
     is_flush_asked: bool,
-    /// Likewise of finished segments: recovery then reads the active one only.
+    /// The same for a flush of the finished segments. After it, recovery reads only the active segment.
     is_seal_asked: bool,
-    /// What the flusher, on whose list the cell is, is to sync.
+    /// What the flusher must sync when it comes to this cell.
     flush_scope: FlushScope,
     /// The cell is on the flusher's list.
     is_flush_listed: bool,
-    /// A follower's log start has moved, and the flusher is to have it noted.
+    /// A follower's log start offset has moved, and the flusher must write it to disk.
     is_start_asked: bool,
-    /// The flusher's list has the cell.
+    /// The cell is on the flusher's list for that.
     is_start_listed: bool,
-    /// A segment was finished since the last checkpoint, and the housekeeper is to know.
+    /// A segment was finished since the last checkpoint, and the housekeeper must be told.
     is_roll_untold: bool,
-    /// The housekeeper knows.
+    /// The cell is on the housekeeper's list.
     is_roll_listed: bool,
-    /// A cut has met damaged records, and the node is to know.
+    /// A truncation has found damaged records, and the node must be told.
     is_damage_untold: bool,
 }
 

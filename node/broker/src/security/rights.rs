@@ -25,7 +25,8 @@ pub(crate) struct Rights {
 
 #[derive(Debug, Default)]
 struct Cache {
-    /// The rules that have decided. No others can get this address while it is held.
+    /// The ACLs from which the cached decisions follow. They are compared with the current ones by address: the weak pointer
+    /// keeps the allocation, so that newer ACLs cannot get the same address.
     acls: Weak<Acls>,
     decisions: BTreeMap<(ResourceType, Operation), BTreeMap<Box<str>, bool>>,
     bytes: usize,

@@ -79,8 +79,17 @@ impl Machine {
         };
         // Two clusters of one test need different ids. In the simulator both parts follow from the seed.
         let random = Mutex::new(SplitMix64::new((Clock::wall().0 as u64) << 16 | u64::from(address.port())));
-        let (memory, time, life, starting) = Default::default();
-        Self { id, address, setup, network, memory, time, random, life, starting }
+        Self {
+            id,
+            address,
+            setup,
+            network,
+            memory: Default::default(),
+            time: Default::default(),
+            random,
+            life: Default::default(),
+            starting: Default::default(),
+        }
     }
 
     /// Starts the node. Returns false if it runs already.

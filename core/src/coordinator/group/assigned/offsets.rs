@@ -9,7 +9,8 @@ use crate::guard;
 use crate::time::Timestamp;
 
 impl AssignedGroup {
-    /// A commit may cross the heartbeat that brings a new epoch. It is good for the partitions that the member has had since (KIP-1251).
+    /// A member may send a commit just before a heartbeat gives it a new epoch. A commit with an older epoch is accepted if the
+    /// member has owned each of its partitions since that epoch (KIP-1251).
     pub(in super::super) fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let epoch = request.generation_id_or_member_epoch;
         if epoch < 0 && self.is_empty() {
@@ -30,7 +31,8 @@ impl AssignedGroup {
         if guard!(AssignmentEpoch, is_owner && !holdings.is_away) { Ok(()) } else { Err(member.stale()) }
     }
 
-    /// To read harms nobody, and some clients take a refusal for "nothing is committed". So the epoch before counts, too.
+    /// Accepts the member's previous epoch, too: reading offsets is harmless, and some clients take an error to mean that
+    /// nothing is committed.
     pub(in super::super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         let Some(member_id) = request.member_id.as_ref().filter(|_| request.member_epoch >= 0) else {
             return Ok(());

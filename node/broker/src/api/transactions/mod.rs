@@ -30,16 +30,17 @@ const NEXT_EPOCH_SINCE: i16 = 5;
 
 const NOBODY: Producer = producer(-1, -1);
 
-/// With what a cluster at `transaction.version` 0 refuses a producer, so that nobody takes it for a missing ACL.
+/// The error that a transactional producer gets from a cluster at `transaction.version` 0. An authorization error would make
+/// operators look for a missing ACL.
 pub(super) const REFUSAL: ErrorCode = ErrorCode::UnsupportedVersion;
 
-/// The same, for who looks for a coordinator. librdkafka, whose newest version of FindCoordinator is 2, asks again for ever
-/// unless it lacks a permission; it shows the message with that.
+/// The error for FindCoordinator in that case. librdkafka, whose newest version of the request is 2, retries for ever after
+/// any error but one of authorization. With that error it gives up and shows our message.
 pub(super) const fn coordinator_refusal(version: i16) -> ErrorCode {
     if version <= 2 { ErrorCode::ClusterAuthorizationFailed } else { REFUSAL }
 }
 
-/// Why, wherever an answer has room for it.
+/// The message that goes with these errors, in responses that have a field for one.
 pub(super) const NOT_SERVED: &str = "this cluster has no transactions yet: its operator turns them on with \
      `highwater cluster features upgrade transaction.version=2`";
 

@@ -90,7 +90,8 @@ impl<'a> Draft<'a> {
         self.copies.get(&task).into_iter().flatten().copied()
     }
 
-    /// A task counts for who warms it up, else for who runs it, else for who has a standby.
+    /// Spreads the tasks evenly over the members, and moves as few as it can. A task's present owner is the member that warms it
+    /// up. Without one it is the member that runs it, and then a member that has a standby of it.
     fn spread(&mut self, units: Vec<Unit>) {
         let holder = |task: &Unit| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != Role::Warmup)?.1))
