@@ -10,7 +10,7 @@
 
 use crate::close::CloseReason;
 use crate::counters::Counters;
-use crate::courtesy::{Courtesy, Moment, Turn};
+use crate::courtesy::{Courtesy, Moment, WokenConnection};
 use crate::frame::{FrameReader, HEAD_BYTES_MAX};
 use crate::header::{Frame, HeaderParser};
 use crate::limits::Limits;
@@ -109,7 +109,7 @@ pub(crate) struct Connection<T, S: Service> {
     /// Bytes received since this task was last polled.
     turn_bytes: usize,
     /// Held while this task is polled because an answer woke it.
-    turn: Option<Turn>,
+    turn: Option<WokenConnection>,
     closing: Option<Closing>,
     muted_until: Option<Instant>,
     connected_at: Instant,

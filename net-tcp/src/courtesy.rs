@@ -2,11 +2,11 @@
 //!
 //! A consumer that waits for a record is further from using it than its producer from hearing that it is stored: it
 //! parses, hands over and asks again. And whom the kernel wakes first runs first. So a connection whose request has woken
-//! others ([`Courtesy::woken`]) waits until one of them had its [`Turn`] at the socket. (Giving way through the runtime
+//! others ([`Courtesy::woken`]) waits until one of them had its [`WokenConnection`] at the socket. (Giving way through the runtime
 //! instead calls a second worker each time, which then competes with the clients. Giving the core to the kernel after the
 //! turn was tried: nothing end to end.)
 //!
-//! Nobody waits for a turn that does not come: it is over when the [`Turn`] is dropped, however that happens.
+//! Nobody waits for a turn that does not come: it is over when the [`WokenConnection`] is dropped, however that happens.
 
 use highwater_core::sync::Mutex;
 use std::sync::Arc;
@@ -37,9 +37,9 @@ impl Courtesy {
     }
 
     /// Notes that a parked connection is about to be woken.
-    pub(crate) fn woken(self: &Arc<Self>) -> Turn {
+    pub(crate) fn woken(self: &Arc<Self>) -> WokenConnection {
         self.woken.fetch_add(1, Relaxed);
-        Turn(self.clone())
+        WokenConnection(self.clone())
     }
 
     /// Has the task woken when the first of those who were woken since `moment` had its turn; false if there is none
@@ -78,9 +78,9 @@ impl Courtesy {
 
 /// The turn of a connection that an answer has woken: over when dropped.
 #[derive(Debug)]
-pub(crate) struct Turn(Arc<Courtesy>);
+pub(crate) struct WokenConnection(Arc<Courtesy>);
 
-impl Drop for Turn {
+impl Drop for WokenConnection {
     fn drop(&mut self) {
         self.0.done();
     }

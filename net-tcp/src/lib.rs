@@ -47,6 +47,6 @@ pub use highwater_client as client;
 pub use limits::{Limits, ListenerLimits};
 pub use listener::{Listen, SocketOptions, Stream, TcpListen};
 pub use order::HoldsBack;
-pub use reply::{FilePart, Part, Reply, ReplyQueue, Slot};
+pub use reply::{FilePart, Reply, ReplyPart, ReplyQueue, Slot};
 pub use server::Server;
 pub use service::{ConnCtx, ConnId, ConnInfo, LoginPhase, Request, RequestHeader, Requests, Service, Sift};

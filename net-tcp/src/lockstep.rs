@@ -55,14 +55,14 @@ impl Drop for Place {
 pub(crate) struct Lockstep {
     places: Arc<Places>,
     wait_max: Duration,
-    turn: Turn,
+    turn: Phase,
     streak: u32,
     streak_min: u32,
     place: Option<Place>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Turn {
+enum Phase {
     /// Something else than one small request after another goes on.
     None,
     /// The client has asked.
@@ -74,13 +74,13 @@ enum Turn {
 impl Lockstep {
     /// Waits for up to `wait_max`; zero for never.
     pub(crate) const fn new(places: Arc<Places>, wait_max: Duration) -> Self {
-        Self { places, wait_max, turn: Turn::None, streak: 0, streak_min: STREAK_MIN, place: None }
+        Self { places, wait_max, turn: Phase::None, streak: 0, streak_min: STREAK_MIN, place: None }
     }
 
     /// So many requests were handed over at once, the first of which has so many bytes.
     pub(crate) fn asked(&mut self, requests: usize, first_bytes: usize) {
         if requests == 1 && first_bytes <= SMALL_BYTES {
-            self.turn = Turn::Ours;
+            self.turn = Phase::Ours;
         } else {
             self.disturbed();
         }
@@ -88,7 +88,7 @@ impl Lockstep {
 
     /// Whether the client has just asked one small thing, and has no answer yet.
     pub(crate) const fn is_asked(&self) -> bool {
-        matches!(self.turn, Turn::Ours)
+        matches!(self.turn, Phase::Ours)
     }
 
     /// So many bytes of answers were written.
@@ -99,14 +99,14 @@ impl Lockstep {
     }
 
     fn disturbed(&mut self) {
-        self.turn = Turn::None;
+        self.turn = Phase::None;
         self.streak = 0;
         self.place = None;
     }
 
     /// Bytes came.
     pub(crate) fn received(&mut self, now: Instant) {
-        if let Turn::Theirs(since) = self.turn {
+        if let Phase::Theirs(since) = self.turn {
             let is_quick = now.saturating_duration_since(since) <= QUICK;
             self.streak = if is_quick { self.streak.saturating_add(1) } else { 0 };
             if self.place.is_some() && is_quick {
@@ -119,11 +119,11 @@ impl Lockstep {
     /// Called when there is nothing to do: whether to stay awake, as the next request may be there in a moment.
     pub(crate) fn stays_awake(&mut self, now: Instant) -> bool {
         let since = match self.turn {
-            Turn::None => return false,
-            Turn::Ours => now,
-            Turn::Theirs(since) => since,
+            Phase::None => return false,
+            Phase::Ours => now,
+            Phase::Theirs(since) => since,
         };
-        self.turn = Turn::Theirs(since);
+        self.turn = Phase::Theirs(since);
         if self.streak < self.streak_min {
             return false;
         }

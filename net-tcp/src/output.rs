@@ -8,7 +8,7 @@
 use crate::close::CloseReason;
 use crate::connection::{TURN_BYTES_MAX, step_back};
 use crate::listener::Stream;
-use crate::reply::{FilePart, Part};
+use crate::reply::{FilePart, ReplyPart};
 use bytes::{Buf, Bytes};
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
@@ -97,14 +97,14 @@ impl Output {
 
     /// Queues a frame. False, with nothing queued, if it is too long for one.
     #[must_use]
-    pub(crate) fn push_frame(&mut self, head: Bytes, parts: Vec<Part>, len: u64) -> bool {
+    pub(crate) fn push_frame(&mut self, head: Bytes, parts: Vec<ReplyPart>, len: u64) -> bool {
         let Ok(length) = i32::try_from(len) else { return false };
         self.bytes += 4 + len;
         self.sources.push_back(Source::Length(length));
         self.sources.push_back(Source::Bytes(head));
         self.sources.extend(parts.into_iter().map(|part| match part {
-            Part::Bytes(bytes) => Source::Bytes(bytes),
-            Part::File(part) => Source::File { part, pos: 0 },
+            ReplyPart::Bytes(bytes) => Source::Bytes(bytes),
+            ReplyPart::File(part) => Source::File { part, pos: 0 },
         }));
         true
     }

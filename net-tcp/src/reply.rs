@@ -1,7 +1,7 @@
 //! Answers, and the queue that brings them from anywhere into the order of their requests.
 
 use crate::close::CloseReason;
-use crate::courtesy::{Courtesy, Turn};
+use crate::courtesy::{Courtesy, WokenConnection};
 use bytes::{Buf, Bytes};
 pub use highwater_client::FilePart;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -20,14 +20,14 @@ pub struct Slot(pub u64);
 
 /// A piece of an answer behind its head.
 #[derive(Clone)]
-pub enum Part {
+pub enum ReplyPart {
     /// Bytes in memory, never copied if they are many.
     Bytes(Bytes),
     /// Bytes in a file.
     File(Arc<dyn FilePart>),
 }
 
-impl Part {
+impl ReplyPart {
     fn len(&self) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes.len() as u64,
@@ -36,7 +36,7 @@ impl Part {
     }
 }
 
-impl fmt::Debug for Part {
+impl fmt::Debug for ReplyPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bytes(bytes) => write!(f, "Bytes({})", bytes.len()),
@@ -56,7 +56,7 @@ pub struct Reply {
 
 #[derive(Debug)]
 pub(crate) enum ReplyKind {
-    Send { head: Bytes, parts: Vec<Part>, len: u64 },
+    Send { head: Bytes, parts: Vec<ReplyPart>, len: u64 },
     None,
     Close(CloseReason),
 }
@@ -68,7 +68,7 @@ impl Reply {
     }
 
     /// An answer of `head` (response header and the body's beginning, without the length) and what follows it.
-    pub fn with_parts(head: impl Into<Bytes>, parts: Vec<Part>) -> Self {
+    pub fn with_parts(head: impl Into<Bytes>, parts: Vec<ReplyPart>) -> Self {
         let head = head.into();
         let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.len()));
         Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, last: None }
@@ -76,7 +76,7 @@ impl Reply {
 
     /// As [`Reply::with_parts`] for a frame as the protocol crate writes it, its 4-byte length first. The length is
     /// dropped and made anew.
-    pub fn framed(mut head: Bytes, parts: Vec<Part>) -> Self {
+    pub fn framed(mut head: Bytes, parts: Vec<ReplyPart>) -> Self {
         head.advance(head.len().min(4));
         Self::with_parts(head, parts)
     }
@@ -170,7 +170,7 @@ struct State {
     /// The connection's task, if and only if it is parked.
     parked: Option<Waker>,
     /// The turn of the task that was parked and is woken.
-    turn: Option<Turn>,
+    turn: Option<WokenConnection>,
 }
 
 impl State {
@@ -278,7 +278,7 @@ impl ReplyQueue {
 
     /// Moves the finished answers at the front to `finished`, and says what arrived from outside, and whether it woke the
     /// task.
-    pub(crate) fn take(&self, finished: &mut Vec<Reply>) -> (Option<Signal>, Option<Turn>) {
+    pub(crate) fn take(&self, finished: &mut Vec<Reply>) -> (Option<Signal>, Option<WokenConnection>) {
         let mut state = self.lock();
         state.parked = None;
         if state.has_awaited() {

@@ -43,7 +43,7 @@ impl Plan {
 
 /// What a run came to.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct RunResult {
     /// The seed it ran with.
     pub seed: u64,
     /// The hash of its trace (O42).
@@ -68,7 +68,7 @@ pub struct Outcome {
     pub again: String,
 }
 
-impl Outcome {
+impl RunResult {
     /// A failure as a person wants to read it: seed, oracle, what happened, how to see it again.
     pub fn report(&self) -> String {
         let Some(complaint) = &self.complaint else { return format!("seed {}: no complaint", self.seed) };
@@ -89,10 +89,10 @@ impl Outcome {
 pub(crate) type Shared = Arc<Mutex<Option<Arc<World>>>>;
 
 /// Runs a plan, on a thread of its own.
-pub fn run(plan: &Plan) -> Outcome {
+pub fn run(plan: &Plan) -> RunResult {
     let own = plan.clone();
     let again = format!("HIGHWATER_SEED={} cargo sim --test seeds", plan.seed);
-    Outcome { again, ..on_a_thread(plan.seed, &plan.off, move |shared| whole(own, shared)) }
+    RunResult { again, ..on_a_thread(plan.seed, &plan.off, move |shared| whole(own, shared)) }
 }
 
 /// Runs a simulation with these guards off. What the standard library keeps by thread must not reach from run to run.
@@ -100,7 +100,7 @@ pub(crate) fn on_a_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
     off: &[Guard],
     whole: impl FnOnce(Shared) -> F + Send + 'static,
-) -> Outcome {
+) -> RunResult {
     let off = off.to_vec();
     let thread = std::thread::Builder::new().name(format!("seed-{seed}"));
     let running = thread.spawn(move || run_here(seed, off, whole)).expect("a thread starts");
@@ -111,7 +111,7 @@ fn run_here<F: Future<Output = ()> + 'static>(
     seed: u64,
     off: Vec<Guard>,
     whole: impl FnOnce(Shared) -> F,
-) -> Outcome {
+) -> RunResult {
     guards::begin(off);
     let shared = Shared::default();
     let _listening = logs::listen(&shared);
@@ -132,7 +132,7 @@ fn run_here<F: Future<Output = ()> + 'static>(
         (trace.hash(), trace.story(), trace.tail(), trace.simulated())
     };
     let history = world.history();
-    Outcome {
+    RunResult {
         seed,
         hash,
         complaint: history.complaint.clone(),

@@ -5,7 +5,7 @@
 
 use crate::census::Census;
 use crate::history::Totals;
-use crate::run::Outcome;
+use crate::run::RunResult;
 use highwater_core::guard::Guard;
 use highwater_core::guard::run::Count;
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ impl Sweep {
 
     /// Runs all of them, one after the other. Says of each what it came to: the same seed has the same hash in every
     /// process (O42).
-    pub fn run(&self, run: impl Fn(u64) -> Outcome) -> Summary {
+    pub fn run(&self, run: impl Fn(u64) -> RunResult) -> Summary {
         let cpu_time = || highwater_broker::runtime::os::cpu_time().unwrap_or_default();
         let begun = cpu_time();
         let mut summary = Summary::default();
@@ -92,7 +92,7 @@ fn removed() -> Vec<Guard> {
 }
 
 impl Summary {
-    fn add(&mut self, outcome: &Outcome) {
+    fn add(&mut self, outcome: &RunResult) {
         self.runs += 1;
         self.census.add(&outcome.census);
         self.totals.add(&outcome.totals);

@@ -7,7 +7,7 @@
 //! what that file of `scenarios/` says, and `HIGHWATER_CLUSTER_BLIND=1` leaves out the oracles, to see what they cost.
 #![cfg(madsim)]
 
-use highwater_sim::cluster::{ClusterPlan, Part, run, shrink};
+use highwater_sim::cluster::{ClusterPlan, RunPart, run, shrink};
 use highwater_sim::direct::Profile;
 use highwater_sim::scenario::Scenario;
 use highwater_sim::sweep::Sweep;
@@ -25,9 +25,9 @@ fn profile() -> Profile {
 }
 
 /// What is left out, as the report of a failure names it.
-fn without() -> Vec<Part> {
+fn without() -> Vec<RunPart> {
     let names = std::env::var("HIGHWATER_CLUSTER_WITHOUT").unwrap_or_default();
-    let part = |name: &str| Part::all().find(|part| part.name() == name);
+    let part = |name: &str| RunPart::all().find(|part| part.name() == name);
     let names = names.split(',').filter(|name| !name.is_empty());
     names.map(|name| part(name).unwrap_or_else(|| panic!("{name} is no part of a run"))).collect()
 }

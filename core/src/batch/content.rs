@@ -27,7 +27,7 @@ impl Marker {
     pub fn batch(
         self,
         (id, epoch): (ProducerId, ProducerEpoch),
-        serial: Serial,
+        serial: TransactionNumber,
         now: Timestamp,
     ) -> ValidBatch {
         let [high, low] = if self == Self::Commit { COMMIT } else { ABORT }.to_be_bytes();
@@ -44,14 +44,14 @@ impl Marker {
 ///
 /// Older clients keep their epoch from one transaction to the next, so the epoch cannot tell a late marker from a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Serial {
+pub struct TransactionNumber {
     /// The leader epoch of the coordinator's partition.
     pub coordinator_epoch: LeaderEpoch,
     /// The number of the transaction. A marker has it in the place of the sequence, which clients do not read there.
     pub number: Sequence,
 }
 
-impl Serial {
+impl TransactionNumber {
     /// The number in a marker of an operator, who ends whatever is open.
     pub const UNNUMBERED: Sequence = Sequence(-1);
 
@@ -107,8 +107,10 @@ mod tests {
 
     #[test]
     fn serials_are_ordered_by_coordinator_and_then_across_the_wrap() {
-        let serial =
-            |epoch, number| Serial { coordinator_epoch: LeaderEpoch(epoch), number: Sequence(number) };
+        let serial = |epoch, number| TransactionNumber {
+            coordinator_epoch: LeaderEpoch(epoch),
+            number: Sequence(number),
+        };
         for (earlier, later) in
             [(serial(1, 4), serial(1, 5)), (serial(1, 9), serial(2, 3)), (serial(1, i32::MAX), serial(1, 0))]
         {

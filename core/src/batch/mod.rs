@@ -32,7 +32,7 @@ pub(crate) mod varint;
 
 pub use builder::Builder;
 pub use compression::{Codec, Compression, Scratch};
-pub use content::{Content, Marker, Serial};
+pub use content::{Content, Marker, TransactionNumber};
 pub use error::{BatchError, RecordError};
 pub use header::{Attributes, BatchHeader, HeaderError, TimestampType, crc_holds, crc32c};
 pub use records::{Header, Record, Records, records, whole_batches};

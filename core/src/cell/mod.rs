@@ -59,7 +59,7 @@ pub use transactions::InTransaction;
 
 /// The result of an operation on a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome<T> {
+pub enum LogResult<T> {
     /// It is done.
     Done(T),
     /// The log has failed. The host has logged why.
@@ -71,7 +71,7 @@ pub enum Outcome<T> {
 /// A partition's log, as its cell uses it.
 pub trait Log {
     /// Appends a batch; the log's end then.
-    fn append(&mut self, now: Now, batch: StampedBatch) -> Outcome<Offset>;
+    fn append(&mut self, now: Now, batch: StampedBatch) -> LogResult<Offset>;
 
     /// Cuts everything from `to` on. Returns the log's new end, and with `rebuilds_producers` the producers' state there.
     fn truncate(
@@ -80,14 +80,14 @@ pub trait Log {
         to: Offset,
         rebuilds_producers: bool,
         reason: CutReason,
-    ) -> Outcome<(Offset, Option<Producers>)>;
+    ) -> LogResult<(Offset, Option<Producers>)>;
 
     /// Empties the log: it goes on at `at`.
-    fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> Outcome<()>;
+    fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> LogResult<()>;
 
     /// Drops what lies before `to`. Whether the new start would outlive a crash already; if not, the replica hears of it
     /// by [`Input::LogStartKept`].
-    fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> Outcome<bool>;
+    fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool>;
 
     /// Begins to make the log durable, up to its end. The replica hears of it by [`Input::Flushed`].
     fn flush(&mut self);
@@ -262,7 +262,7 @@ impl<W, L: 'static> Cell<W, L> {
     }
 
     /// The outcome of an append: of one that the log owed, too.
-    pub fn appended(&mut self, now: Now, outcome: Outcome<Offset>) {
+    pub fn appended(&mut self, now: Now, outcome: LogResult<Offset>) {
         let outcome = self.settled(outcome);
         if let Some(end) = outcome {
             self.input(now, end.map_or(Input::AppendFailed, |through| Input::Appended { through }));
@@ -270,12 +270,12 @@ impl<W, L: 'static> Cell<W, L> {
     }
 
     /// What is known of an outcome: nothing yet if the log owes it, then no end if it has failed.
-    fn settled<T>(&mut self, outcome: Outcome<T>) -> Option<Option<T>> {
-        self.is_owed = matches!(outcome, Outcome::Owed);
+    fn settled<T>(&mut self, outcome: LogResult<T>) -> Option<Option<T>> {
+        self.is_owed = matches!(outcome, LogResult::Owed);
         match outcome {
-            Outcome::Done(done) => Some(Some(done)),
-            Outcome::Failed => Some(None),
-            Outcome::Owed => None,
+            LogResult::Done(done) => Some(Some(done)),
+            LogResult::Failed => Some(None),
+            LogResult::Owed => None,
         }
     }
 
@@ -327,9 +327,9 @@ impl<W, L: 'static> Cell<W, L> {
             }
             Effect::StartOver { at, reason } => {
                 let outcome = match log.start_over(now, at, reason) {
-                    Outcome::Done(()) => Outcome::Done((at, Some(Producers::new()))),
-                    Outcome::Failed => Outcome::Failed,
-                    Outcome::Owed => Outcome::Owed,
+                    LogResult::Done(()) => LogResult::Done((at, Some(Producers::new()))),
+                    LogResult::Failed => LogResult::Failed,
+                    LogResult::Owed => LogResult::Owed,
                 };
                 self.truncated(now, outcome);
             }
@@ -346,7 +346,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    fn truncated(&mut self, now: Now, outcome: Outcome<(Offset, Option<Producers>)>) {
+    fn truncated(&mut self, now: Now, outcome: LogResult<(Offset, Option<Producers>)>) {
         match self.settled(outcome) {
             Some(Some((end, producers))) => self.input(now, Input::Truncated { end, producers }),
             Some(None) => self.input(now, Input::AppendFailed),

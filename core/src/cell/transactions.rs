@@ -11,11 +11,11 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::OffsetCommitResponse;
 
 use super::{Cell, Waiting};
-use crate::batch::{Marker, Serial, ValidBatch};
+use crate::batch::{Marker, TransactionNumber, ValidBatch};
 use crate::coordinator::group::questions::TxnOffsetCommit;
 use crate::coordinator::group::{GroupCoordinator, GroupReply, GroupRequest};
 use crate::coordinator::transaction::questions::{AdditionKind, Marked};
-use crate::coordinator::transaction::{Asking, Enlist, TransactionCoordinator, TxnMessage};
+use crate::coordinator::transaction::{AddPartition, Asking, TransactionCoordinator, TxnMessage};
 use crate::coordinator::{Producer, Question};
 use crate::guard;
 use crate::ids::{Sequence, Token};
@@ -61,7 +61,7 @@ impl<L> Waits<L> {
     fn ask(&mut self, now: Now) -> TxnMessage {
         self.ask_at = now.mono + ASK_INTERVAL;
         let kind = if self.is_implied { AdditionKind::Implied } else { AdditionKind::Verified };
-        TxnMessage::Enlist(Enlist::new(self.asking, self.id.clone(), kind))
+        TxnMessage::AddPartition(AddPartition::new(self.asking, self.id.clone(), kind))
     }
 }
 
@@ -224,7 +224,7 @@ impl<W, L: 'static> Cell<W, L> {
     /// Takes a message of a coordinator, or one for the coordinator that lives here.
     pub fn transaction_message(&mut self, now: Now, message: TxnMessage) {
         match message {
-            TxnMessage::Enlist(enlist) => self.coordinators.enlist(now, enlist),
+            TxnMessage::AddPartition(enlist) => self.coordinators.enlist(now, enlist),
             TxnMessage::Enlisted(asking, answer) => {
                 self.enlisted(
                     now,
@@ -248,7 +248,7 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    fn enlisted(&mut self, now: Now, asking: Asking, answer: Result<Serial, ErrorCode>) {
+    fn enlisted(&mut self, now: Now, asking: Asking, answer: Result<TransactionNumber, ErrorCode>) {
         let producer = asking.producer;
         let is_final = match answer {
             Ok(serial) => {
@@ -298,7 +298,7 @@ impl<W, L: 'static> Cell<W, L> {
         token: Token,
         producer: Producer,
         marker: Marker,
-        serial: Serial,
+        serial: TransactionNumber,
     ) {
         if self.coordinators.get::<GroupCoordinator>().is_some_and(|groups| groups.appends_for(producer.id)) {
             return self.refuse_batch(token, ErrorCode::ConcurrentTransactions.into());

@@ -102,7 +102,7 @@ pub struct Outgoing {
 
 /// A broker's refusal of a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ProduceRefusal {
     /// Its code.
     pub code: ErrorCode,
     /// The broker's own words.
@@ -111,13 +111,13 @@ pub struct Refusal {
     pub records: BTreeMap<i32, Arc<str>>,
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for ProduceRefusal {
     fn from(code: ErrorCode) -> Self {
         Self { code, ..Self::default() }
     }
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for ProduceRefusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.message {
             Some(message) => write!(f, "{message} ({})", self.code.name()),
@@ -126,7 +126,7 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl Refusal {
+impl ProduceRefusal {
     fn is_of_full_disk(&self) -> bool {
         let is_told = self.message.as_ref().is_some_and(|message| message.starts_with(DISK_IS_FULL));
         self.code == ErrorCode::KafkaStorageError && is_told
@@ -143,7 +143,7 @@ impl Refusal {
 
 /// What became of a batch that was to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum SendResult {
     /// The broker has it.
     Appended {
         /// The first record's offset; −1 if the broker does not say.
@@ -154,7 +154,7 @@ pub enum Outcome {
     /// It left, and nobody knows what became of it.
     Unknown,
     /// The broker refused it.
-    Refused(Refusal),
+    Refused(ProduceRefusal),
 }
 
 /// Why a record was given up, and whether it may be in the log nevertheless.
@@ -222,7 +222,7 @@ struct LaneState {
     is_known: bool,
     not_before: Instant,
     /// Why the broker did not take the last batch that it answered.
-    refusal: Option<Refusal>,
+    refusal: Option<ProduceRefusal>,
 }
 
 #[derive(Debug)]
@@ -323,15 +323,15 @@ impl Accumulator {
     }
 
     /// Hears what became of a batch, and tells what became of its records.
-    pub fn settle(&mut self, now: Instant, lane: &Lane, id: BatchId, outcome: Outcome) -> Vec<Delivery> {
+    pub fn settle(&mut self, now: Instant, lane: &Lane, id: BatchId, outcome: SendResult) -> Vec<Delivery> {
         let Some(state) = self.lanes.get_mut(lane) else { return Vec::new() };
         let Some(at) = state.in_flight.iter().position(|batch| batch.id == id && !batch.has_failed) else {
             return Vec::new();
         };
         let may_pass = match &outcome {
-            Outcome::Appended { .. } => false,
-            Outcome::NotSent | Outcome::Unknown => true,
-            Outcome::Refused(refusal) => match refusal.code {
+            SendResult::Appended { .. } => false,
+            SendResult::NotSent | SendResult::Unknown => true,
+            SendResult::Refused(refusal) => match refusal.code {
                 // Those before it failed or are still under way: it was only early.
                 ErrorCode::OutOfOrderSequenceNumber => at > 0,
                 _ if self.settings.stops_at_failure && refusal.is_of_full_disk() => false,
@@ -343,18 +343,20 @@ impl Accumulator {
             let batch = &mut state.in_flight[at];
             batch.has_failed = true;
             batch.may_be_appended |= outcome.may_be_appended();
-            if let Outcome::Refused(refusal) = outcome {
+            if let SendResult::Refused(refusal) = outcome {
                 state.refusal = Some(refusal);
             }
         } else {
             let batch = state.in_flight.remove(at).expect("its place was just found");
             self.buffered_bytes -= batch.size_bytes;
             let result = match outcome {
-                Outcome::Appended { base_offset } => Ok(base_offset),
+                SendResult::Appended { base_offset } => Ok(base_offset),
                 // The broker has it already (and, that long ago, forgot where).
-                Outcome::Refused(Refusal { code: ErrorCode::DuplicateSequenceNumber, .. }) => Ok(Offset(-1)),
-                Outcome::Refused(refusal) => Err((FailureCause::Refused(refusal.code), Some(refusal))),
-                Outcome::NotSent | Outcome::Unknown => unreachable!("these may pass"),
+                SendResult::Refused(ProduceRefusal { code: ErrorCode::DuplicateSequenceNumber, .. }) => {
+                    Ok(Offset(-1))
+                }
+                SendResult::Refused(refusal) => Err((FailureCause::Refused(refusal.code), Some(refusal))),
+                SendResult::NotSent | SendResult::Unknown => unreachable!("these may pass"),
             };
             match &result {
                 Ok(_) => (state.is_known, state.refusal) = (true, None),
@@ -401,8 +403,10 @@ impl Accumulator {
         let cause = if has_stopped { FailureCause::Abandoned } else { FailureCause::TimedOut };
         for state in self.lanes.values_mut() {
             let last_word = state.refusal.as_ref().filter(|_| !has_stopped);
-            let last_word = last_word
-                .map(|refusal| Refusal { message: Some(refusal.to_string().into()), ..Refusal::default() });
+            let last_word = last_word.map(|refusal| ProduceRefusal {
+                message: Some(refusal.to_string().into()),
+                ..ProduceRefusal::default()
+            });
             while let Some(batch) = state.retries.pop_front_if(|batch| is_over(batch.since)) {
                 self.buffered_bytes -= batch.size_bytes;
                 self.is_broken |= self.identity.is_some();
@@ -518,7 +522,7 @@ impl LaneState {
     }
 }
 
-impl Outcome {
+impl SendResult {
     fn may_be_appended(&self) -> bool {
         match self {
             Self::Unknown => true,
@@ -534,7 +538,7 @@ impl Outcome {
 impl Batch {
     fn deliver(
         self,
-        result: Result<Offset, (FailureCause, Option<Refusal>)>,
+        result: Result<Offset, (FailureCause, Option<ProduceRefusal>)>,
         deliveries: &mut Vec<Delivery>,
     ) {
         match result {
@@ -553,7 +557,7 @@ impl Batch {
 fn failed(
     tokens: Vec<Token>,
     cause: FailureCause,
-    refusal: Option<&Refusal>,
+    refusal: Option<&ProduceRefusal>,
     may_be_appended: bool,
 ) -> impl Iterator<Item = Delivery> {
     (0..).zip(tokens).map(move |(index, token)| {

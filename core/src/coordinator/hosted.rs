@@ -20,7 +20,7 @@ use std::fmt;
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 
-use super::transaction::{Decision, Enlist, TransactionCoordinator, TxnMessage};
+use super::transaction::{AddPartition, Decision, TransactionCoordinator, TxnMessage};
 use super::{
     AppendId, Coordinator, CoordinatorShard, Effect, Input, LoadId, Logged, Producer, Record, ReplayError,
     ShardConfig,
@@ -136,7 +136,7 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Asks the transaction coordinator for the leader of a partition, who gets the answer by way of [`Asked::Send`].
-    pub fn enlist(&mut self, now: Now, enlist: Enlist) {
+    pub fn enlist(&mut self, now: Now, enlist: AddPartition) {
         let (request, answer) = enlist.into_request();
         self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
     }

@@ -122,7 +122,7 @@ pub enum Decided {
 }
 
 /// A plan's answer: what was decided, or why the broker is refused.
-pub type Outcome = Result<Decided, BrokerRefusal>;
+pub type RegistrationResult = Result<Decided, BrokerRefusal>;
 
 impl Asker {
     /// Takes note of a sign of life, by the committed metadata. Whether a process of that broker is alive.
@@ -136,7 +136,12 @@ impl Asker {
     }
 
     /// Plans what the broker asks for. `is_alive` is what [`Asker::note`] said.
-    pub fn plan(&self, controller: &Controller, context: PlanContext<'_>, is_alive: bool) -> Plan<Outcome> {
+    pub fn plan(
+        &self,
+        controller: &Controller,
+        context: PlanContext<'_>,
+        is_alive: bool,
+    ) -> Plan<RegistrationResult> {
         let id = self.from;
         match &self.request.body {
             BrokerRequestBody::Register(announced) => {
@@ -171,7 +176,7 @@ impl Asker {
         now: Instant,
         sessions: &mut Sessions,
         (image, is_followed): (&MetadataImage, bool),
-        outcome: Result<Outcome, NotController>,
+        outcome: Result<RegistrationResult, NotController>,
     ) -> BrokerReply {
         let body = match outcome {
             Err(NotController) => BrokerReplyBody::NotController,
@@ -216,6 +221,9 @@ impl Asker {
     }
 }
 
-fn decided<T>(plan: Plan<Result<T, BrokerRefusal>>, then: impl FnOnce(T) -> Decided) -> Plan<Outcome> {
+fn decided<T>(
+    plan: Plan<Result<T, BrokerRefusal>>,
+    then: impl FnOnce(T) -> Decided,
+) -> Plan<RegistrationResult> {
     Plan { records: plan.records, response: plan.response.map(then) }
 }

@@ -5,7 +5,7 @@
 //! it gives what reading the whole log would give. Only the leader checks new batches against it.
 
 use super::transactions::{Aborted, AbortedIndex};
-use crate::batch::{BatchHeader, Content, Marker, Serial};
+use crate::batch::{BatchHeader, Content, Marker, TransactionNumber};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 use crate::{guard, planted};
@@ -94,7 +94,7 @@ pub struct LastMarker {
     /// Where it lies.
     pub offset: Offset,
     /// Who wrote it, and for which transaction.
-    pub serial: Serial,
+    pub serial: TransactionNumber,
 }
 
 /// A transaction that a marker has ended.
@@ -235,7 +235,7 @@ impl Producers {
         if !guard!(MarkerCoordinatorEpoch, coordinator_epoch >= last.serial.coordinator_epoch) {
             return Err(SequenceError::StaleCoordinator);
         }
-        let serial = Serial { coordinator_epoch, number: batch.base_sequence };
+        let serial = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
         if coordinator_epoch != last.serial.coordinator_epoch
             || guard!(MarkerOnce, serial.follows(last.serial))
         {
@@ -347,7 +347,7 @@ impl Producers {
         }
         let Content::Marker(marker, coordinator_epoch) = content else { return None };
         let (producer_id, last_offset) = (batch.producer_id, batch.last_offset());
-        let serial = Serial { coordinator_epoch, number: batch.base_sequence };
+        let serial = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
         self.markers.insert(producer_id, LastMarker { offset: last_offset, serial });
         let first_offset = first_offset?;
         if marker == Marker::Abort {

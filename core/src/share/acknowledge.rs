@@ -81,7 +81,7 @@ impl AcknowledgementError {
 }
 
 /// Neighbouring records with the same answer.
-struct Part {
+struct AcknowledgedRange {
     first: Offset,
     last: Offset,
     kind: Kind,
@@ -103,7 +103,7 @@ impl SharePartition {
             Err(error) => return out.push(Effect::Acknowledged { token, result: Err(error) }),
         };
         let mut is_stored = true;
-        for Part { first, last, kind, reason } in parts {
+        for AcknowledgedRange { first, last, kind, reason } in parts {
             for (first, run) in self.runs.within(first, last).collect::<Vec<_>>() {
                 is_stored &= kind == Kind::Renew;
                 self.acknowledge_run(now, (first, run), kind, reason.as_ref());
@@ -151,7 +151,11 @@ impl SharePartition {
     }
 
     /// Whether the member has everything that it speaks of. What the log has lost meanwhile is left out.
-    fn check(&self, by: Holder, mut parts: Vec<Part>) -> Result<Vec<Part>, AcknowledgementError> {
+    fn check(
+        &self,
+        by: Holder,
+        mut parts: Vec<AcknowledgedRange>,
+    ) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
         if !self.settings.may_renew && parts.iter().any(|part| part.kind == Kind::Renew) {
             return Err(AcknowledgementError::NoRenewal);
         }
@@ -170,14 +174,16 @@ impl SharePartition {
 }
 
 /// Cuts acknowledgements into parts with one answer each, as few as there can be: some clients name each record by itself.
-fn parts(acknowledgements: &[Acknowledgement]) -> Result<Vec<Part>, AcknowledgementError> {
-    let mut parts: Vec<Part> = Vec::new();
+fn parts(acknowledgements: &[Acknowledgement]) -> Result<Vec<AcknowledgedRange>, AcknowledgementError> {
+    let mut parts: Vec<AcknowledgedRange> = Vec::new();
     for Acknowledgement { first, last, kinds, reason } in acknowledgements {
-        let add = |parts: &mut Vec<Part>, first: Offset, last: Offset, kind: Kind| match parts.last_mut() {
+        let add = |parts: &mut Vec<AcknowledgedRange>, first: Offset, last: Offset, kind: Kind| match parts
+            .last_mut()
+        {
             Some(part) if part.last.plus(1) == first && part.kind == kind && part.reason == *reason => {
                 part.last = last;
             }
-            _ => parts.push(Part { first, last, kind, reason: reason.clone() }),
+            _ => parts.push(AcknowledgedRange { first, last, kind, reason: reason.clone() }),
         };
         if *first < Offset::ZERO || last < first || parts.last().is_some_and(|before| before.last >= *first) {
             return Err(AcknowledgementError::Malformed("offsets are to rise"));

@@ -60,7 +60,7 @@ pub enum HelloAnswer {
         from: PeerIdentity,
     },
     /// The connection is closed.
-    Refused(Refusal),
+    Refused(HandshakeRefusal),
 }
 
 /// An answer, the nodes whose addresses it tells behind its fields, and how many bytes both take. A node tells where others
@@ -70,7 +70,7 @@ pub type Answered = (HelloAnswer, Vec<(BrokerId, PeerAddress)>, usize);
 
 /// Why two nodes do not speak.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum HandshakeRefusal {
     /// They belong to different clusters. With that of who refuses.
     ForeignCluster {
         /// The refusing side's cluster.
@@ -101,7 +101,7 @@ pub enum Refusal {
     Busy,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for HandshakeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ForeignCluster { ours } => {
@@ -258,7 +258,7 @@ impl LocalPeer {
     }
 
     /// Judges a hello. `alive` is who of the same id is connected now.
-    pub fn accept(&self, hello: &Hello, alive: Option<&PeerIdentity>) -> Result<Accepted, Refusal> {
+    pub fn accept(&self, hello: &Hello, alive: Option<&PeerIdentity>) -> Result<Accepted, HandshakeRefusal> {
         self.accept_in(FORMATS, hello, alive)
     }
 
@@ -267,15 +267,15 @@ impl LocalPeer {
         ours: FormatRange,
         hello: &Hello,
         alive: Option<&PeerIdentity>,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<Accepted, HandshakeRefusal> {
         let newest = ours.newest_common(hello.formats);
-        let format = newest.and_then(Format::of).ok_or(Refusal::UnsupportedFormat { ours })?;
+        let format = newest.and_then(Format::of).ok_or(HandshakeRefusal::UnsupportedFormat { ours })?;
         if hello.to != self.identity.id {
             // The node that is looked for may be in the caller's own cluster: its id says nothing here.
             if hello.to != super::WHOEVER {
                 self.check_cluster(hello.cluster_id.as_deref())?;
             }
-            return Err(Refusal::WrongNode { id: self.identity.id });
+            return Err(HandshakeRefusal::WrongNode { id: self.identity.id });
         }
         self.check(hello.cluster_id.as_deref(), &hello.from, alive)?;
         Ok(Accepted { format, peer: hello.from })
@@ -297,27 +297,27 @@ impl LocalPeer {
         to: BrokerId,
         answer: &HelloAnswer,
         alive: Option<&PeerIdentity>,
-    ) -> Result<Accepted, (Refusal, bool)> {
+    ) -> Result<Accepted, (HandshakeRefusal, bool)> {
         let (format, cluster_id, from) = match answer {
             HelloAnswer::Refused(refusal) => return Err((refusal.clone(), true)),
             HelloAnswer::Accepted { format, cluster_id, from } => (*format, cluster_id.as_deref(), from),
         };
         let known = Format::of(format).filter(|_| (FORMATS.min..=FORMATS.max).contains(&format));
-        let format = known.ok_or((Refusal::UnsupportedFormat { ours: FORMATS }, false))?;
+        let format = known.ok_or((HandshakeRefusal::UnsupportedFormat { ours: FORMATS }, false))?;
         if from.id != to {
-            return Err((Refusal::WrongNode { id: from.id }, false));
+            return Err((HandshakeRefusal::WrongNode { id: from.id }, false));
         }
         self.check(cluster_id, from, alive).map_err(|refusal| (refusal, false))?;
         Ok(Accepted { format, peer: *from })
     }
 
-    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), Refusal> {
+    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), HandshakeRefusal> {
         if cluster_id.is_some_and(|id| id.len() > CLUSTER_ID_BYTES_MAX) {
-            return Err(Refusal::Malformed);
+            return Err(HandshakeRefusal::Malformed);
         }
         match (self.cluster_id.as_deref(), cluster_id) {
             (Some(ours), Some(theirs)) if !guard!(PeerClusterId, ours == theirs) => {
-                Err(Refusal::ForeignCluster { ours: ours.to_owned() })
+                Err(HandshakeRefusal::ForeignCluster { ours: ours.to_owned() })
             }
             _ => Ok(()),
         }
@@ -329,13 +329,13 @@ impl LocalPeer {
         cluster_id: Option<&str>,
         from: &PeerIdentity,
         alive: Option<&PeerIdentity>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), HandshakeRefusal> {
         self.check_cluster(cluster_id)?;
         // Whoever calls us by our own id is another node that was given it.
         let holder = if from.id == self.identity.id { Some(&self.identity) } else { alive };
         match holder {
             Some(holder) if !guard!(PeerDirectoryId, holder.directory_id == from.directory_id) => {
-                Err(Refusal::IdInUse { id: from.id, directory_id: holder.directory_id })
+                Err(HandshakeRefusal::IdInUse { id: from.id, directory_id: holder.directory_id })
             }
             _ => Ok(()),
         }
@@ -357,7 +357,7 @@ mod tests {
     }
 
     /// A build that speaks these formats; `Format::Next` stands for the release after this one.
-    fn meeting(dialer: FormatRange, listener: FormatRange) -> Result<Format, Refusal> {
+    fn meeting(dialer: FormatRange, listener: FormatRange) -> Result<Format, HandshakeRefusal> {
         let hello = Hello { formats: dialer, ..local(1, Some("c")).hello(BrokerId(2), Class::Bulk) };
         local(2, Some("c")).accept_in(listener, &hello, None).map(|accepted| accepted.format)
     }
@@ -373,10 +373,10 @@ mod tests {
         assert_eq!(meeting(next, next), Ok(Format::Next), "and is done");
         assert_eq!(
             meeting(after, this),
-            Err(Refusal::UnsupportedFormat { ours: this }),
+            Err(HandshakeRefusal::UnsupportedFormat { ours: this }),
             "a release was skipped"
         );
-        assert_eq!(meeting(this, after), Err(Refusal::UnsupportedFormat { ours: after }));
+        assert_eq!(meeting(this, after), Err(HandshakeRefusal::UnsupportedFormat { ours: after }));
     }
 
     #[test]
@@ -395,7 +395,7 @@ mod tests {
         let (one, two) = (local(1, None), local(2, None));
         let accepted = Accepted { format: Format::Next, peer: one.identity };
         let refused = one.conclude(BrokerId(2), &two.answer(accepted), None);
-        assert_eq!(refused, Err((Refusal::UnsupportedFormat { ours: FORMATS }, false)));
+        assert_eq!(refused, Err((HandshakeRefusal::UnsupportedFormat { ours: FORMATS }, false)));
     }
 
     #[test]
@@ -407,7 +407,8 @@ mod tests {
                 .hello(BrokerId(to), Class::Control)
         };
         let alive = identity(1, 1);
-        let in_use = |id, directory: u8| Refusal::IdInUse { id: BrokerId(id), directory_id: [directory; 16] };
+        let in_use =
+            |id, directory: u8| HandshakeRefusal::IdInUse { id: BrokerId(id), directory_id: [directory; 16] };
         let long = "x".repeat(CLUSTER_ID_BYTES_MAX + 1);
         let cases = [
             ("the same cluster", hello(Some("here"), identity(1, 1), 2), None),
@@ -415,16 +416,16 @@ mod tests {
             (
                 "a foreign cluster",
                 hello(Some("there"), identity(1, 1), 2),
-                Some(Refusal::ForeignCluster { ours: "here".into() }),
+                Some(HandshakeRefusal::ForeignCluster { ours: "here".into() }),
             ),
             ("an id that is in use", hello(Some("here"), identity(1, 7), 2), Some(in_use(1, 1))),
             ("our own id", hello(Some("here"), identity(2, 7), 2), Some(in_use(2, 2))),
             (
                 "an old address",
                 hello(Some("here"), identity(1, 1), 3),
-                Some(Refusal::WrongNode { id: BrokerId(2) }),
+                Some(HandshakeRefusal::WrongNode { id: BrokerId(2) }),
             ),
-            ("an endless name", hello(Some(&long), identity(1, 1), 2), Some(Refusal::Malformed)),
+            ("an endless name", hello(Some(&long), identity(1, 1), 2), Some(HandshakeRefusal::Malformed)),
         ];
         for (story, hello, refusal) in cases {
             assert_eq!(listener.accept(&hello, Some(&alive)).err(), refusal, "{story}");
@@ -448,14 +449,14 @@ mod tests {
         let accepted = Ok(Accepted { format: Format::V1, peer: two });
         assert_eq!(conclude(answer(Some("here"), two), Some(&two)), accepted);
         assert_eq!(conclude(answer(None, two), None), accepted, "it has not joined yet");
-        let foreign = ours(Refusal::ForeignCluster { ours: "here".into() });
+        let foreign = ours(HandshakeRefusal::ForeignCluster { ours: "here".into() });
         assert_eq!(conclude(answer(Some("there"), two), None), foreign);
-        let wrong = ours(Refusal::WrongNode { id: BrokerId(3) });
+        let wrong = ours(HandshakeRefusal::WrongNode { id: BrokerId(3) });
         assert_eq!(conclude(answer(Some("here"), identity(3, 3)), None), wrong);
-        let reused = ours(Refusal::IdInUse { id: BrokerId(2), directory_id: [2; 16] });
+        let reused = ours(HandshakeRefusal::IdInUse { id: BrokerId(2), directory_id: [2; 16] });
         assert_eq!(conclude(answer(Some("here"), identity(2, 9)), Some(&two)), reused);
-        let theirs = Err((Refusal::Stopping, true));
-        assert_eq!(conclude(HelloAnswer::Refused(Refusal::Stopping), None), theirs);
+        let theirs = Err((HandshakeRefusal::Stopping, true));
+        assert_eq!(conclude(HelloAnswer::Refused(HandshakeRefusal::Stopping), None), theirs);
     }
 
     #[test]

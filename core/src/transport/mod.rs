@@ -24,8 +24,8 @@ pub use frame::{
     FrameError, FrameKind,
 };
 pub use hello::{
-    Accepted, Answered, CLUSTER_ID_BYTES_MAX, HELLO_BYTES_MAX, Hello, HelloAnswer, HelloError, LocalPeer,
-    Refusal, hello_bytes,
+    Accepted, Answered, CLUSTER_ID_BYTES_MAX, HELLO_BYTES_MAX, HandshakeRefusal, Hello, HelloAnswer,
+    HelloError, LocalPeer, hello_bytes,
 };
 pub use notice::Notice;
 pub use questions::OpenQuestions;

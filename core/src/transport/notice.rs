@@ -1,7 +1,7 @@
 //! What one transport says to the other, in frames of [`FrameKind::Link`] that no handler sees.
 
 use super::hello::HOST_BYTES_MAX;
-use super::{Frame, FrameError, FrameKind, PeerAddress, Refusal};
+use super::{Frame, FrameError, FrameKind, HandshakeRefusal, PeerAddress};
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ pub enum Notice {
     /// The process stops in an orderly way and closes the connection.
     Stopping,
     /// The side that connected cannot use what the answer to its hello said.
-    Refused(Refusal),
+    Refused(HandshakeRefusal),
     /// Another node has moved, and called from its new place: two that move at once do not know where to call each other.
     Moved {
         /// Who.

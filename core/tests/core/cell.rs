@@ -1,7 +1,7 @@
 //! A partition's cell over a log that owes outcomes, and fails.
 
 use highwater_core::batch::{Builder, Codec, StampedBatch, ValidBatch};
-use highwater_core::cell::{Cell, Deliveries, Delivery, Log, Outcome};
+use highwater_core::cell::{Cell, Deliveries, Delivery, Log, LogResult};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 use highwater_core::replica::{
@@ -21,25 +21,31 @@ struct Fake {
 }
 
 impl Log for Fake {
-    fn append(&mut self, _: Now, batch: StampedBatch) -> Outcome<Offset> {
+    fn append(&mut self, _: Now, batch: StampedBatch) -> LogResult<Offset> {
         self.appends += 1;
         if self.is_broken {
-            return Outcome::Failed;
+            return LogResult::Failed;
         }
         self.end = batch.header.next_offset().0;
-        if self.is_slow { Outcome::Owed } else { Outcome::Done(Offset(self.end)) }
+        if self.is_slow { LogResult::Owed } else { LogResult::Done(Offset(self.end)) }
     }
 
-    fn truncate(&mut self, _: Now, _: Offset, _: bool, _: CutReason) -> Outcome<(Offset, Option<Producers>)> {
+    fn truncate(
+        &mut self,
+        _: Now,
+        _: Offset,
+        _: bool,
+        _: CutReason,
+    ) -> LogResult<(Offset, Option<Producers>)> {
         unreachable!("a leader cuts nothing")
     }
 
-    fn start_over(&mut self, _: Now, _: Offset, _: CutReason) -> Outcome<()> {
+    fn start_over(&mut self, _: Now, _: Offset, _: CutReason) -> LogResult<()> {
         unreachable!("a leader cuts nothing")
     }
 
-    fn advance_start(&mut self, _: Now, _: Offset, _: bool) -> Outcome<bool> {
-        Outcome::Done(true)
+    fn advance_start(&mut self, _: Now, _: Offset, _: bool) -> LogResult<bool> {
+        LogResult::Done(true)
     }
 
     fn flush(&mut self) {}
@@ -102,7 +108,7 @@ fn everything_behind_an_outcome_that_the_log_owes_waits() {
     host.log.is_slow = false;
     assert_eq!(host.produce(3), (vec![], false));
     assert_eq!((host.log.appends, host.cell.waiting(|_| false)), (2, (2, 0)), "the third is not begun");
-    host.cell.appended(NOW, Outcome::Done(Offset(2)));
+    host.cell.appended(NOW, LogResult::Done(Offset(2)));
     assert_eq!(host.run(), (vec![(2, Some(1)), (3, Some(2))], false));
     assert_eq!(host.log.appends, 3);
 }
@@ -124,7 +130,7 @@ fn the_log_of_a_deleted_partition_is_left_alone() {
     host.produce(1);
     host.produce(2);
     host.cell.input(NOW, Input::Delete);
-    host.cell.appended(NOW, Outcome::Done(Offset(1)));
+    host.cell.appended(NOW, LogResult::Done(Offset(1)));
     let (answered, _) = host.run();
     assert_eq!(host.log.appends, 1, "its name may be another's");
     assert_eq!(answered.iter().map(|(who, _)| *who).collect::<Vec<_>>(), [1, 2], "but all are answered");

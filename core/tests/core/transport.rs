@@ -4,8 +4,8 @@ use bytes::Bytes;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     Class, FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, Format, FormatRange, Frame,
-    FrameError, FrameKind, HELLO_BYTES_MAX, Hello, HelloAnswer, HelloError, Notice, PeerAddress,
-    PeerIdentity, Refusal,
+    FrameError, FrameKind, HELLO_BYTES_MAX, HandshakeRefusal, Hello, HelloAnswer, HelloError, Notice,
+    PeerAddress, PeerIdentity,
 };
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn frames_of_released_versions() {
         ),
         (Notice::KeepAlive.frame(), "00000009 00 00 0000 00000001 00"),
         (Notice::Stopping.frame(), "00000009 00 00 0000 00000001 01"),
-        (Notice::Refused(Refusal::Malformed).frame(), "0000000a 00 00 0000 00000002 0204"),
+        (Notice::Refused(HandshakeRefusal::Malformed).frame(), "0000000a 00 00 0000 00000002 0204"),
         (moved("h").frame(), "0000000e 00 00 0000 00000006 03040168e847"),
     ];
     for (frame, bytes) in golden {
@@ -83,16 +83,16 @@ fn hellos_of_released_versions() {
     let accepted = HelloAnswer::Accepted { format: 1, cluster_id: Some("c1".into()), from: identity() };
     let golden = [
         (accepted, format!("48575031 0027 00 01 01026331 06{aa}{bb}")),
-        refused(Refusal::ForeignCluster { ours: "c1".into() }, "48575031 0005 01 00 026331"),
+        refused(HandshakeRefusal::ForeignCluster { ours: "c1".into() }, "48575031 0005 01 00 026331"),
         refused(
-            Refusal::IdInUse { id: BrokerId(3), directory_id: [0xbb; 16] },
+            HandshakeRefusal::IdInUse { id: BrokerId(3), directory_id: [0xbb; 16] },
             &format!("48575031 0013 01 01 06{bb}"),
         ),
-        refused(Refusal::UnsupportedFormat { ours: formats }, "48575031 0004 01 02 0103"),
-        refused(Refusal::WrongNode { id: BrokerId(2) }, "48575031 0003 01 03 04"),
-        refused(Refusal::Malformed, "48575031 0002 01 04"),
-        refused(Refusal::Stopping, "48575031 0002 01 05"),
-        refused(Refusal::Busy, "48575031 0002 01 06"),
+        refused(HandshakeRefusal::UnsupportedFormat { ours: formats }, "48575031 0004 01 02 0103"),
+        refused(HandshakeRefusal::WrongNode { id: BrokerId(2) }, "48575031 0003 01 03 04"),
+        refused(HandshakeRefusal::Malformed, "48575031 0002 01 04"),
+        refused(HandshakeRefusal::Stopping, "48575031 0002 01 05"),
+        refused(HandshakeRefusal::Busy, "48575031 0002 01 06"),
     ];
     for (answer, bytes) in golden {
         let encoded = answer.encode([]);
@@ -103,7 +103,7 @@ fn hellos_of_released_versions() {
 
 #[test]
 fn who_asks_for_nobody_is_told_where_others_are() {
-    let answer = HelloAnswer::Refused(Refusal::WrongNode { id: BrokerId(2) });
+    let answer = HelloAnswer::Refused(HandshakeRefusal::WrongNode { id: BrokerId(2) });
     let at = |host: &str, port| PeerAddress { host: host.to_owned(), port };
     let (one, three) = (at("h", 300), at("h", 301));
     let encoded = answer.encode([(BrokerId(1), &one), (BrokerId(3), &three)]);

@@ -6,7 +6,8 @@
 use super::{ClientError, Cluster, Dial, Pending, Topic};
 use highwater_core::client::partitioner::Partitioner;
 use highwater_core::client::producer::{
-    Accumulator, BatchId, Delivery, DeliveryError, Lane, NewRecord, Outcome, Outgoing, Refusal, Settings,
+    Accumulator, BatchId, Delivery, DeliveryError, Lane, NewRecord, Outgoing, ProduceRefusal, SendResult,
+    Settings,
 };
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Token};
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -266,7 +267,7 @@ async fn identify<D: Dial>(cluster: &Cluster<D>) -> Result<(ProducerId, Producer
 struct Settled {
     lane: Lane,
     id: BatchId,
-    outcome: Outcome,
+    outcome: SendResult,
 }
 
 /// Where the fates of batches are told, all of a request's at once.
@@ -456,7 +457,7 @@ impl<D: Dial> Driver<D> {
             if let Err(error) = cluster.refresh(Some(&[&topic])).await {
                 tracing::debug!(%topic, %error, "looking for a leader");
             }
-            settle_all(&settled, batches, Outcome::NotSent);
+            settle_all(&settled, batches, SendResult::NotSent);
         });
     }
 }
@@ -485,12 +486,12 @@ async fn serve_broker<D: Dial>(
                 tokio::spawn(async move { answer(&cluster, pending, batches, &settled).await });
             }
             Ok(None) => {
-                settle_all(&settled, without_ids(batches), Outcome::Appended { base_offset: Offset(-1) });
+                settle_all(&settled, without_ids(batches), SendResult::Appended { base_offset: Offset(-1) });
             }
             Err(error) => {
                 tracing::debug!(%broker, %error, "produce not sent");
                 forget_topics(cluster, &batches);
-                settle_all(&settled, without_ids(batches), Outcome::NotSent);
+                settle_all(&settled, without_ids(batches), SendResult::NotSent);
             }
         }
     }
@@ -507,7 +508,7 @@ async fn answer<D: Dial>(
         Err(error) => {
             tracing::debug!(%error, "produce without an answer");
             forget_topics(cluster, &batches);
-            return settle_all(settled, without_ids(batches), Outcome::Unknown);
+            return settle_all(settled, without_ids(batches), SendResult::Unknown);
         }
     };
     let outcomes = outcomes(&answer);
@@ -516,8 +517,8 @@ async fn answer<D: Dial>(
         let found = outcomes
             .get(&(&*lane.topic, Uuid::default(), lane.partition))
             .or_else(|| outcomes.get(&("", topic_id, lane.partition)));
-        let outcome = found.cloned().unwrap_or(Outcome::Unknown);
-        if !matches!(outcome, Outcome::Appended { .. }) {
+        let outcome = found.cloned().unwrap_or(SendResult::Unknown);
+        if !matches!(outcome, SendResult::Appended { .. }) {
             cluster.forget(&lane.topic);
         }
         Settled { lane, id, outcome }
@@ -527,14 +528,14 @@ async fn answer<D: Dial>(
 }
 
 /// What became of each partition, by the topic's name or, where it has none, by its id.
-fn outcomes(answer: &ProduceResponse) -> BTreeMap<(&str, Uuid, PartitionIndex), Outcome> {
+fn outcomes(answer: &ProduceResponse) -> BTreeMap<(&str, Uuid, PartitionIndex), SendResult> {
     let mut outcomes = BTreeMap::new();
     for topic in &answer.responses {
         let id = if topic.name.is_empty() { topic.topic_id } else { Uuid::default() };
         for partition in &topic.partition_responses {
             let outcome = match partition.error_code.is_error() {
-                true => Outcome::Refused(refusal(partition)),
-                false => Outcome::Appended { base_offset: Offset(partition.base_offset) },
+                true => SendResult::Refused(refusal(partition)),
+                false => SendResult::Appended { base_offset: Offset(partition.base_offset) },
             };
             outcomes.insert((topic.name.as_str(), id, PartitionIndex(partition.index)), outcome);
         }
@@ -543,13 +544,13 @@ fn outcomes(answer: &ProduceResponse) -> BTreeMap<(&str, Uuid, PartitionIndex), 
 }
 
 /// The broker's own words, for the batch and for single records of it.
-fn refusal(answer: &PartitionProduceResponse) -> Refusal {
+fn refusal(answer: &PartitionProduceResponse) -> ProduceRefusal {
     let message = answer.error_message.as_deref().filter(|message| !message.is_empty());
     let faults = answer.record_errors.iter().map(|fault| {
         let message = fault.batch_index_error_message.as_deref().or(message);
         (fault.batch_index, message.unwrap_or(answer.error_code.name()).into())
     });
-    Refusal { code: answer.error_code, message: message.map(Into::into), records: faults.collect() }
+    ProduceRefusal { code: answer.error_code, message: message.map(Into::into), records: faults.collect() }
 }
 
 /// Whatever failed, the leaders may be others by now.
@@ -563,7 +564,7 @@ fn without_ids(batches: Vec<(Outgoing, Uuid)>) -> impl Iterator<Item = Outgoing>
     batches.into_iter().map(|(outgoing, _)| outgoing)
 }
 
-fn settle_all(settled: &Settlements, batches: impl IntoIterator<Item = Outgoing>, outcome: Outcome) {
+fn settle_all(settled: &Settlements, batches: impl IntoIterator<Item = Outgoing>, outcome: SendResult) {
     let settle = |Outgoing { lane, id, .. }| Settled { lane, id, outcome: outcome.clone() };
     // The producer may be gone.
     let _ = settled.send(batches.into_iter().map(settle).collect());

@@ -10,7 +10,9 @@ use super::queue::SendQueue;
 use super::roster::Attempt;
 use super::{Dialing, Shared};
 use highwater_client::Dial;
-use highwater_core::transport::{Accepted, Class, HelloAnswer, LinkEvent, Notice, PeerAddress, Refusal};
+use highwater_core::transport::{
+    Accepted, Class, HandshakeRefusal, HelloAnswer, LinkEvent, Notice, PeerAddress,
+};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -25,7 +27,7 @@ enum DialError {
     /// Nobody answered.
     Call(CallError),
     /// One side refuses.
-    Refused { refusal: Refusal, by_peer: bool },
+    Refused { refusal: HandshakeRefusal, by_peer: bool },
     /// Its cluster is another than this node's.
     Strange { theirs: String, own: String },
     /// The peer is elsewhere, or the transport stops.
@@ -58,7 +60,9 @@ impl DialError {
     /// Whether trying again soon is of no use: somebody has to mend a configuration.
     fn is_lasting(&self) -> bool {
         match self {
-            Self::Refused { refusal, .. } => !matches!(refusal, Refusal::Stopping | Refusal::Busy),
+            Self::Refused { refusal, .. } => {
+                !matches!(refusal, HandshakeRefusal::Stopping | HandshakeRefusal::Busy)
+            }
             // A certificate is refused.
             Self::Call(CallError::Connect(error) | CallError::Handshake(HandshakeError::Io(error))) => {
                 error.kind() == io::ErrorKind::InvalidData
@@ -181,7 +185,7 @@ impl<D: Dial> Shared<D> {
                 if !by_peer {
                     self.decline(&mut stream, &refusal).await;
                 }
-                let Refusal::ForeignCluster { ours } = &refusal else {
+                let HandshakeRefusal::ForeignCluster { ours } = &refusal else {
                     return Err(DialError::Refused { refusal, by_peer });
                 };
                 let theirs = match answer {
@@ -197,7 +201,7 @@ impl<D: Dial> Shared<D> {
     }
 
     /// Tells the other side, which accepted, that this one does not.
-    async fn decline(&self, stream: &mut D::Stream, refusal: &Refusal) {
+    async fn decline(&self, stream: &mut D::Stream, refusal: &HandshakeRefusal) {
         use tokio::io::AsyncWriteExt;
         let notice = Notice::Refused(refusal.clone()).frame();
         // In the oldest format that there is: if not even that is common, the connection just closes.
@@ -222,7 +226,7 @@ impl<D: Dial> Shared<D> {
     /// How long to rest after a connection that stood. One that fails soon after it stood every time is no better
     /// than none.
     fn after_link(&self, attempts: &Attempts, begun: Instant, end: &LinkEnd) -> Duration {
-        if matches!(end, LinkEnd::RefusedByPeer(refusal) if *refusal != Refusal::Malformed) {
+        if matches!(end, LinkEnd::RefusedByPeer(refusal) if *refusal != HandshakeRefusal::Malformed) {
             self.options.refused_backoff
         } else if begun.elapsed() >= self.options.stable_after {
             Duration::ZERO

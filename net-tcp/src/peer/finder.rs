@@ -8,7 +8,7 @@ use super::Shared;
 use super::call::{CallError, Called};
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{Class, HelloAnswer, PeerAddress, Refusal, WHOEVER};
+use highwater_core::transport::{Class, HandshakeRefusal, HelloAnswer, PeerAddress, WHOEVER};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use std::time::Duration;
 #[derive(Debug)]
 enum FindError {
     Call(CallError),
-    Refused(Refusal),
+    Refused(HandshakeRefusal),
     /// It takes itself for nobody.
     Nameless,
 }
@@ -88,7 +88,7 @@ impl<D: Dial> Shared<D> {
         let hello = self.local().hello(WHOEVER, Class::Control);
         let Called { answer, others, .. } = self.call(at, &hello).await.map_err(FindError::Call)?;
         match answer {
-            HelloAnswer::Refused(Refusal::WrongNode { id }) if id != WHOEVER => Ok((id, others)),
+            HelloAnswer::Refused(HandshakeRefusal::WrongNode { id }) if id != WHOEVER => Ok((id, others)),
             HelloAnswer::Refused(refusal) => Err(FindError::Refused(refusal)),
             HelloAnswer::Accepted { .. } => Err(FindError::Nameless),
         }

@@ -10,12 +10,12 @@ use crate::connection::Timer;
 use crate::frame::FrameReader;
 use crate::listener::Stream;
 use crate::output::Output;
-use crate::reply::Part;
+use crate::reply::ReplyPart;
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Accepted, Class, Format, Frame, FrameError, FrameKind, Notice, PeerAddress, PeerHandler, PeerIdentity,
-    Refusal,
+    Accepted, Class, Format, Frame, FrameError, FrameKind, HandshakeRefusal, Notice, PeerAddress,
+    PeerHandler, PeerIdentity,
 };
 use std::fmt;
 use std::future::poll_fn;
@@ -38,7 +38,7 @@ pub(super) enum LinkEnd {
     /// The other side stops in an orderly way.
     PeerStopping,
     /// The other side says that it cannot go on.
-    RefusedByPeer(Refusal),
+    RefusedByPeer(HandshakeRefusal),
     /// The socket failed.
     Io(io::ErrorKind),
     /// A frame longer than its class allows, or of negative length.
@@ -72,7 +72,7 @@ impl LinkEnd {
     fn farewell(&self) -> Option<Notice> {
         match self {
             Self::Stopped => Some(Notice::Stopping),
-            Self::FrameLength(_) | Self::Frame(_) => Some(Notice::Refused(Refusal::Malformed)),
+            Self::FrameLength(_) | Self::Frame(_) => Some(Notice::Refused(HandshakeRefusal::Malformed)),
             _ => None,
         }
     }
@@ -83,7 +83,7 @@ impl fmt::Display for LinkEnd {
         match self {
             Self::PeerClosed => f.write_str("the other side closed it"),
             Self::PeerStopping => f.write_str("the other side is stopping"),
-            Self::RefusedByPeer(Refusal::Malformed) => {
+            Self::RefusedByPeer(HandshakeRefusal::Malformed) => {
                 f.write_str("the other side received something that is no frame")
             }
             Self::RefusedByPeer(refusal) => write!(f, "the other side refuses it: {refusal}"),
@@ -250,7 +250,7 @@ impl<T: Stream> Link<T> {
         }
         let head = self.format.encode_head(&frame);
         let length = frame.payload.iter().fold(head.len() as u64, |sum, part| sum + part.len() as u64);
-        let parts = frame.payload.into_iter().map(Part::Bytes).collect();
+        let parts = frame.payload.into_iter().map(ReplyPart::Bytes).collect();
         self.unwritten_bytes += 4 + length;
         assert!(self.output.push_frame(head, parts, length), "a checked frame is far below 2 GiB");
     }

@@ -6,7 +6,7 @@ use super::{Shared, Who, handshake};
 use crate::accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble};
 use crate::listener::{Listen, Stream};
 use highwater_client::Dial;
-use highwater_core::transport::{Accepted, Class, Hello, HelloAnswer, LinkEvent, Refusal, WHOEVER};
+use highwater_core::transport::{Accepted, Class, HandshakeRefusal, Hello, HelloAnswer, LinkEvent, WHOEVER};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -131,13 +131,13 @@ impl<D: Dial> Shared<D> {
         mut stream: T,
         hello: &Hello,
         address: SocketAddr,
-        refusal: &Refusal,
+        refusal: &HandshakeRefusal,
     ) {
         self.counters.hellos_refused.fetch_add(1, Relaxed);
         let who = Who(&hello.from);
-        if *refusal == Refusal::Stopping || hello.to == WHOEVER {
+        if *refusal == HandshakeRefusal::Stopping || hello.to == WHOEVER {
             tracing::debug!("{who} at {address} is turned away: {refusal}");
-        } else if let Refusal::ForeignCluster { ours } = refusal {
+        } else if let HandshakeRefusal::ForeignCluster { ours } = refusal {
             let theirs = hello.cluster_id.as_deref().unwrap_or_default();
             let why = format!("it belongs to cluster {theirs}, and this node to cluster {ours}");
             self.warn_of_visitor(&who, address, &why);

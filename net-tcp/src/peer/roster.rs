@@ -5,7 +5,8 @@ use super::queue::SendQueue;
 use super::{Dialing, QueueLimits};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Accepted, Class, Hello, HelloAnswer, LocalPeer, Notice, PeerAddress, PeerIdentity, Refusal, SendError,
+    Accepted, Class, HandshakeRefusal, Hello, HelloAnswer, LocalPeer, Notice, PeerAddress, PeerIdentity,
+    SendError,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -211,12 +212,12 @@ impl Roster {
         hello: &Hello,
         queue: &Arc<SendQueue>,
         accepted_max: usize,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<Accepted, HandshakeRefusal> {
         if self.is_stopped {
-            return Err(Refusal::Stopping);
+            return Err(HandshakeRefusal::Stopping);
         }
         if self.accepted >= accepted_max {
-            return Err(Refusal::Busy);
+            return Err(HandshakeRefusal::Busy);
         }
         let accepted = local.accept(hello, self.alive(hello.from.id).as_ref())?;
         self.enter(accepted.peer, hello.class, true, queue);
@@ -231,7 +232,7 @@ impl Roster {
         class: Class,
         answer: &HelloAnswer,
         attempt: &Attempt,
-    ) -> Result<Accepted, (Refusal, bool)> {
+    ) -> Result<Accepted, (HandshakeRefusal, bool)> {
         let to = dialing.peer;
         let accepted = local.conclude(to, answer, self.alive(to).as_ref())?;
         self.enter(accepted.peer, class, false, &attempt.queue);

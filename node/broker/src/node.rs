@@ -10,7 +10,7 @@ use crate::controller::{ControllerCell, Host};
 use crate::forward::Forwarder;
 use crate::partition::{Rolled, Shell, TransactionPost};
 use crate::peers::Peers;
-use crate::registration::{Desk, Membership, peer_address};
+use crate::registration::{BrokerRegistrar, Membership, peer_address};
 use crate::registry::Registry;
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
@@ -24,7 +24,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
-use crate::security::Gate;
+use crate::security::NodeSecurity;
 use crate::share::Shares;
 use crate::start::founding::{Foundation, new_cluster_id};
 use crate::storage::disk::Disk;
@@ -63,14 +63,14 @@ pub struct Node {
     applied: watch::Sender<Offset>,
     controller: Arc<ControllerCell>,
     membership: Arc<Membership>,
-    desk: Arc<Desk>,
+    desk: Arc<BrokerRegistrar>,
     fetches: Arc<FetchHub>,
     scratches: Scratches,
     forwarder: Arc<Forwarder>,
     shares: Arc<Shares>,
     creations: Arc<Creations>,
     throttles: Arc<Throttles>,
-    gate: Arc<Gate>,
+    gate: Arc<NodeSecurity>,
     counters: Arc<Counters>,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
@@ -165,7 +165,7 @@ impl Node {
             let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
             Self {
                 me: me.clone(),
-                desk: Desk::new(shell.clone(), view.clone(), controller.clone(), counters.clone()),
+                desk: BrokerRegistrar::new(shell.clone(), view.clone(), controller.clone(), counters.clone()),
                 shares: Shares::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed),
                 replicas: LocalReplicas::new(
                     shell.clone(),
@@ -178,7 +178,7 @@ impl Node {
                 fetches: FetchHub::new(sessions, seed),
                 scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
-                gate: Gate::new(view.clone(), counters.clone()),
+                gate: NodeSecurity::new(view.clone(), counters.clone()),
                 random: AtomicU64::new(seed),
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
@@ -371,7 +371,7 @@ impl Node {
     }
 
     /// Logins and ACLs.
-    pub const fn gate(&self) -> &Arc<Gate> {
+    pub const fn gate(&self) -> &Arc<NodeSecurity> {
         &self.gate
     }
 

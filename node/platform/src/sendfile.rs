@@ -176,8 +176,8 @@ mod tests {
     use highwater_broker::storage::disk::{Disk, RealDisk};
     use highwater_broker::storage::log::{FileRegion, OpenFiles, SegmentFile};
     use highwater_net_tcp::{
-        ApiTable, CloseReason, ConnCtx, ConnInfo, Limits, Part, Reply, ReplyQueue, Requests, Server, Service,
-        SocketOptions,
+        ApiTable, CloseReason, ConnCtx, ConnInfo, Limits, Reply, ReplyPart, ReplyQueue, Requests, Server,
+        Service, SocketOptions,
     };
     use std::future::poll_fn;
     use std::path::Path;
@@ -275,7 +275,7 @@ mod tests {
 
         fn handle(&self, _: &mut ConnCtx<()>, requests: &mut Requests<'_>, replies: &ReplyQueue) {
             for request in requests {
-                let parts = self.0.iter().map(|region| Part::File(Arc::new(RegionPart(region.clone()))));
+                let parts = self.0.iter().map(|region| ReplyPart::File(Arc::new(RegionPart(region.clone()))));
                 replies.reply(request.slot, Reply::with_parts("head", parts.collect()));
             }
         }

@@ -1,6 +1,6 @@
 //! Many runs of one scenario, several at a time; outcomes come in the order of their seeds.
 
-use highwater_sim::direct::{Options, Outcome, Verdict, run};
+use highwater_sim::direct::{Options, RunResult, Verdict, run};
 use highwater_sim::scenario::{Scenario, ScenarioError};
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -50,11 +50,11 @@ pub(crate) struct Batch<'a> {
     pub(crate) keeps_going: bool,
 }
 
-type Ran = (u64, Result<(Outcome, Duration), ScenarioError>);
+type Ran = (u64, Result<(RunResult, Duration), ScenarioError>);
 
 impl Batch<'_> {
     /// Runs all; `note` hears of each outcome and the CPU time it took, in the order of the seeds.
-    pub(crate) fn run(&self, mut note: impl FnMut(&Outcome, Duration)) -> Result<(), ScenarioError> {
+    pub(crate) fn run(&self, mut note: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
         let next = AtomicU64::new(self.seeds.from);
         let (sender, receiver) = mpsc::channel::<Ran>();
         std::thread::scope(|scope| {

@@ -5,7 +5,7 @@ mod report;
 
 use batch::{Batch, Seeds};
 use clap::{Args, Parser, Subcommand};
-use highwater_sim::direct::{Options, Outcome, Verdict, run as run_scenario, shrink};
+use highwater_sim::direct::{Options, RunResult, Verdict, run as run_scenario, shrink};
 use highwater_sim::scenario::Scenario;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,7 @@ fn run_all(args: &RunArgs) -> Result<Verdict, Box<dyn std::error::Error>> {
     let options = Options { is_checking: !args.no_oracles, is_recording: false };
     let batch = Batch { scenario: &scenario, seeds, jobs: args.jobs, options, keeps_going: args.keep_going };
     let mut tally = report::Tally::new(seeds, args.json);
-    let mut first_failure: Option<Outcome> = None;
+    let mut first_failure: Option<RunResult> = None;
     batch.run(|outcome, cpu| {
         tally.note(outcome, cpu);
         if outcome.verdict != Verdict::Ok && first_failure.is_none() {
@@ -122,7 +122,7 @@ fn run_all(args: &RunArgs) -> Result<Verdict, Box<dyn std::error::Error>> {
 }
 
 /// Tells the story of a failed run, and makes it smaller if that was asked for.
-fn explain(args: &RunArgs, failed: &Outcome) -> Result<(), Box<dyn std::error::Error>> {
+fn explain(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error::Error>> {
     let recording = Options { is_checking: true, is_recording: true };
     let Some(file) = &args.shrink else {
         if !args.json {
@@ -145,7 +145,7 @@ fn explain(args: &RunArgs, failed: &Outcome) -> Result<(), Box<dyn std::error::E
     Ok(())
 }
 
-fn tell(outcome: &Outcome, lines_max: usize) -> std::io::Result<()> {
+fn tell(outcome: &RunResult, lines_max: usize) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     let skipped = outcome.story.len().saturating_sub(lines_max);
     if skipped > 0 {

@@ -1,7 +1,7 @@
 //! What is printed of a batch: a line for each seed, progress of long ones, and the sum.
 
 use super::batch::Seeds;
-use highwater_sim::direct::{FetchTotals, GuardCount, Outcome, Totals, Verdict, silence};
+use highwater_sim::direct::{FetchTotals, GuardCount, RunResult, Totals, Verdict, silence};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -61,7 +61,7 @@ impl Tally {
     }
 
     /// Takes a run in and prints its line.
-    pub(crate) fn note(&mut self, outcome: &Outcome, cpu: Duration) {
+    pub(crate) fn note(&mut self, outcome: &RunResult, cpu: Duration) {
         self.runs += 1;
         self.cpu += cpu;
         self.simulated += Duration::from_nanos(outcome.simulated_ns);
@@ -101,7 +101,7 @@ impl Tally {
         sum.fetches += totals.fetches;
     }
 
-    fn print_json(&self, outcome: &Outcome, cpu: Duration) {
+    fn print_json(&self, outcome: &RunResult, cpu: Duration) {
         let line = Line {
             seed: outcome.seed,
             trace_hash: format!("{:016x}", outcome.trace_hash),
@@ -209,7 +209,7 @@ const fn severity(verdict: Verdict) -> u8 {
     }
 }
 
-fn print_line(outcome: &Outcome) {
+fn print_line(outcome: &RunResult) {
     let verdict = match outcome.verdict {
         Verdict::Ok => "ok",
         Verdict::Safety => "SAFETY",

@@ -12,7 +12,7 @@ mod shrink;
 mod trouble;
 mod truth;
 
-pub use run::{ClusterPlan, Part, run};
+pub use run::{ClusterPlan, RunPart, run};
 pub use shrink::shrink;
 pub use trouble::Kind;
 

@@ -8,7 +8,7 @@ use crate::machine::End;
 use crate::migrants;
 use crate::network::NetFaults;
 use crate::rng::Rng;
-use crate::run::{self, Outcome, Shared};
+use crate::run::{self, RunResult, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
 use crate::workload::farewell::Leaver;
 use crate::workload::sharing::{SHARERS, Sharer};
@@ -87,7 +87,7 @@ pub struct ClusterPlan {
     /// Whether a group changes between the classic protocol and that of KIP-848.
     pub migrates: bool,
     /// What is left out, to see whether it matters.
-    pub without: Vec<Part>,
+    pub without: Vec<RunPart>,
     /// Faults end after so many milliseconds at the latest.
     pub trouble_ms_max: Option<u64>,
     /// Whether no oracle looks at the nodes, so that it can be told what that costs.
@@ -136,7 +136,7 @@ impl ClusterPlan {
 
 /// What a run can do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum RunPart {
     /// The share group.
     Shares,
     /// The compacted topic.
@@ -157,7 +157,7 @@ pub enum Part {
     Fault(Kind),
 }
 
-impl Part {
+impl RunPart {
     /// All there are.
     pub fn all() -> impl Iterator<Item = Self> {
         let parts = [
@@ -183,7 +183,7 @@ impl Part {
 }
 
 impl ClusterPlan {
-    fn has(&self, part: Part) -> bool {
+    fn has(&self, part: RunPart) -> bool {
         !self.without.contains(&part)
     }
 
@@ -208,18 +208,18 @@ impl ClusterPlan {
 }
 
 /// Runs a plan, on a thread of its own.
-pub fn run(plan: &ClusterPlan) -> Outcome {
+pub fn run(plan: &ClusterPlan) -> RunResult {
     let whole = plan.clone();
     let again = format!("{} cargo sim --test cluster", plan.variables());
-    Outcome { again, ..run::on_a_thread(plan.seed, &plan.off, move |shared| whole_run(whole, shared)) }
+    RunResult { again, ..run::on_a_thread(plan.seed, &plan.off, move |shared| whole_run(whole, shared)) }
 }
 
 async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
-    plan.shares &= plan.has(Part::Shares);
-    plan.keeps &= plan.has(Part::Keeping);
-    plan.roams &= plan.has(Part::Roaming);
-    plan.damages &= plan.has(Part::Damage);
-    if !plan.has(Part::Reshape) {
+    plan.shares &= plan.has(RunPart::Shares);
+    plan.keeps &= plan.has(RunPart::Keeping);
+    plan.roams &= plan.has(RunPart::Roaming);
+    plan.damages &= plan.has(RunPart::Damage);
+    if !plan.has(RunPart::Reshape) {
         plan.reshape = Some(Vec::new());
     }
     let mut rng = Rng::new(plan.seed);
@@ -233,9 +233,9 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     *shared.lock() = Some(world.clone());
     let mut config = config(&mut rng, nodes, is_durable);
     // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
-    plan.transacts &= plan.has(Part::Transactions) && (nodes >= 3 || is_durable);
-    plan.migrates &= plan.has(Part::Migration) && (nodes >= 3 || is_durable);
-    plan.has_acls &= plan.has(Part::Acls);
+    plan.transacts &= plan.has(RunPart::Transactions) && (nodes >= 3 || is_durable);
+    plan.migrates &= plan.has(RunPart::Migration) && (nodes >= 3 || is_durable);
+    plan.has_acls &= plan.has(RunPart::Acls);
     let parts = [
         (plan.transacts, &TRANSACTION_CONFIG[..]),
         (plan.shares, &SHARE_CONFIG),
@@ -313,7 +313,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         Some(faults) => Trouble::planned(rng.fork(), faults, plan.lies_in_wait),
         None => Trouble::new(rng.fork(), plan.profile),
     };
-    trouble.leave_out(|kind| !plan.has(Part::Fault(kind)));
+    trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
     if reshape.contains(&Reshape::Voters) {
         // Voters are taken away already.
         trouble.leave_out(|kind| kind == Kind::EmptyDisk);

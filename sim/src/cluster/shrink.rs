@@ -1,11 +1,11 @@
 //! Makes a failing run smaller: without whole parts of it, and with less time for faults, as long as the same oracle complains.
 
-use super::run::{ClusterPlan, Part, run};
-use crate::run::Outcome;
+use super::run::{ClusterPlan, RunPart, run};
+use crate::run::RunResult;
 use std::io::Write;
 
 /// Shrinks the plan of a failed run. Each part costs one run, and so does each halving of the time.
-pub fn shrink(plan: &ClusterPlan, failed: Outcome) -> Outcome {
+pub fn shrink(plan: &ClusterPlan, failed: RunResult) -> RunResult {
     let Some(oracle) = failed.complaint.as_ref().map(|complaint| complaint.oracle) else { return failed };
     // Not by `eprintln!`: the test runner would keep that until the end, minutes from now.
     let _ = writeln!(std::io::stderr(), "seed {} fails with {oracle}; making the run smaller", plan.seed);
@@ -18,7 +18,7 @@ pub fn shrink(plan: &ClusterPlan, failed: Outcome) -> Outcome {
         }
         fails
     };
-    for part in Part::all() {
+    for part in RunPart::all() {
         let mut candidate = best.clone();
         candidate.without.push(part);
         try_out(candidate, &mut best);

@@ -39,5 +39,5 @@ pub use env::{FetchTotals, Totals};
 pub use faults::{Fault, PlannedFault, Profile};
 pub use network::NetworkFaults;
 pub use oracles::truth::Violation;
-pub use run::{GuardCount, HAS_SWITCHES, Options, Outcome, Verdict, run};
+pub use run::{GuardCount, HAS_SWITCHES, Options, RunResult, Verdict, run};
 pub use shrink::{Shrunk, shrink};

@@ -74,7 +74,7 @@ pub enum Verdict {
 
 /// The outcome of a run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct RunResult {
     /// The seed it ran with.
     pub seed: u64,
     /// The hash of all its events (O42).
@@ -113,7 +113,7 @@ pub const HAS_SWITCHES: bool = cfg!(sim);
 ///
 /// # Errors
 /// If it asks for a guard to be removed and this build cannot.
-pub fn run(scenario: &Scenario, options: Options) -> Result<Outcome, ScenarioError> {
+pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioError> {
     begin_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);
     let mut world = build(scenario, options, &mut rng);
@@ -132,7 +132,7 @@ pub fn run(scenario: &Scenario, options: Options) -> Result<Outcome, ScenarioErr
     Ok(outcome(scenario, world, crashed))
 }
 
-fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> Outcome {
+fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunResult {
     let violation = match crashed {
         Some(what) => Some(Violation { oracle: "assertion", what }),
         None => world.env.truth.violation().cloned(),
@@ -149,7 +149,7 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> Outcom
         durable: Some(world.nodes.iter().any(Node::is_durable)),
         ..scenario.clone()
     };
-    Outcome {
+    RunResult {
         seed: scenario.seed,
         trace_hash: world.env.trace.hash(),
         verdict,

@@ -1,7 +1,7 @@
 //! Makes a failing scenario smaller: fewer faults, fewer clients, less time, as long as the same oracle complains.
 
 use super::network::NetworkFaults;
-use super::run::{Options, Outcome, run};
+use super::run::{Options, RunResult, run};
 use crate::scenario::{Scenario, ScenarioError, Workload};
 
 /// What shrinking came to.
@@ -18,7 +18,7 @@ pub struct Shrunk {
 /// # Errors
 /// If the scenario cannot be run by this build.
 pub fn shrink(
-    failed: &Outcome,
+    failed: &RunResult,
     runs_max: usize,
     mut progress: impl FnMut(&Scenario, usize),
 ) -> Result<Shrunk, ScenarioError> {

@@ -1,11 +1,11 @@
 //! Reads both topics all the time, and once more from their beginning when the payers have ended (O30, O31).
 
 use super::writer::NOBODY;
-use super::{Ask, Lane, Ledger, PAYMENTS, RECEIPTS, Step, Told, What};
+use super::{Ask, Ledger, NamedPartition, PAYMENTS, RECEIPTS, Step, Told, What};
 use highwater_core::ids::Offset;
 use highwater_protocol::ErrorCode;
 
-const LANES: [Lane; 4] = [(PAYMENTS, 0), (PAYMENTS, 1), (RECEIPTS, 0), (RECEIPTS, 1)];
+const LANES: [NamedPartition; 4] = [(PAYMENTS, 0), (PAYMENTS, 1), (RECEIPTS, 0), (RECEIPTS, 1)];
 const PAYERS: usize = 2;
 
 #[derive(Debug, Default)]

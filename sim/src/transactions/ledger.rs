@@ -3,8 +3,8 @@
 //! As in Jepsen's checker: values are unique, offsets have gaps, and a transaction without an answer counts as committed once one
 //! of its records is read. No record may be read before its commit was sent, so reads cannot form a cycle (G1c).
 
-use super::{Entry, Lane, PAYMENTS, Read};
-use highwater_core::batch::{self, Content, Serial};
+use super::{Entry, NamedPartition, PAYMENTS, Read};
+use highwater_core::batch::{self, Content, TransactionNumber};
 use highwater_core::client::consumer::{Position, read_committed};
 use highwater_core::coordinator::Producer;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -17,7 +17,7 @@ struct Fate {
     /// Its commit was acknowledged, or one of its records was read.
     is_committed: bool,
     /// An acknowledged record that a reader has passed without getting it.
-    skipped: Option<(Lane, Offset)>,
+    skipped: Option<(NamedPartition, Offset)>,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Ledger {
     pub(super) payers_ended: usize,
     fates: Vec<Fate>,
     payment_last: u32,
-    acknowledged: BTreeMap<(Lane, Offset), Entry>,
+    acknowledged: BTreeMap<(NamedPartition, Offset), Entry>,
     /// Where each payment was read, and where its receipt.
     read: BTreeMap<(&'static str, u32), (i32, Offset)>,
     /// Every epoch that InitProducerId gave.
@@ -71,7 +71,7 @@ impl Ledger {
         self.epochs.range(producer..).any(|later| later.id == producer.id && later.epoch > producer.epoch)
     }
 
-    pub(super) fn written(&mut self, lane: Lane, offset: Offset, entry: Entry) {
+    pub(super) fn written(&mut self, lane: NamedPartition, offset: Offset, entry: Entry) {
         if let Some(other) = self.acknowledged.insert((lane, offset), entry).filter(|other| *other != entry) {
             self.complain(
                 "O26",
@@ -99,7 +99,12 @@ _ => {} }
     }
 
     /// Takes the answer to a fetch. Returns the payments in it with their offsets, and where to read on.
-    pub(super) fn fetched(&mut self, lane: Lane, from: Offset, read: &Read) -> (Vec<(u32, Offset)>, Offset) {
+    pub(super) fn fetched(
+        &mut self,
+        lane: NamedPartition,
+        from: Offset,
+        read: &Read,
+    ) -> (Vec<(u32, Offset)>, Offset) {
         if let Err((oracle, what)) = markers_divide_transactions(read) {
             self.complain(oracle, format!("{lane:?}: {what}"));
         }
@@ -141,7 +146,7 @@ _ => {} }
     }
 
     /// Whether a record was acknowledged at this offset or behind it.
-    pub(super) fn has_more(&self, lane: Lane, from: Offset) -> bool {
+    pub(super) fn has_more(&self, lane: NamedPartition, from: Offset) -> bool {
         self.acknowledged.range((lane, from)..(lane, Offset(i64::MAX))).next().is_some()
     }
 
@@ -159,7 +164,8 @@ fn entry_of(record: &batch::Record) -> Entry {
 
 /// O28: a marker lies between two transactions of a producer, and none comes twice. O29: its epoch never falls.
 fn markers_divide_transactions(read: &Read) -> Result<(), (&'static str, String)> {
-    let mut producers: BTreeMap<ProducerId, (ProducerEpoch, Option<u32>, Option<Serial>)> = BTreeMap::new();
+    let mut producers: BTreeMap<ProducerId, (ProducerEpoch, Option<u32>, Option<TransactionNumber>)> =
+        BTreeMap::new();
     for (header, bytes) in batch::whole_batches(read.batches.clone()) {
         let (epoch, open, marker) = producers.entry(header.producer_id).or_default();
         let at = header.base_offset;
@@ -167,7 +173,7 @@ fn markers_divide_transactions(read: &Read) -> Result<(), (&'static str, String)
             return Err(("O29", format!("the batch at {at} is of an epoch that had ended")));
         }
         if let Content::Marker(_, coordinator_epoch) = Content::of(&header, &bytes) {
-            let serial = Serial { coordinator_epoch, number: header.base_sequence };
+            let serial = TransactionNumber { coordinator_epoch, number: header.base_sequence };
             if let Some(before) = marker.replace(serial).filter(|before| {
                 (before.coordinator_epoch, before.number) >= (coordinator_epoch, serial.number)
             }) {

@@ -34,7 +34,7 @@ pub(crate) const TIMEOUT_MS: i32 = 2500;
 pub(crate) const ACTORS: usize = 5;
 
 /// A topic and a partition.
-pub(crate) type Lane = (&'static str, i32);
+pub(crate) type NamedPartition = (&'static str, i32);
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -51,9 +51,9 @@ pub(crate) struct Ask {
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Init,
-    Add(BTreeSet<Lane>),
+    Add(BTreeSet<NamedPartition>),
     AddGroup,
-    Write(Lane, Entry, ValidBatch),
+    Write(NamedPartition, Entry, ValidBatch),
     /// Commits an offset of payments; perhaps in the name of a member that the group does not have.
     Hold {
         partition: i32,
@@ -64,7 +64,7 @@ pub(crate) enum What {
     /// The stable offset of the copiers in a partition of payments.
     Offset(i32),
     /// A fetch of committed records.
-    Read(Lane, Offset),
+    Read(NamedPartition, Offset),
 }
 
 impl fmt::Display for Ask {

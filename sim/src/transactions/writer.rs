@@ -1,7 +1,8 @@
 //! A transactional producer that commits, aborts, stands still and starts again, and whose requests sometimes come late.
 
 use super::{
-    Ask, Entry, Lane, Ledger, PARTITIONS, PAYMENTS, RECEIPTS, Step, TIMEOUT_MS, Told, UNANSWERED, What,
+    Ask, Entry, Ledger, NamedPartition, PARTITIONS, PAYMENTS, RECEIPTS, Step, TIMEOUT_MS, Told, UNANSWERED,
+    What,
 };
 use crate::rng::Rng;
 use highwater_core::batch::{Builder, Codec, Marker};
@@ -44,7 +45,7 @@ pub(crate) struct Writer {
     rng: Rng,
     now: Timestamp,
     producer: Producer,
-    sequences: BTreeMap<Lane, i32>,
+    sequences: BTreeMap<NamedPartition, i32>,
     plan: VecDeque<Planned>,
     transaction: u32,
     /// Whether the request on its way is a late one, and whether its epoch had ended when it left.
@@ -55,7 +56,7 @@ pub(crate) struct Writer {
     /// A request of an earlier epoch.
     stray: Option<Ask>,
     /// The last record of each lane that was meant to be committed.
-    kept: BTreeMap<Lane, Entry>,
+    kept: BTreeMap<NamedPartition, Entry>,
 }
 
 impl Writer {
@@ -170,7 +171,7 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, lane: Lane, payment: u32, marker: Marker) -> What {
+    fn write(&mut self, lane: NamedPartition, payment: u32, marker: Marker) -> What {
         let entry = Entry { transaction: self.transaction, payment };
         if marker == Marker::Commit {
             self.kept.insert(lane, entry);
@@ -187,7 +188,7 @@ impl Writer {
     }
 
     /// Adds to the plan of a transaction what goes wrong in clients.
-    fn disturb(&mut self, ledger: &mut Ledger, lane: Lane, marker: Marker) {
+    fn disturb(&mut self, ledger: &mut Ledger, lane: NamedPartition, marker: Marker) {
         let at = self.rng.within(1, self.plan.len() as u64 - 1) as usize;
         match self.rng.below(30) {
             0 => self.plan.insert(at, Planned::Rest(TIMEOUT_MS as u64 + self.rng.within(0, 300) - 50)),

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub(super) const LAST_EPOCH: i32 = -1;
 
 /// The records that a member has, by partition and offset.
-pub(super) type Holdings = BTreeMap<(i32, i64), Held>;
+pub(super) type AcquiredRecords = BTreeMap<(i32, i64), Held>;
 
 /// What becomes of a record that a member has.
 #[derive(Clone, Copy, Debug)]
@@ -51,12 +51,12 @@ impl Held {
     }
 }
 
-pub(super) fn renews(held: &Holdings) -> bool {
+pub(super) fn renews(held: &AcquiredRecords) -> bool {
     held.values().any(|held| held.kind == Kind::Renew)
 }
 
 /// Records are named one by one, or in ranges with one kind for all or one for each.
-pub(super) fn by_partition(held: &Holdings, rng: &mut Rng) -> Vec<AcknowledgePartition> {
+pub(super) fn by_partition(held: &AcquiredRecords, rng: &mut Rng) -> Vec<AcknowledgePartition> {
     let joins_permille = *rng.pick(&[0, 700, 1000]);
     let mut partitions: BTreeMap<i32, Vec<AcknowledgementBatch>> = BTreeMap::new();
     for ((partition, offset), held) in held {
@@ -89,7 +89,7 @@ pub(super) fn by_partition(held: &Holdings, rng: &mut Rng) -> Vec<AcknowledgePar
 
 /// The same as a part of a fetch, which also names the `added` partitions.
 pub(super) fn in_fetch(
-    held: &Holdings,
+    held: &AcquiredRecords,
     added: &[i32],
     rng: &mut Rng,
 ) -> Vec<ShareFetchRequestFetchPartition> {

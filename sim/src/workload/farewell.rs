@@ -3,7 +3,7 @@
 //! The next member would claim the group's state and catch up on everything. So this group has one member, which leaves in the
 //! middle of its work, and only the dead letters and the coordinator are asked afterwards.
 
-use super::acknowledging::{Held, Holdings, LAST_EPOCH, by_partition, in_fetch};
+use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch};
 use super::admin;
 use super::letters::Letters;
 use super::sharing::{GROUP_RESOURCE, place, positions};
@@ -60,7 +60,7 @@ impl Leaver {
     async fn visit(&mut self) -> Option<()> {
         let reign = self.client.world.history().reigns.get(&self.topic.key(0)).copied()?;
         self.heartbeat(0).await?;
-        let mut held = self.take(0, &Holdings::new(), Kind::Reject).await?;
+        let mut held = self.take(0, &AcquiredRecords::new(), Kind::Reject).await?;
         let mut epoch = 1;
         if self.client.rng.happens(300) {
             // The limit of deliveries gives them up instead.
@@ -100,7 +100,7 @@ impl Leaver {
         (!answer.error_code.is_error()).then_some(())
     }
 
-    async fn fetch(&mut self, epoch: i32, said: &Holdings) -> Option<ShareFetchResponsePartitionData> {
+    async fn fetch(&mut self, epoch: i32, said: &AcquiredRecords) -> Option<ShareFetchResponsePartitionData> {
         let topic = ShareFetchRequestFetchTopic {
             topic_id: self.topic.id,
             partitions: in_fetch(said, &[0], &mut self.client.rng),
@@ -121,7 +121,7 @@ impl Leaver {
     }
 
     /// Takes records, of which it will say `kind`.
-    async fn take(&mut self, epoch: i32, said: &Holdings, kind: Kind) -> Option<Holdings> {
+    async fn take(&mut self, epoch: i32, said: &AcquiredRecords, kind: Kind) -> Option<AcquiredRecords> {
         let runs = self.fetch(epoch, said).await?.acquired_records;
         let held = Held { since: self.client.world.now(), kind };
         let offsets = runs.iter().flat_map(|run| run.first_offset..=run.last_offset);
@@ -129,7 +129,7 @@ impl Leaver {
     }
 
     /// Ends the session with its last word in a fetch or in an acknowledgement, or hangs up after that.
-    async fn leave(&mut self, epoch: i32, held: &Holdings) -> Option<()> {
+    async fn leave(&mut self, epoch: i32, held: &AcquiredRecords) -> Option<()> {
         if self.client.rng.happens(330) {
             return self.fetch(LAST_EPOCH, held).await.map(drop);
         }
@@ -150,7 +150,7 @@ impl Leaver {
     }
 
     /// What is still owed for these records.
-    async fn debt(&mut self, held: &Holdings) -> Option<String> {
+    async fn debt(&mut self, held: &AcquiredRecords) -> Option<String> {
         self.letters.read(&mut self.client, &self.topic).await;
         if let Some((_, offset)) =
             held.keys().find(|(_, offset)| !self.letters.about.contains(&place(&self.topic, 0, *offset)))

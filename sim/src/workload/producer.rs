@@ -35,7 +35,7 @@ struct Batch {
 
 /// What came of a batch.
 #[derive(Debug)]
-enum Outcome {
+enum SendResult {
     Acked,
     /// The broker says that another batch should come first, or that it knows the producer no more.
     Refused(ErrorCode),
@@ -230,19 +230,19 @@ impl Producer {
         let mut left = 0;
         for answer in answers {
             let outcome = match answer {
-                None => Outcome::Again,
+                None => SendResult::Again,
                 Some(answer) => self.outcome(partition, &window[left], &answer, losses, acks),
             };
             match outcome {
-                Outcome::Acked if left == 0 => {
+                SendResult::Acked if left == 0 => {
                     window.pop_front();
                 }
-                Outcome::Refused(code) if left == 0 && self.is_idempotent => {
+                SendResult::Refused(code) if left == 0 && self.is_idempotent => {
                     self.end_session(partition, &window[0], code);
                     window.clear();
                     return;
                 }
-                Outcome::Acked | Outcome::Refused(_) | Outcome::Again => left += 1,
+                SendResult::Acked | SendResult::Refused(_) | SendResult::Again => left += 1,
             }
         }
         if !window.is_empty() {
@@ -289,7 +289,7 @@ impl Producer {
         answer: &PartitionProduceResponse,
         losses: u64,
         acks: i16,
-    ) -> Outcome {
+    ) -> SendResult {
         let code = answer.error_code;
         self.client.note(format_args!(
             "{} {partition} sequence {} x{} acks {acks}: {code} at {}",
@@ -304,13 +304,13 @@ impl Producer {
                 if history.losses == losses && acks == -1 {
                     self.note_acked(&mut history, partition, batch, answer.base_offset);
                 }
-                Outcome::Acked
+                SendResult::Acked
             }
-            ErrorCode::DuplicateSequenceNumber => Outcome::Acked,
+            ErrorCode::DuplicateSequenceNumber => SendResult::Acked,
             ErrorCode::OutOfOrderSequenceNumber
             | ErrorCode::InvalidProducerEpoch
-            | ErrorCode::UnknownProducerId => Outcome::Refused(code),
-            _ => Outcome::Again,
+            | ErrorCode::UnknownProducerId => SendResult::Refused(code),
+            _ => SendResult::Again,
         }
     }
 

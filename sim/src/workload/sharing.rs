@@ -1,6 +1,6 @@
 //! Members of a share group: they take records, finish with most of them, give some back, and forget a few (O32 to O35).
 
-use super::acknowledging::{Held, Holdings, LAST_EPOCH, by_partition, in_fetch, renews};
+use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch, renews};
 use super::admin;
 use super::letters::Letters;
 use crate::check::records;
@@ -39,7 +39,7 @@ const DRAIN_STEPS_MAX: u32 = 600;
 struct Session {
     epoch: i32,
     told: BTreeSet<i32>,
-    held: Holdings,
+    held: AcquiredRecords,
 }
 
 /// A member.
@@ -339,7 +339,7 @@ impl Sharer {
     }
 
     /// Acknowledgements are about to leave: from now on they may count.
-    fn says(&self, broker: i32, held: &Holdings, sent: Instant) {
+    fn says(&self, broker: i32, held: &AcquiredRecords, sent: Instant) {
         let mut history = self.client.world.history();
         for ((partition, offset), held) in held {
             let at = place(&self.topic, *partition, *offset);
@@ -355,7 +355,7 @@ impl Sharer {
     fn hears(
         &mut self,
         broker: i32,
-        held: Holdings,
+        held: AcquiredRecords,
         (sent, losses): (Instant, u64),
         codes: &BTreeMap<i32, ErrorCode>,
     ) {

@@ -4,7 +4,8 @@ use super::{Workload, admin};
 use crate::client::{Client, To, TopicInfo, World};
 use crate::rng::Rng;
 use crate::transactions::{
-    Actor, Ask, COPIERS, Lane, PARTITIONS, PAYMENTS, RECEIPTS, Read, Step, TIMEOUT_MS, Told, UNANSWERED, What,
+    Actor, Ask, COPIERS, NamedPartition, PARTITIONS, PAYMENTS, RECEIPTS, Read, Step, TIMEOUT_MS, Told,
+    UNANSWERED, What,
 };
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{Marker, ValidBatch};
@@ -150,7 +151,7 @@ impl Carrier {
         }
     }
 
-    async fn add(&mut self, ask: &Ask, lanes: &BTreeSet<Lane>) -> Answer {
+    async fn add(&mut self, ask: &Ask, lanes: &BTreeSet<NamedPartition>) -> Answer {
         let topic = |name: &str| wire::AddPartitionsToTxnTopic {
             name: name.to_owned(),
             partitions: lanes.iter().filter(|lane| lane.0 == name).map(|lane| lane.1).collect(),
@@ -171,7 +172,7 @@ impl Carrier {
             .unless(answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
     }
 
-    async fn write(&mut self, ask: &Ask, (topic, index): Lane, batch: &ValidBatch) -> Answer {
+    async fn write(&mut self, ask: &Ask, (topic, index): NamedPartition, batch: &ValidBatch) -> Answer {
         let TopicInfo { name, id, .. } = self.topic(topic);
         let partition_data = vec![wire::PartitionProduceData { index, records: Some(batch.bytes().clone()) }];
         let request = wire::ProduceRequest {
@@ -235,7 +236,7 @@ impl Carrier {
     }
 
     /// A third of the fetches go to any broker, which may be a follower.
-    async fn read(&mut self, (topic, partition): Lane, offset: Offset) -> Answer {
+    async fn read(&mut self, (topic, partition): NamedPartition, offset: Offset) -> Answer {
         let TopicInfo { name, id, .. } = self.topic(topic);
         let partitions = vec![wire::FetchPartition {
             partition,

@@ -3,7 +3,7 @@
 //! Only the optimised build of `cargo sim` runs these: they take minutes in the other.
 #![cfg(madsim)]
 
-use highwater_sim::direct::{FetchTotals, Options, Outcome, Profile, Verdict, run};
+use highwater_sim::direct::{FetchTotals, Options, Profile, RunResult, Verdict, run};
 use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
 use std::path::Path;
 use std::process::{Command, Output};
@@ -11,12 +11,12 @@ use std::process::{Command, Output};
 /// How many seeds may stand in for the one that a scenario names.
 const SEEDS_MAX: u64 = 20;
 
-fn of_seed(scenario: &Scenario, seed: u64) -> Outcome {
+fn of_seed(scenario: &Scenario, seed: u64) -> RunResult {
     let scenario = Scenario { seed, ..scenario.clone() };
     run(&scenario, Options::default()).expect("the scenario removes no guard")
 }
 
-fn is_sound(scenario: &Scenario, seed: u64) -> Outcome {
+fn is_sound(scenario: &Scenario, seed: u64) -> RunResult {
     let outcome = of_seed(scenario, seed);
     assert_eq!(outcome.violation, None, "seed {seed}: highwater sim run --seed {seed} --story");
     outcome

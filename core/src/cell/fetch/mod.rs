@@ -96,7 +96,7 @@ impl FetchBounds {
     }
 }
 
-type Outcome<R> = Result<PartitionRead<R>, ErrorCode>;
+type ReadResult<R> = Result<PartitionRead<R>, ErrorCode>;
 
 /// The reply to a fetch.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub struct FetchReply<R> {
     /// The session's id; 0 for none.
     pub session_id: i32,
     /// The partitions that have something to tell.
-    pub answers: Vec<(FetchPartition, Outcome<R>)>,
+    pub answers: Vec<(FetchPartition, ReadResult<R>)>,
 }
 
 impl<R> FetchReply<R> {
@@ -260,7 +260,7 @@ struct Found<R> {
     session_id: i32,
     is_full: bool,
     wait: FetchWait,
-    outcomes: BTreeMap<Slot, (FetchPartition, Outcome<R>)>,
+    outcomes: BTreeMap<Slot, (FetchPartition, ReadResult<R>)>,
     /// Whether it has read before: what is unknown from then on was there until now.
     was_read: bool,
 }
@@ -313,7 +313,7 @@ impl<R: Default> Found<R> {
         partition: &H::Partition,
         wanted: &FetchPartition,
         budget: &mut Budget,
-    ) -> Outcome<R> {
+    ) -> ReadResult<R> {
         let from = FetchFrom {
             offset: wanted.fetch_offset,
             current_leader_epoch: wanted.current_leader_epoch,
@@ -353,7 +353,7 @@ impl<R: Default> Found<R> {
 }
 
 /// What the session remembers of an answer.
-fn told_of<R>(wanted: &FetchPartition, outcome: &Outcome<R>) -> Answer {
+fn told_of<R>(wanted: &FetchPartition, outcome: &ReadResult<R>) -> Answer {
     match outcome {
         Err(_) => Answer {
             bytes: 0,

@@ -64,7 +64,7 @@ impl Readable for Broker {
         self.preferred
     }
 
-    fn read(&mut self, index: &i32, from: FetchFrom, limit: ReadLimit) -> Outcome<()> {
+    fn read(&mut self, index: &i32, from: FetchFrom, limit: ReadLimit) -> ReadResult<()> {
         if let Some((other, session)) = self.meanwhile.take() {
             let place = self.append(other, 1);
             assert_eq!(

@@ -29,8 +29,8 @@ fn known(settings: Settings) -> Accumulator {
     accumulator
 }
 
-fn refused(code: ErrorCode) -> Outcome {
-    Outcome::Refused(code.into())
+fn refused(code: ErrorCode) -> SendResult {
+    SendResult::Refused(code.into())
 }
 
 /// Pushes records that fill a batch each.
@@ -44,8 +44,8 @@ fn sequence(outgoing: &Outgoing) -> i32 {
     BatchHeader::parse(&outgoing.bytes).unwrap().base_sequence.0
 }
 
-fn appended(base_offset: i64) -> Outcome {
-    Outcome::Appended { base_offset: Offset(base_offset) }
+fn appended(base_offset: i64) -> SendResult {
+    SendResult::Appended { base_offset: Offset(base_offset) }
 }
 
 #[test]
@@ -83,11 +83,11 @@ fn a_failure_holds_back_what_is_behind_it_and_order_is_kept() {
     assert_eq!(first.iter().map(sequence).collect::<Vec<_>>(), [1, 2, 3, 4, 5], "five under way");
     let mut settle = |n: usize, outcome| accumulator.settle(at(1), &lane(0), first[n].id, outcome);
     assert_eq!(settle(0, appended(0)).len(), 1);
-    assert!(settle(1, Outcome::Unknown).is_empty());
+    assert!(settle(1, SendResult::Unknown).is_empty());
     assert!(settle(2, refused(ErrorCode::OutOfOrderSequenceNumber)).is_empty(), "it was only early");
     assert!(settle(4, refused(ErrorCode::OutOfOrderSequenceNumber)).is_empty());
     assert!(accumulator.take_ready(at(500), true).is_empty(), "one is still under way");
-    accumulator.settle(at(500), &lane(0), first[3].id, Outcome::NotSent);
+    accumulator.settle(at(500), &lane(0), first[3].id, SendResult::NotSent);
     assert!(accumulator.take_ready(at(599), true).is_empty(), "the pause before another attempt");
     let again = accumulator.take_ready(at(600), true);
     assert_eq!(again.iter().map(sequence).collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
@@ -126,7 +126,7 @@ fn a_lost_sequence_needs_a_new_identity() {
     assert_eq!(accumulator.settle(at(1), &lane(0), sent[0].id, too_large).len(), 1);
     assert!(!accumulator.wants_identity(), "four are under way");
     for batch in &sent[1..] {
-        accumulator.settle(at(1), &lane(0), batch.id, Outcome::Unknown);
+        accumulator.settle(at(1), &lane(0), batch.id, SendResult::Unknown);
     }
     assert!(accumulator.take_ready(at(1000), true).is_empty());
     assert!(accumulator.wants_identity());
@@ -149,10 +149,10 @@ fn what_takes_too_long_is_given_up() {
     let mut accumulator = known(Settings { delivery_max: Duration::from_secs(1), ..Settings::default() });
     push_batches(&mut accumulator, 0..2);
     let sent = accumulator.take_ready(at(0), false);
-    accumulator.settle(at(1), &lane(0), sent[0].id, Outcome::NotSent);
+    accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::NotSent);
     accumulator.push(at(500), &lane(1), &record(1), Token(9));
     assert_eq!(accumulator.handle_timeout(at(999)), []);
-    accumulator.settle(at(999), &lane(0), sent[1].id, Outcome::NotSent);
+    accumulator.settle(at(999), &lane(0), sent[1].id, SendResult::NotSent);
     let late = accumulator.handle_timeout(at(1000));
     assert_eq!(late.iter().map(|delivery| delivery.token.0).collect::<Vec<_>>(), [0, 1]);
     assert!(accumulator.wants_identity(), "their sequences are lost");
@@ -176,17 +176,21 @@ fn a_broker_that_does_not_know_the_producer_gets_one_batch_first() {
 
 #[test]
 fn a_producer_that_stops_at_a_failure_sends_nothing_after_it() {
-    let full = || Refusal { message: Some("the disk is full".into()), ..ErrorCode::KafkaStorageError.into() };
+    let full =
+        || ProduceRefusal { message: Some("the disk is full".into()), ..ErrorCode::KafkaStorageError.into() };
     let mut patient = known(Settings::default());
     push_batches(&mut patient, 0..1);
     let sent = patient.take_ready(at(0), true);
-    assert!(patient.settle(at(1), &lane(0), sent[0].id, Outcome::Refused(full())).is_empty(), "it may pass");
+    assert!(
+        patient.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(full())).is_empty(),
+        "it may pass"
+    );
 
     let mut accumulator = known(Settings { stops_at_failure: true, ..Settings::default() });
     push_batches(&mut accumulator, 0..7);
     let sent = accumulator.take_ready(at(0), true);
     assert_eq!(sent.len(), 5);
-    let told = accumulator.settle(at(1), &lane(0), sent[0].id, Outcome::Refused(full()));
+    let told = accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(full()));
     let Err(error) = &told[0].result else { panic!("there is no room") };
     assert_eq!(error.cause, FailureCause::Refused(ErrorCode::KafkaStorageError));
     assert_eq!(error.message.as_deref(), Some("the disk is full"));
@@ -210,12 +214,12 @@ fn the_broker_names_the_record_at_fault_and_the_reason_of_a_long_wait() {
     let mut accumulator = known(Settings { delivery_max: Duration::from_secs(1), ..Settings::default() });
     (0..3).for_each(|token| accumulator.push(at(0), &lane(0), &record(1), Token(token)));
     let sent = accumulator.take_ready(at(0), true);
-    let refusal = Refusal {
+    let refusal = ProduceRefusal {
         message: Some("a record is not valid".into()),
         records: BTreeMap::from([(1, "it needs a key".into())]),
         ..ErrorCode::InvalidRecord.into()
     };
-    let told = accumulator.settle(at(1), &lane(0), sent[0].id, Outcome::Refused(refusal));
+    let told = accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(refusal));
     let told = told.iter().map(|delivery| {
         let error = delivery.result.as_ref().expect_err("it is refused");
         (error.is_at_fault, error.message.as_deref().expect("it has a reason"))
@@ -242,7 +246,7 @@ struct Log {
 }
 
 impl Log {
-    fn append(&mut self, bytes: &Bytes) -> Outcome {
+    fn append(&mut self, bytes: &Bytes) -> SendResult {
         let header = BatchHeader::parse(bytes).unwrap();
         let sequence = header.base_sequence.0;
         if header.producer_id.0 != self.producer_id {
@@ -296,7 +300,7 @@ proptest! {
                 5 => {
                     let sent = out.remove(0);
                     log.append(&sent.bytes);
-                    fates.extend(accumulator.settle(at(now), &sent.lane, sent.id, Outcome::Unknown));
+                    fates.extend(accumulator.settle(at(now), &sent.lane, sent.id, SendResult::Unknown));
                 }
                 6 => {
                     let sent = out.remove(0);
@@ -305,7 +309,7 @@ proptest! {
                 }
                 _ => {
                     let sent = out.remove(0);
-                    fates.extend(accumulator.settle(at(now), &sent.lane, sent.id, Outcome::NotSent));
+                    fates.extend(accumulator.settle(at(now), &sent.lane, sent.id, SendResult::NotSent));
                 }
             }
             if accumulator.wants_identity() {

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
     TopicPartitions,
 };
 
-use super::session::{Lost, RETURN, Refusal, Session};
+use super::session::{ApiError, Lost, RETURN, Session};
 use super::{Delivery, Effect, FoundTopic, Input, LostAcknowledgement, Settings, demand};
 use crate::client::producer::Lane;
 use crate::ids::{BrokerId, PartitionIndex, Token, TopicId, TopicPartition};
@@ -283,7 +283,7 @@ impl Member {
         now: Instant,
         broker: BrokerId,
         answer: Option<A>,
-        refused: Option<Refusal>,
+        refused: Option<ApiError>,
         out: &mut Outbox<Effect>,
     ) -> Option<A> {
         let heard = answer.filter(|_| refused.is_none() && self.sessions.contains_key(&broker));
@@ -328,7 +328,7 @@ impl Member {
         &mut self,
         now: Instant,
         broker: BrokerId,
-        failed: &[Refusal],
+        failed: &[ApiError],
         has_records: bool,
         out: &mut Outbox<Effect>,
     ) {
@@ -345,7 +345,7 @@ impl Member {
     }
 
     /// A session is lost, and with it all that the member has there.
-    fn lose(&mut self, now: Instant, broker: BrokerId, refused: Option<Refusal>, out: &mut Outbox<Effect>) {
+    fn lose(&mut self, now: Instant, broker: BrokerId, refused: Option<ApiError>, out: &mut Outbox<Effect>) {
         let (code, message) = refused.unwrap_or_default();
         if is_final(code) {
             return self.fail(code, message, out);
@@ -472,7 +472,7 @@ impl Member {
 }
 
 /// Why an answer is none, if it is none.
-fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<Refusal> {
+fn refusal(answer: Option<(ErrorCode, &Option<String>)>) -> Option<ApiError> {
     match answer {
         None => Some((ErrorCode::NetworkException, None)),
         Some((ErrorCode::None, _)) => None,

@@ -36,7 +36,7 @@ const LINGER: Duration = Duration::from_millis(20);
 type Place = (TopicPartition, Offset);
 
 /// A broker's error, and what it says of it.
-pub(super) type Refusal = (ErrorCode, Option<String>);
+pub(super) type ApiError = (ErrorCode, Option<String>);
 
 /// A record that the member has.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +88,7 @@ pub(super) struct Fetched {
     pub(super) records: Vec<SharedRecord>,
     pub(super) lost: Vec<Lost>,
     /// Why partitions cannot be read.
-    pub(super) failed: Vec<Refusal>,
+    pub(super) failed: Vec<ApiError>,
 }
 
 /// A session with one broker.
@@ -435,7 +435,7 @@ impl Session {
         &mut self,
         now: Instant,
         answer: ShareAcknowledgeResponse,
-    ) -> (Vec<Lost>, Vec<Refusal>) {
+    ) -> (Vec<Lost>, Vec<ApiError>) {
         let under_way = self.under_way.take().unwrap_or_default();
         let (mut lost, mut failed) = (Vec::new(), Vec::new());
         for topic in &answer.responses {

@@ -13,7 +13,7 @@ use super::assigned::AssignedGroup;
 use super::classic::{ClassicGroup, ClassicGroupState, Member};
 use super::questions::Described;
 use super::share::ShareGroup;
-use super::{Group, GroupEvent, GroupReply, Groups, Turn, records};
+use super::{Group, GroupEvent, GroupPlanner, GroupReply, Groups, records};
 use crate::ids::Token;
 use crate::metadata::MetadataImage;
 
@@ -25,7 +25,7 @@ pub(super) const GROUP_OPERATIONS: i32 = 3400;
 /// Kafka's name of this kind of group.
 const CLASSIC: &str = "classic";
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a DescribeGroups.
     pub(super) fn describe(
         &mut self,

@@ -248,14 +248,14 @@ impl std::fmt::Display for Members {
 }
 
 /// One decision: what it may look at, and the plan it writes.
-pub(crate) struct Turn<'a> {
+pub(crate) struct GroupPlanner<'a> {
     config: &'a GroupConfig,
     now: Now,
     durable: &'a GroupDurable,
     plan: &'a mut Plan<GroupCoordinator>,
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Drops a group that has come to nothing: no members, none announced, nothing in the log.
     fn forget_unused(&self, groups: &mut Groups, group_id: &str) {
         let unused = groups.get(group_id).is_some_and(ClassicGroup::is_unused);
@@ -319,7 +319,7 @@ impl Coordinator for GroupCoordinator {
         {
             groups.get_or_create(group_id, || ClassicGroup::new(group_id));
         }
-        let mut turn = Turn { config: &self.config, now, durable, plan };
+        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
         turn.arm_expiry();
         turn.resume_assigned(&mut groups);
         groups.of_type_mut().for_each(|group| turn.resume(group));
@@ -342,7 +342,7 @@ impl Coordinator for GroupCoordinator {
         {
             return plan.reply_now(token, reply::refusal(request, error));
         }
-        let mut turn = Turn { config: &self.config, now, durable, plan };
+        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
         match request {
             GroupRequest::JoinGroup(context, request) => turn.join(groups, token, &context, request),
             GroupRequest::SyncGroup(version, request) => turn.sync(groups, token, version, request),
@@ -393,7 +393,7 @@ impl Coordinator for GroupCoordinator {
         plan: &mut Plan<Self>,
     ) {
         let groups = &mut volatile.groups;
-        let mut turn = Turn { config: &self.config, now, durable, plan };
+        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
         let group_id = match &timer {
             GroupTimer::OffsetExpiry => return turn.expire_offsets(groups),
             GroupTimer::Session { group_id, .. }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::audit::session;
-use super::{Group, GroupReply, GroupTimer, Groups, Turn};
+use super::{Group, GroupPlanner, GroupReply, GroupTimer, Groups};
 use crate::ids::Token;
 
 const CAUSE: &str = "was taken for dead, as after a long pause";
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     pub(super) fn skip(&mut self, token: Token, time: Duration) {
         self.plan.postpone(time);
         self.plan.arm(GroupTimer::OffsetExpiry, self.now.mono + time);

@@ -5,14 +5,14 @@
 //!  coordinator ──Mark──▶ leader ──Marked──▶ coordinator       after its end
 //! ```
 //!
-//! Each may be lost, late or doubled: the sender repeats it, and a [`Serial`] tells what is outdated. The bytes are postcard.
+//! Each may be lost, late or doubled: the sender repeats it, and a [`TransactionNumber`] tells what is outdated. The bytes are postcard.
 
 use highwater_protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use super::questions::{Add, Addition, AdditionKind};
 use super::{TransactionReply, TransactionRequest};
-use crate::batch::{Marker, Serial};
+use crate::batch::{Marker, TransactionNumber};
 use crate::coordinator::registry::TRANSACTIONS;
 use crate::coordinator::{Producer, Question};
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
@@ -24,7 +24,7 @@ pub struct Decision {
     /// In whose name the markers go.
     pub producer: Producer,
     /// Which transaction, and who says so.
-    pub serial: Serial,
+    pub serial: TransactionNumber,
     /// Commit or abort.
     pub marker: Marker,
     /// A partition that metadata of this offset or a later one lack was deleted.
@@ -46,14 +46,14 @@ pub struct Asking {
 
 /// A leader asks whether its partition is part of a producer's open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enlist {
+pub struct AddPartition {
     asking: Asking,
     transactional_id: String,
     /// Its partition is filled in from the metadata on the way out.
     addition: Addition,
 }
 
-impl Enlist {
+impl AddPartition {
     pub(crate) const fn new(asking: Asking, transactional_id: String, kind: AdditionKind) -> Self {
         let addition = Addition {
             producer: asking.producer,
@@ -76,9 +76,9 @@ impl Enlist {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnMessage {
     /// A producer wants to write.
-    Enlist(Enlist),
+    AddPartition(AddPartition),
     /// The transaction that has the partition, or Kafka's number of an error.
-    Enlisted(Asking, Result<Serial, i16>),
+    Enlisted(Asking, Result<TransactionNumber, i16>),
     /// The partition is to get a marker.
     Mark(Decision, TopicPartition),
     /// It needs that marker no longer.
@@ -98,7 +98,7 @@ impl TxnMessage {
     /// Finds the broker that is to get the message; `None` while there is none.
     pub fn route(mut self, image: &MetadataImage) -> Option<(BrokerId, Route)> {
         let to = match &mut self {
-            Self::Enlist(Enlist { asking, transactional_id, addition }) => {
+            Self::AddPartition(AddPartition { asking, transactional_id, addition }) => {
                 addition.partitions =
                     vec![(asking.partition, image.topic_by_id(asking.partition.topic_id)?.name.to_string())];
                 addition.metadata_offset = image.offset();

@@ -24,11 +24,11 @@ use highwater_protocol::ErrorCode;
 use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::ids::{ProducerEpoch, Token, TopicPartition};
 use crate::time::{Instant, Now};
-use turn::Turn;
+use turn::TransactionPlanner;
 
 pub use describe::{ListFilter, id_pattern};
 pub use event::TransactionEvent;
-pub use message::{Asking, Decision, Enlist, Route, TxnMessage};
+pub use message::{AddPartition, Asking, Decision, Route, TxnMessage};
 pub use questions::{TransactionReply, TransactionRequest};
 pub use state::{Status, Transaction, TransactionDurable};
 
@@ -134,7 +134,7 @@ impl Coordinator for TransactionCoordinator {
     fn start(&self, now: Now, durable: &TransactionDurable, plan: &mut Plan<Self>) -> TransactionVolatile {
         let mut volatile = TransactionVolatile::default();
         for (id, _) in durable.open() {
-            Turn::new(self, now, id, durable, &mut volatile, plan).inherit();
+            TransactionPlanner::new(self, now, id, durable, &mut volatile, plan).inherit();
         }
         plan.arm(TransactionTimer::Expiry, now.mono + self.config.expiration_check_interval);
         volatile
@@ -168,7 +168,7 @@ impl Coordinator for TransactionCoordinator {
         if !state::is_id(&id) {
             return plan.reply_now(token, Self::refuse(request, ErrorCode::InvalidRequest));
         }
-        Turn::new(self, now, &id, durable, volatile, plan).request(token, request, false);
+        TransactionPlanner::new(self, now, &id, durable, volatile, plan).request(token, request, false);
     }
 
     fn plan_timeout(
@@ -180,7 +180,9 @@ impl Coordinator for TransactionCoordinator {
         plan: &mut Plan<Self>,
     ) {
         match timer {
-            TransactionTimer::Of(id) => Turn::new(self, now, &id, durable, volatile, plan).due(),
+            TransactionTimer::Of(id) => {
+                TransactionPlanner::new(self, now, &id, durable, volatile, plan).due();
+            }
             TransactionTimer::Expiry => self.expire(now, durable, plan),
         }
     }

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, ListFilter, TransactionCoordinator};
-use crate::batch::{Marker, Serial};
+use crate::batch::{Marker, TransactionNumber};
 use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
 use crate::ids::{Offset, ProducerId, TopicPartition};
@@ -52,7 +52,7 @@ pub enum AdditionKind {
 
 /// How a producer wants its transaction to end.
 #[derive(Clone, Copy, Debug)]
-pub struct Outcome {
+pub struct TransactionResult {
     /// Who asks.
     pub producer: Producer,
     /// Commit or abort.
@@ -66,9 +66,9 @@ questions! {
     /// A producer takes the id over. A transaction that is open is aborted first.
     Init(id: String, applicant: Applicant, unused: Option<ProducerId>) -> Result<Producer, ErrorCode>;
     /// Partitions join the transaction, which begins if none is open.
-    Add(id: String, addition: Addition) -> Result<Serial, ErrorCode>;
+    Add(id: String, addition: Addition) -> Result<TransactionNumber, ErrorCode>;
     /// The transaction ends. The answer says who the producer is from now on.
-    End(id: String, outcome: Outcome, unused: Option<ProducerId>) -> Result<Producer, ErrorCode>;
+    End(id: String, outcome: TransactionResult, unused: Option<ProducerId>) -> Result<Producer, ErrorCode>;
     /// A partition has committed its marker.
     Marked(decision: Decision, partition: TopicPartition) -> ();
     /// One id is described.

@@ -1,7 +1,7 @@
 //! The coordinator alone, with three epochs for each producer id and partitions that answer when the test says so.
 
 use super::questions::{
-    Add, Addition, AdditionKind, Applicant, End, Init, Marked, NEEDS_PRODUCER_ID, Outcome,
+    Add, Addition, AdditionKind, Applicant, End, Init, Marked, NEEDS_PRODUCER_ID, TransactionResult,
 };
 use super::*;
 use crate::batch::Marker;
@@ -42,7 +42,7 @@ fn add(producer: Producer) -> Add {
 }
 
 fn end(marker: Marker, unused: Option<ProducerId>) -> End {
-    End(ID.to_owned(), Outcome { producer: LAST, marker, ends_epoch: true }, unused)
+    End(ID.to_owned(), TransactionResult { producer: LAST, marker, ends_epoch: true }, unused)
 }
 
 impl Bench {

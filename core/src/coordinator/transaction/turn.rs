@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
-use super::questions::{Addition, AdditionKind, Applicant, NEEDS_PRODUCER_ID, Outcome};
+use super::questions::{Addition, AdditionKind, Applicant, NEEDS_PRODUCER_ID, TransactionResult};
 use super::state::{Cause, record};
 use super::{
     Decision, Ending, Held, Status, Transaction, TransactionCoordinator, TransactionDurable,
     TransactionEvent, TransactionReply, TransactionRequest, TransactionTimer, TransactionVolatile,
 };
-use crate::batch::{Marker, Serial};
+use crate::batch::{Marker, TransactionNumber};
 use crate::coordinator::{Coordinator, Plan, Producer, batch_bytes};
 use crate::ids::{ProducerId, Token, TopicPartition};
 use crate::time::Now;
@@ -34,7 +34,7 @@ const RECORD_GROWTH_BYTES: usize = 128;
 const BUSY: ErrorCode = ErrorCode::ConcurrentTransactions;
 
 /// One plan for one id. It may take several steps, each of which sees the state that the one before has stored.
-pub(super) struct Turn<'a> {
+pub(super) struct TransactionPlanner<'a> {
     coordinator: &'a TransactionCoordinator,
     now: Now,
     id: &'a str,
@@ -44,7 +44,7 @@ pub(super) struct Turn<'a> {
     plan: &'a mut Plan<TransactionCoordinator>,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> TransactionPlanner<'a> {
     pub(super) fn new(
         coordinator: &'a TransactionCoordinator,
         now: Now,
@@ -70,8 +70,8 @@ impl<'a> Turn<'a> {
         self.plan.arm(TransactionTimer::Of(self.id.to_owned()), self.now.mono + after);
     }
 
-    fn serial(&self, transaction: &Transaction) -> Serial {
-        Serial { coordinator_epoch: self.plan.epoch(), number: transaction.number }
+    fn serial(&self, transaction: &Transaction) -> TransactionNumber {
+        TransactionNumber { coordinator_epoch: self.plan.epoch(), number: transaction.number }
     }
 
     pub(super) fn request(&mut self, token: Token, request: TransactionRequest, has_fenced: bool) {
@@ -204,7 +204,7 @@ impl<'a> Turn<'a> {
         Err(BUSY)
     }
 
-    fn add(&mut self, addition: &Addition) -> Result<Serial, ErrorCode> {
+    fn add(&mut self, addition: &Addition) -> Result<TransactionNumber, ErrorCode> {
         let current = self.held_by(addition.producer)?;
         if let Status::Prepare(_) = current.status {
             return Err(BUSY);
@@ -241,7 +241,7 @@ impl<'a> Turn<'a> {
 
     fn end(
         &mut self,
-        Outcome { producer, marker, ends_epoch }: Outcome,
+        TransactionResult { producer, marker, ends_epoch }: TransactionResult,
         unused: Option<ProducerId>,
     ) -> Result<Producer, ErrorCode> {
         let mut next = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?.clone();

@@ -1,6 +1,6 @@
 //! CreateAcls and DeleteAcls.
 
-use super::{Controller, Plan, Refusal};
+use super::{ApiError, Controller, Plan};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SECURITY};
 use crate::metadata::records::Record;
 use crate::security::{Acl, AclFilter, SecurityRecord};
@@ -16,7 +16,7 @@ const DELETED_MAX: usize = 10_000;
 
 impl Controller {
     /// Refuses rules, credentials and tokens while a node may not be able to read them.
-    pub(super) fn check_takes_security(&self) -> Result<(), Refusal> {
+    pub(super) fn check_takes_security(&self) -> Result<(), ApiError> {
         if self.latest.level(FORMAT_FEATURE) >= FORMAT_SECURITY {
             return Ok(());
         }
@@ -24,14 +24,14 @@ impl Controller {
             "Users and ACLs need level {FORMAT_SECURITY} of {FORMAT_FEATURE}. Run `highwater cluster \
              features upgrade` once all nodes have this release."
         );
-        Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
     }
 
     /// Plans new rules. One that is there already is no error.
     pub fn plan_create_acls(&self, request: CreateAclsRequest) -> Plan<CreateAclsResponse> {
         let mut created = BTreeSet::new();
         let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
-            let acl = Acl::of(creation).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why));
+            let acl = Acl::of(creation).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
             match self.check_takes_security().and(acl).map(|acl| created.insert(acl)) {
                 Ok(_) => AclCreationResult::default(),
                 Err(refusal) => {

@@ -2,7 +2,7 @@
 
 use super::changes::DRAINED;
 use super::topics::unknown_topic;
-use super::{Controller, Plan, PlanContext, Refusal, client_metrics, duplicates, group_settings};
+use super::{ApiError, Controller, Plan, PlanContext, client_metrics, duplicates, group_settings};
 use crate::config::{
     self, BROKER, BrokerConfig, CLIENT_METRICS, ConfigMap, Definition, GROUP, Kind, Layers, TOPIC, Update,
     list, validate_topic,
@@ -71,14 +71,14 @@ impl Controller {
         context: PlanContext<'_>,
         names: &[(i8, String)],
         validate_only: bool,
-        change: impl Fn(usize, &Before<'_>) -> Result<ConfigMap, Refusal>,
+        change: impl Fn(usize, &Before<'_>) -> Result<ConfigMap, ApiError>,
     ) -> (Vec<Record>, Vec<AlterConfigsResourceResponse>) {
         let repeated = duplicates(names.iter());
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for (at, name) in names.iter().enumerate() {
             let planned = if repeated.contains(name) {
-                Err(Refusal::new(
+                Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     "The request names this resource more than once.",
                 ))
@@ -144,8 +144,8 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         (kind, name): &(i8, String),
-        change: impl Fn(&Before<'_>) -> Result<ConfigMap, Refusal>,
-    ) -> Result<Vec<Record>, Refusal> {
+        change: impl Fn(&Before<'_>) -> Result<ConfigMap, ApiError>,
+    ) -> Result<Vec<Record>, ApiError> {
         let resource = self.config_resource(*kind, name)?;
         let set = self.latest.config(&resource);
         let layers = self.layers(context);
@@ -153,9 +153,9 @@ impl Controller {
         check_sizes(&after)?;
         match &resource {
             ConfigResource::Topic(_) => validate_topic(&layers, &after)
-                .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?,
+                .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?,
             ConfigResource::Group(_) => group_settings::validate(&layers, &after)
-                .map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?,
+                .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?,
             ConfigResource::ClientMetrics(_) => client_metrics::validate(&after)?,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
                 check_broker(&after, set, matches!(resource, ConfigResource::Broker(_)))?;
@@ -163,14 +163,14 @@ impl Controller {
                     ConfigResource::BrokerDefault => Layers { dynamic_default: &after, ..layers },
                     _ => Layers { dynamic: &after, ..layers },
                 };
-                BrokerConfig::validate(&after).map_err(|e| Refusal::new(ErrorCode::InvalidRequest, e.0))?;
+                BrokerConfig::validate(&after).map_err(|e| ApiError::new(ErrorCode::InvalidRequest, e.0))?;
             }
         }
         Ok(difference(&resource, set, &after))
     }
 
-    fn config_resource(&self, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
-        let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    fn config_resource(&self, kind: i8, name: &str) -> Result<ConfigResource, ApiError> {
+        let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         match kind {
             resource_type::TOPIC if name.is_empty() => {
                 invalid("The name of the topic is missing. Defaults for all topics are settings of brokers.")
@@ -178,7 +178,7 @@ impl Controller {
             resource_type::TOPIC => match self.latest.topic(name) {
                 Some(topic) => Ok(ConfigResource::Topic(topic.id)),
                 None => {
-                    Err(Refusal { message: format!("There is no topic named '{name}'."), ..unknown_topic() })
+                    Err(ApiError { message: format!("There is no topic named '{name}'."), ..unknown_topic() })
                 }
             },
             resource_type::BROKER if name.is_empty() => Ok(ConfigResource::BrokerDefault),
@@ -186,7 +186,7 @@ impl Controller {
                 Err(_) => invalid("A broker is named by its id, which is a whole number."),
                 Ok(id) if id < 0 => invalid("The id of a broker is never negative."),
                 Ok(id) if self.latest.broker(BrokerId(id)).is_none() => {
-                    Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, "There is no broker with this id."))
+                    Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, "There is no broker with this id."))
                 }
                 Ok(id) => Ok(ConfigResource::Broker(BrokerId(id))),
             },
@@ -239,7 +239,7 @@ impl Before<'_> {
     }
 }
 
-fn replaced(wanted: &AlterConfigsResource, _: &Before<'_>) -> Result<ConfigMap, Refusal> {
+fn replaced(wanted: &AlterConfigsResource, _: &Before<'_>) -> Result<ConfigMap, ApiError> {
     check_names(wanted.configs.iter().map(|config| &config.name))?;
     check_nulls(wanted.configs.iter().filter(|c| c.value.is_none()).map(|c| c.name.as_str()))?;
     Ok(wanted.configs.iter().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default())).collect())
@@ -248,7 +248,7 @@ fn replaced(wanted: &AlterConfigsResource, _: &Before<'_>) -> Result<ConfigMap, 
 fn incremented(
     wanted: &IncrementalAlterConfigsRequestResource,
     before: &Before<'_>,
-) -> Result<ConfigMap, Refusal> {
+) -> Result<ConfigMap, ApiError> {
     const DELETE: i8 = 1;
     check_names(wanted.configs.iter().map(|config| &config.name))?;
     let null = wanted.configs.iter().filter(|c| c.value.is_none() && c.config_operation != DELETE);
@@ -268,7 +268,7 @@ fn incremented(
             }
             other => {
                 let message = format!("There is no operation {other} on a setting.");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                return Err(ApiError::new(ErrorCode::InvalidRequest, message));
             }
         }
     }
@@ -280,16 +280,16 @@ fn edited_list(
     config: &IncrementalAlterConfigsRequestAlterableConfig,
     value: &str,
     before: &Before<'_>,
-) -> Result<String, Refusal> {
+) -> Result<String, ApiError> {
     let (name, appends) = (&config.name, config.config_operation == 2);
     let Some(definition) = before.definition(name).filter(|definition| definition.kind == Kind::List) else {
         let operation = if appends { "APPEND" } else { "SUBTRACT" };
         let message = format!("{operation} is for lists, and {name} is not one.");
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     };
     if list(value).next().is_none() {
         let message = format!("The request has nothing to add to {name} or to take from it.");
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
     let inherited = before.inherited(definition);
     let mut words: Vec<&str> = list(before.set.get(name).unwrap_or(&inherited)).collect();
@@ -303,45 +303,46 @@ fn edited_list(
     Ok(words.join(","))
 }
 
-fn check_names<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
+fn check_names<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     let repeated: Vec<_> = duplicates(names).into_iter().map(String::as_str).collect();
     if repeated.is_empty() {
         return Ok(());
     }
     let message = format!("The request sets these settings more than once: {}", repeated.join(","));
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-fn check_nulls<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_nulls<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
     let names: Vec<_> = names.collect();
     if names.is_empty() {
         return Ok(());
     }
     let message = format!("These settings have no value: {}", names.join(","));
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-pub(super) fn check_sizes(configs: &ConfigMap) -> Result<(), Refusal> {
+pub(super) fn check_sizes(configs: &ConfigMap) -> Result<(), ApiError> {
     if configs.values().all(|value| value.len() <= VALUE_BYTES_MAX) {
         return Ok(());
     }
     let message = format!("The value of a setting can have {VALUE_BYTES_MAX} bytes at most.");
-    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    Err(ApiError::new(ErrorCode::InvalidConfig, message))
 }
 
 /// Kafka answers INVALID_REQUEST where a broker's setting is refused, and INVALID_CONFIG would be expected
 /// (KAFKA-13609); only an unknown name, which Kafka takes, is INVALID_CONFIG here.
-fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Result<(), Refusal> {
+fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Result<(), ApiError> {
     let mut changed = Vec::new();
     for (name, value) in after {
-        let definition =
-            BROKER.lookup(name).map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let definition = BROKER
+            .lookup(name)
+            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         if before.get(name) != Some(value) {
             changed.push((name.as_str(), definition));
             check_security(name, definition, value)
-                .map_err(|why| Refusal::new(ErrorCode::InvalidRequest, format!("{name}: {why}")))?;
+                .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, format!("{name}: {why}")))?;
         }
-        definition.validate(value).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.0))?;
+        definition.validate(value).map_err(|error| ApiError::new(ErrorCode::InvalidRequest, error.0))?;
     }
     let named = |update: Update| {
         let names =
@@ -351,13 +352,13 @@ fn check_broker(after: &ConfigMap, before: &ConfigMap, one_broker: bool) -> Resu
     let read_only = named(Update::ReadOnly);
     if !read_only.is_empty() {
         let message = format!("A broker reads these settings only when it starts: {read_only}");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     let per_broker = named(Update::PerBroker);
     if !one_broker && !per_broker.is_empty() {
         let message =
             format!("These settings can be changed only for one broker at a time, by its id: {per_broker}");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }

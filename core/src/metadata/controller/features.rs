@@ -1,6 +1,6 @@
 //! Changes of the feature levels that the cluster has finalized (KIP-584, KIP-1022).
 
-use super::{Controller, Plan, Refusal};
+use super::{ApiError, Controller, Plan};
 use crate::metadata::features::FORMAT_FEATURE;
 use crate::metadata::records::Record;
 use highwater_protocol::ErrorCode;
@@ -27,7 +27,7 @@ impl Controller {
                     Some(_) => {
                         let message =
                             format!("The request names the feature {} more than once.", update.feature);
-                        Err(Refusal::new(ErrorCode::InvalidRequest, message))
+                        Err(ApiError::new(ErrorCode::InvalidRequest, message))
                     }
                 }
             });
@@ -48,11 +48,11 @@ impl Controller {
         Plan { records: records.collect(), response }
     }
 
-    fn check_update(&self, update: &FeatureUpdateKey) -> Result<i16, Refusal> {
+    fn check_update(&self, update: &FeatureUpdateKey) -> Result<i16, ApiError> {
         let (name, level) = (&update.feature, update.max_version_level);
         let invalid = |why: String| {
             let message = format!("The feature {name} cannot have level {level}. {why}");
-            Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message))
+            Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
         };
         if level < 0 {
             return invalid("Levels begin at 0.".to_owned());
@@ -84,7 +84,7 @@ impl Controller {
             || matches!(update.upgrade_type, upgrade_type::SAFE_DOWNGRADE | upgrade_type::UNSAFE_DOWNGRADE);
         if !(upgrade_type::UPGRADE..=upgrade_type::UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
             let message = format!("There is no upgrade type {}.", update.upgrade_type);
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         if is_downgrade && name == FORMAT_FEATURE {
             return invalid(format!("The metadata may already have records that need level {finalized}."));
@@ -100,7 +100,7 @@ impl Controller {
 }
 
 /// Nothing is done of a request of which one update is wrong (KIP-1022); clients before that get a result for each.
-fn refused(request: &UpdateFeaturesRequest, refusal: &Refusal) -> UpdateFeaturesResponse {
+fn refused(request: &UpdateFeaturesRequest, refusal: &ApiError) -> UpdateFeaturesResponse {
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
         error_code: refusal.code,

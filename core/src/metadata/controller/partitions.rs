@@ -1,7 +1,7 @@
 //! CreatePartitions (KIP-195).
 
 use super::topics::unknown_topic;
-use super::{Controller, Plan, Refusal, duplicates};
+use super::{ApiError, Controller, Plan, duplicates};
 use crate::metadata::image::Topic;
 use crate::metadata::placement::Placement;
 use crate::metadata::records::{PartitionState, Record, at};
@@ -29,7 +29,7 @@ impl Controller {
                 if !answered.insert(&topic.name) {
                     continue;
                 }
-                Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
+                Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
                 self.plan_more_partitions(topic)
             };
@@ -49,10 +49,10 @@ impl Controller {
         Plan { records, response: CreatePartitionsResponse { throttle_time_ms: 0, results } }
     }
 
-    fn plan_more_partitions(&self, wanted: &CreatePartitionsTopic) -> Result<Vec<Record>, Refusal> {
+    fn plan_more_partitions(&self, wanted: &CreatePartitionsTopic) -> Result<Vec<Record>, ApiError> {
         let topic = self.latest.topic(&wanted.name).ok_or_else(unknown_topic)?;
         let have = topic.partition_count();
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidPartitions, message));
+        let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
         if wanted.count == have {
             return invalid(format!("The topic has this number of partitions already: {have}."));
         }
@@ -75,7 +75,7 @@ impl Controller {
         topic: &Topic,
         have: i32,
         wanted: &CreatePartitionsTopic,
-    ) -> Result<Vec<PartitionState>, Refusal> {
+    ) -> Result<Vec<PartitionState>, ApiError> {
         let factor = topic.partitions.values().next().map_or(1, |first| first.replicas.len());
         let Some(assignments) = &wanted.assignments else {
             let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
@@ -88,7 +88,7 @@ impl Controller {
         };
         let more = wanted.count - have;
         if i32::try_from(assignments.len()) != Ok(more) {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("The request adds {more} partitions and has replicas for {}.", assignments.len()),
             ));

@@ -1,6 +1,6 @@
 //! AlterClientQuotas (KIP-546).
 
-use super::{Controller, Plan, Refusal};
+use super::{ApiError, Controller, Plan};
 use crate::metadata::records::{QuotaEntity, Record};
 use crate::quota::QuotaKind;
 use highwater_protocol::ErrorCode;
@@ -48,7 +48,7 @@ impl Controller {
         &self,
         entity: &QuotaEntity,
         entry: &AlterClientQuotasRequestEntryData,
-    ) -> Result<Vec<Record>, Refusal> {
+    ) -> Result<Vec<Record>, ApiError> {
         let mut after = BTreeMap::new();
         for op in &entry.ops {
             // Whatever is not there can be removed, as in Kafka.
@@ -65,12 +65,12 @@ impl Controller {
     }
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 /// The entity with its parts in the order in which it is kept.
-fn check_entity(parts: &[EntityData]) -> Result<QuotaEntity, Refusal> {
+fn check_entity(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
     if parts.is_empty() {
         return Err(invalid("The request does not say whose quota it changes."));
     }
@@ -103,14 +103,14 @@ fn check_entity(parts: &[EntityData]) -> Result<QuotaEntity, Refusal> {
     Ok(QuotaEntity(entity.into_iter().collect()))
 }
 
-fn check_key(entity: &QuotaEntity, key: &str) -> Result<QuotaKind, Refusal> {
+fn check_key(entity: &QuotaEntity, key: &str) -> Result<QuotaKind, ApiError> {
     let is_ip = entity.0.iter().any(|(kind, _)| kind == "ip");
     QuotaKind::from_key(key)
         .filter(|kind| (*kind == QuotaKind::ConnectionCreation) == is_ip)
         .ok_or_else(|| invalid(format!("These clients have no quota called {key}.")))
 }
 
-fn check_value(entity: &QuotaEntity, op: &OpData) -> Result<f64, Refusal> {
+fn check_value(entity: &QuotaEntity, op: &OpData) -> Result<f64, ApiError> {
     let kind = check_key(entity, &op.key)?;
     if op.value.is_nan() || op.value <= 0.0 {
         return Err(invalid(format!("The value of {} must be above 0.", op.key)));

@@ -5,7 +5,7 @@
 
 use super::changes::BrokersAfter;
 use super::topics::unknown_topic;
-use super::{Controller, Plan, PlanContext, Refusal};
+use super::{ApiError, Controller, Plan, PlanContext};
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, Record, at};
@@ -34,7 +34,7 @@ impl Controller {
             for partition in &asked.partitions {
                 let is_first = seen.insert((&asked.name, partition.partition_index));
                 let planned = match topic {
-                    _ if !is_first => Err(Refusal::new(
+                    _ if !is_first => Err(ApiError::new(
                         ErrorCode::InvalidRequest,
                         "The request names this partition more than once.",
                     )),
@@ -44,7 +44,7 @@ impl Controller {
                         partition,
                         request.allow_replication_factor_change,
                     ),
-                    None => Err(Refusal {
+                    None => Err(ApiError {
                         message: format!("There is no topic named {}.", asked.name),
                         ..unknown_topic()
                     }),
@@ -78,9 +78,9 @@ impl Controller {
         topic: &Topic,
         asked: &ReassignablePartition,
         may_change_factor: bool,
-    ) -> Result<Option<Record>, Refusal> {
+    ) -> Result<Option<Record>, ApiError> {
         let index = PartitionIndex(asked.partition_index);
-        let before = topic.partitions.get(&index).ok_or_else(|| Refusal {
+        let before = topic.partitions.get(&index).ok_or_else(|| ApiError {
             message: format!("Topic {} has no partition {index}.", topic.name),
             ..unknown_topic()
         })?;
@@ -101,8 +101,8 @@ impl Controller {
         before: &PartitionState,
         target: &[i32],
         may_change_factor: bool,
-    ) -> Result<ReplicaLists, Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    ) -> Result<ReplicaLists, ApiError> {
+        let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
         if target.is_empty() {
             return invalid("A partition needs at least one replica.".to_owned());
         }
@@ -121,7 +121,7 @@ impl Controller {
             before.replicas.iter().copied().filter(|id| !before.adding.contains(id)).collect();
         let factor = stable.len();
         if !may_change_factor && target.len() != factor {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
                     "The request changes the replication factor from {factor} to {} without allowing it.",
@@ -143,16 +143,16 @@ impl Controller {
 type ReplicaLists = (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>);
 
 /// The replicas from before the reassignment that is under way.
-fn cancelled(before: &PartitionState) -> Result<ReplicaLists, Refusal> {
+fn cancelled(before: &PartitionState) -> Result<ReplicaLists, ApiError> {
     if !before.is_reassigned() {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::NoReassignmentInProgress,
             "This partition is not being reassigned.",
         ));
     }
     let stays = |id: &BrokerId| !before.adding.contains(id);
     if !before.isr.iter().chain(&before.elr).any(stays) {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             "The reassignment cannot be cancelled: none of the earlier replicas is in sync.",
         ));

@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::{Controller, Plan, PlanContext, Refusal, duplicates};
+use super::{ApiError, Controller, Plan, PlanContext, duplicates};
 use crate::config::{
     BROKER, BrokerConfig, ConfigMap, ConfigSource, Definition, Layers, TOPIC, validate_topic,
 };
@@ -37,7 +37,7 @@ impl Controller {
                 if !answered.insert(&topic.name) {
                     continue;
                 }
-                Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
+                Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
                 self.plan_topic(context, topic, *id, &mut planned)
             };
@@ -112,7 +112,7 @@ impl Controller {
             let planned = if may_delete {
                 self.plan_delete_topic(topic, &mentions)
             } else {
-                Err(Refusal::new(
+                Err(ApiError::new(
                     ErrorCode::TopicDeletionDisabled,
                     "This cluster deletes no topics: delete.topic.enable is false.",
                 ))
@@ -147,8 +147,8 @@ impl Controller {
         &self,
         wanted: &DeleteTopicState,
         mentions: &Mentions<'_>,
-    ) -> Result<Option<(TopicId, String)>, Refusal> {
-        let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    ) -> Result<Option<(TopicId, String)>, ApiError> {
+        let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         match &wanted.name {
             Some(_) if !wanted.topic_id.is_zero() => {
                 invalid("A topic to delete is given by its name or by its id, not by both.")
@@ -169,7 +169,7 @@ impl Controller {
             }
             None => {
                 let topic = self.latest.topic_by_id(TopicId(wanted.topic_id.0)).ok_or_else(|| {
-                    Refusal::new(ErrorCode::UnknownTopicId, "There is no topic with this id.")
+                    ApiError::new(ErrorCode::UnknownTopicId, "There is no topic with this id.")
                 })?;
                 if mentions.repeated.contains(&(Some(&*topic.name), Uuid::ZERO)) {
                     return invalid("The request also names this topic by its name, and more than once.");
@@ -186,7 +186,7 @@ impl Controller {
         topic: &CreatableTopic,
         id: TopicId,
         planned: &mut Planned,
-    ) -> Result<CreatableTopicResult, Refusal> {
+    ) -> Result<CreatableTopicResult, ApiError> {
         self.check_new_name(&topic.name, &planned.collisions)?;
         let configs = self.check_new_configs(context, topic, planned)?;
         let partitions = if topic.assignments.is_empty() {
@@ -196,7 +196,7 @@ impl Controller {
         };
         planned.partitions += partitions.len();
         if planned.partitions > PARTITIONS_PER_REQUEST_MAX {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidPartitions,
                 format!("A request may create at most {PARTITIONS_PER_REQUEST_MAX} partitions."),
             ));
@@ -216,18 +216,18 @@ impl Controller {
         Ok(result)
     }
 
-    fn check_new_name(&self, name: &str, also_new: &BTreeSet<String>) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+    fn check_new_name(&self, name: &str, also_new: &BTreeSet<String>) -> Result<(), ApiError> {
+        let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         if name == METADATA_TOPIC {
             let message = format!("The name {METADATA_TOPIC} is reserved for the metadata of the cluster.");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         if let Err(error) = topic_name::validate(name) {
             return invalid(error.to_string());
         }
         if self.latest.topic(name).is_some() {
             let message = format!("A topic named '{name}' already exists.");
-            return Err(Refusal::new(ErrorCode::TopicAlreadyExists, message));
+            return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
         }
         if let Some(other) = self.latest.colliding_topic(name) {
             return invalid(format!(
@@ -247,8 +247,8 @@ impl Controller {
         context: PlanContext<'_>,
         topic: &CreatableTopic,
         planned: &mut Planned,
-    ) -> Result<ConfigMap, Refusal> {
-        let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+    ) -> Result<ConfigMap, ApiError> {
+        let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
         let null: Vec<_> =
             topic.configs.iter().filter(|c| c.value.is_none()).map(|c| c.name.as_str()).collect();
         if !null.is_empty() {
@@ -272,8 +272,8 @@ impl Controller {
         topic: &CreatableTopic,
         id: TopicId,
         planned: &mut Planned,
-    ) -> Result<Vec<PartitionState>, Refusal> {
-        let refuse = |code, message: &str| Err(Refusal::new(code, message));
+    ) -> Result<Vec<PartitionState>, ApiError> {
+        let refuse = |code, message: &str| Err(ApiError::new(code, message));
         let (count, factor) = match (topic.num_partitions, topic.replication_factor) {
             (_, factor) if factor < -1 || factor == 0 => {
                 return refuse(
@@ -320,25 +320,25 @@ impl Controller {
         placement: &Placement,
         index: i32,
         replication_factor: i16,
-    ) -> Result<PartitionState, Refusal> {
+    ) -> Result<PartitionState, ApiError> {
         let replicas = placement.replicas(index, replication_factor).map_err(|why| {
             let message = format!("A replication factor of {replication_factor} is not possible: {why}");
-            Refusal::new(ErrorCode::InvalidReplicationFactor, message)
+            ApiError::new(ErrorCode::InvalidReplicationFactor, message)
         })?;
         let isr = self.active_of(&replicas);
         Ok(PartitionState::new(replicas, isr))
     }
 
-    fn check_assignments(&self, topic: &CreatableTopic) -> Result<Vec<PartitionState>, Refusal> {
+    fn check_assignments(&self, topic: &CreatableTopic) -> Result<Vec<PartitionState>, ApiError> {
         if topic.replication_factor != -1 {
             let message = "A topic with assigned replicas gets its replication factor from them: send -1.";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         if topic.num_partitions != -1 {
             let message = "A topic with assigned replicas gets its number of partitions from them: send -1.";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
-        let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
+        let invalid = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
         let mut assignments: Vec<_> = topic.assignments.iter().collect();
         assignments.sort_by_key(|assignment| assignment.partition_index);
         for pair in assignments.windows(2) {
@@ -367,8 +367,8 @@ impl Controller {
         index: i32,
         brokers: &[i32],
         replication_factor: usize,
-    ) -> Result<PartitionState, Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    ) -> Result<PartitionState, ApiError> {
+        let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
         if brokers.is_empty() {
             return invalid("A partition needs at least one replica.".to_owned());
         }
@@ -489,6 +489,6 @@ impl<'a> Mentions<'a> {
     }
 }
 
-pub(super) fn unknown_topic() -> Refusal {
-    Refusal::new(ErrorCode::UnknownTopicOrPartition, "There is no such topic or partition.")
+pub(super) fn unknown_topic() -> ApiError {
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, "There is no such topic or partition.")
 }

@@ -1,6 +1,6 @@
 //! AlterUserScramCredentials (KIP-554).
 
-use super::{Controller, Plan, Refusal};
+use super::{ApiError, Controller, Plan};
 use crate::metadata::records::Record;
 use crate::security::sasl::Mechanism;
 use crate::security::scram::{Credential, Hash, ITERATIONS};
@@ -49,20 +49,20 @@ impl Controller {
         Plan { records, response: AlterUserScramCredentialsResponse { results, ..Default::default() } }
     }
 
-    fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, Refusal> {
+    fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, ApiError> {
         self.check_takes_security()?;
         check_name(user)?;
         let mut seen = BTreeSet::new();
         let plan = |(code, upsertion): Change<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {
-                Refusal::new(
+                ApiError::new(
                     ErrorCode::UnsupportedSaslMechanism,
                     format!("There is no SCRAM mechanism {code}."),
                 )
             })?;
             let mechanism = Mechanism::Scram(hash).name();
             if !seen.insert(hash) {
-                return Err(Refusal::new(
+                return Err(ApiError::new(
                     ErrorCode::DuplicateResource,
                     format!("The request changes the user's {mechanism} password twice."),
                 ));
@@ -70,7 +70,7 @@ impl Controller {
             if upsertion.is_none()
                 && !self.latest.security().credentials.contains_key(&(hash, user.to_owned()))
             {
-                return Err(Refusal::new(
+                return Err(ApiError::new(
                     ErrorCode::ResourceNotFound,
                     format!("The user has no password for {mechanism}."),
                 ));
@@ -82,7 +82,7 @@ impl Controller {
     }
 }
 
-fn check_name(user: &str) -> Result<(), Refusal> {
+fn check_name(user: &str) -> Result<(), ApiError> {
     let why = if !(1..=NAME_BYTES_MAX).contains(&user.len()) {
         format!("The name of a user has 1 to {NAME_BYTES_MAX} characters.")
     } else if !user.chars().all(|c| c.is_ascii_graphic() || c == ' ') {
@@ -92,10 +92,10 @@ fn check_name(user: &str) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::new(ErrorCode::UnacceptableCredential, why))
+    Err(ApiError::new(ErrorCode::UnacceptableCredential, why))
 }
 
-fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
+fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, ApiError> {
     let ScramCredentialUpsertion { iterations, salt, salted_password, .. } = upsertion;
     let why = if !ITERATIONS.contains(&iterations.cast_unsigned()) {
         format!(
@@ -110,5 +110,5 @@ fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Creden
     } else {
         return Ok(Credential::new(hash, salt.to_vec(), iterations.cast_unsigned(), salted_password));
     };
-    Err(Refusal::new(ErrorCode::UnacceptableCredential, why))
+    Err(ApiError::new(ErrorCode::UnacceptableCredential, why))
 }

@@ -132,13 +132,13 @@ impl Script {
             }
             Some(&SILENT) => replies.reply(slot, Reply::none()),
             Some(&BYTES) => {
-                let part = Part::Bytes(vec![7; number() as usize].into());
+                let part = ReplyPart::Bytes(vec![7; number() as usize].into());
                 replies.reply(slot, Reply::with_parts(answer(&header, b""), vec![part]));
             }
             Some(&FILE) => {
                 let len = u64::from(number());
                 let real_len = if body.len() > 5 { len - 1 } else { len };
-                let part = Part::File(Arc::new(Pattern { len, real_len }));
+                let part = ReplyPart::File(Arc::new(Pattern { len, real_len }));
                 replies.reply(slot, Reply::with_parts(answer(&header, b""), vec![part]));
             }
             Some(&THROTTLE) => {

@@ -3,7 +3,7 @@
 use super::common::{Caller, frame, pair, payload, plan};
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{Class, HelloAnswer, LinkEvent, Refusal, SendError};
+use highwater_core::transport::{Class, HandshakeRefusal, HelloAnswer, LinkEvent, SendError};
 use highwater_net_tcp::peer::{PeerOptions, QueueLimits};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ async fn so_many_connections_and_no_more() {
         callers.push(caller);
     }
     let (_, answer) = Caller::hello(&one, &plan(9), Class::Control).await;
-    assert_eq!(answer, HelloAnswer::Refused(Refusal::Busy));
+    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::Busy));
     callers.pop();
     one.counts_until("a place is free", |counts| counts.links_open() == 2).await;
     let (_caller, answer) = Caller::hello(&one, &plan(9), Class::Control).await;

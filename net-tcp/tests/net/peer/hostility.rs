@@ -3,7 +3,7 @@
 use super::common::{Caller, content, frame, pair, plan};
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::{Class, Format, FrameKind, HelloAnswer, LinkEvent, Notice, Refusal};
+use highwater_core::transport::{Class, Format, FrameKind, HandshakeRefusal, HelloAnswer, LinkEvent, Notice};
 use highwater_net_tcp::peer::PeerOptions;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -23,7 +23,7 @@ async fn says(class: Class, bytes: &[u8]) -> Option<Notice> {
 
 #[tokio::test]
 async fn a_peer_that_sends_no_frames_is_told_and_closed() {
-    let malformed = Some(Notice::Refused(Refusal::Malformed));
+    let malformed = Some(Notice::Refused(HandshakeRefusal::Malformed));
     let long = i32::try_from(Class::Control.frame_bytes_max() + 1).expect("far below 2 GiB");
     assert_eq!(says(Class::Control, &long.to_be_bytes()).await, malformed, "longer than its class allows");
     assert_eq!(says(Class::Bulk, &(-1i32).to_be_bytes()).await, malformed, "a negative length");

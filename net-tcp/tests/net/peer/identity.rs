@@ -3,8 +3,8 @@
 use super::common::{Caller, NodePlan, frame, pair, plan};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Class, FORMATS, FormatRange, Hello, HelloAnswer, LinkEvent, LocalPeer, Notice, PeerAddress, PeerIdentity,
-    Refusal, SendError,
+    Class, FORMATS, FormatRange, HandshakeRefusal, Hello, HelloAnswer, LinkEvent, LocalPeer, Notice,
+    PeerAddress, PeerIdentity, SendError,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -19,7 +19,7 @@ async fn nodes_of_two_clusters_turn_each_other_away() {
         assert_eq!((node.counts().links_open(), node.counts().frames_in), (0, 0));
     }
     let (mut caller, answer) = Caller::hello(&two, &plan(1), Class::Bulk).await;
-    assert_eq!(answer, HelloAnswer::Refused(Refusal::ForeignCluster { ours: "another".to_owned() }));
+    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::ForeignCluster { ours: "another".to_owned() }));
     caller.is_closed().await;
 }
 
@@ -36,7 +36,7 @@ async fn a_blank_node_joins_and_is_held_to_its_cluster_from_then_on() {
     assert!(matches!(before, HelloAnswer::Accepted { cluster_id: None, .. }));
     blank.peers.set_cluster_id("cluster");
     let (_, after) = Caller::hello(&blank, &foreign, Class::Control).await;
-    assert_eq!(after, HelloAnswer::Refused(Refusal::ForeignCluster { ours: "cluster".to_owned() }));
+    assert_eq!(after, HelloAnswer::Refused(HandshakeRefusal::ForeignCluster { ours: "cluster".to_owned() }));
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn an_id_belongs_to_the_directory_that_is_alive() {
     let (one, two) = pair().await;
     let copy = NodePlan { directory: 77, ..plan(2) };
     let (mut caller, answer) = Caller::hello(&one, &copy, Class::Control).await;
-    let in_use = Refusal::IdInUse { id: two.id, directory_id: two.identity.directory_id };
+    let in_use = HandshakeRefusal::IdInUse { id: two.id, directory_id: two.identity.directory_id };
     assert_eq!(answer, HelloAnswer::Refused(in_use));
     caller.is_closed().await;
     assert_eq!(one.counts().links_open(), 4, "and the node that has it goes on");
@@ -60,7 +60,7 @@ async fn a_node_does_not_speak_to_one_that_has_its_own_id() {
     let one = plan(1).start().await;
     let twin = NodePlan { directory: 88, ..plan(1) };
     let (_, answer) = Caller::hello(&one, &twin, Class::Control).await;
-    let in_use = Refusal::IdInUse { id: one.id, directory_id: one.identity.directory_id };
+    let in_use = HandshakeRefusal::IdInUse { id: one.id, directory_id: one.identity.directory_id };
     assert_eq!(answer, HelloAnswer::Refused(in_use));
 }
 
@@ -108,7 +108,7 @@ async fn a_release_without_a_common_format_is_refused_with_those_that_would_do()
     let one = plan(1).start().await;
     let beyond = FormatRange { min: FORMATS.max + 1, max: FORMATS.max + 2 };
     let (mut caller, answer) = Caller::say_hello(&one, &hello_of(beyond, one.id)).await;
-    assert_eq!(answer, HelloAnswer::Refused(Refusal::UnsupportedFormat { ours: FORMATS }));
+    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::UnsupportedFormat { ours: FORMATS }));
     caller.is_closed().await;
 }
 
@@ -128,7 +128,7 @@ async fn who_accepted_is_told_why_the_caller_does_not() {
     let answer = HelloAnswer::Accepted { format: 1, cluster_id: None, from };
     stream.write_all(&answer.encode([])).await.expect("node 1 waits for it");
     let mut caller = Caller { stream };
-    assert_eq!(caller.notice().await, Some(Notice::Refused(Refusal::WrongNode { id: BrokerId(9) })));
+    assert_eq!(caller.notice().await, Some(Notice::Refused(HandshakeRefusal::WrongNode { id: BrokerId(9) })));
     caller.is_closed().await;
     let sent = one.peers.try_send(BrokerId(9), Class::Control, frame("?"));
     assert_eq!(sent, Err(SendError::UnknownPeer));

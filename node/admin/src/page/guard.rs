@@ -22,7 +22,7 @@ pub(super) struct Guard {
 
 /// Why somebody is sent away.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Denial {
     /// Other machines can connect, and there is no password.
     Unprotected,
     /// The password is missing or wrong.
@@ -35,7 +35,7 @@ pub(super) enum Refusal {
     PassedOn(String),
 }
 
-impl Refusal {
+impl Denial {
     pub(super) const fn status(&self) -> StatusCode {
         match self {
             Self::Password => StatusCode::UNAUTHORIZED,
@@ -77,35 +77,35 @@ impl Guard {
     }
 
     /// Whether whoever has connected may ask at all.
-    pub(super) async fn knows(&self, caller: Option<Caller>) -> Result<(), Refusal> {
+    pub(super) async fn knows(&self, caller: Option<Caller>) -> Result<(), Denial> {
         let Some(caller) = caller.filter(|_| self.password.is_none()) else { return Ok(()) };
         match caller.service(self.listens_at.port()).await {
             Some(account) => {
-                Err(Refusal::PassedOn(format!("it comes from the account of a service (user id {account})")))
+                Err(Denial::PassedOn(format!("it comes from the account of a service (user id {account})")))
             }
             None => Ok(()),
         }
     }
 
     /// Whether a request may go on, by what it says.
-    pub(super) fn check<B>(&self, request: &Request<B>) -> Result<(), Refusal> {
+    pub(super) fn check<B>(&self, request: &Request<B>) -> Result<(), Denial> {
         let headers = request.headers();
         if is_from_elsewhere(request.method(), headers) {
-            return Err(Refusal::Origin);
+            return Err(Denial::Origin);
         }
         if let Some(password) = &self.password {
             let given = text(headers, header::AUTHORIZATION).and_then(given_password);
             let is_right = given.is_some_and(|given| is_same(given.as_bytes(), password.as_bytes()));
-            return if is_right { Ok(()) } else { Err(Refusal::Password) };
+            return if is_right { Ok(()) } else { Err(Denial::Password) };
         }
         if !self.listens_at.ip().is_loopback() {
-            return Err(Refusal::Unprotected);
+            return Err(Denial::Unprotected);
         }
         if let Some(trace) = passed_on::trace(request, self.listens_at.port()) {
-            return Err(Refusal::PassedOn(trace));
+            return Err(Denial::PassedOn(trace));
         }
         let host = text(headers, header::HOST).unwrap_or_default();
-        if names_this_machine(host) { Ok(()) } else { Err(Refusal::Host) }
+        if names_this_machine(host) { Ok(()) } else { Err(Denial::Host) }
     }
 }
 
@@ -183,7 +183,7 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn check(listens_at: &str, password: Option<&str>, headers: &[(&str, &str)]) -> Result<(), Refusal> {
+    fn check(listens_at: &str, password: Option<&str>, headers: &[(&str, &str)]) -> Result<(), Denial> {
         asked("GET", listens_at, password, headers)
     }
 
@@ -192,7 +192,7 @@ mod tests {
         listens_at: &str,
         password: Option<&str>,
         headers: &[(&str, &str)],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Denial> {
         let guard = Guard::new(password.map(str::to_owned), listens_at.parse().unwrap());
         let request = Request::builder().method(method);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
@@ -208,31 +208,31 @@ mod tests {
         }
         let foreign = ["evil.example:9697", "localhost.evil.example:9697", "127.0.0.1.evil.example:9697", ""];
         for host in foreign.into_iter().chain(["192.0.2.7:9697"]) {
-            assert_eq!(local(&[("host", host)]), Err(Refusal::Host), "{host}");
+            assert_eq!(local(&[("host", host)]), Err(Denial::Host), "{host}");
         }
         let from = |origin| local(&[("host", "localhost:9697"), ("origin", origin)]);
         assert_eq!(from("http://localhost:9697"), Ok(()));
-        assert_eq!(from("http://localhost:8080"), Err(Refusal::Origin));
-        assert_eq!(from("null"), Err(Refusal::Origin));
+        assert_eq!(from("http://localhost:8080"), Err(Denial::Origin));
+        assert_eq!(from("null"), Err(Denial::Origin));
         let fetched = |method, mode| {
             let site = [("sec-fetch-site", "cross-site"), ("sec-fetch-mode", mode)];
             asked(method, "127.0.0.1:9697", None, &[&[("host", "localhost:9697")], &site[..]].concat())
         };
-        assert_eq!((fetched("GET", "navigate"), fetched("GET", "no-cors")), (Ok(()), Err(Refusal::Origin)));
-        assert_eq!(fetched("POST", "navigate"), Err(Refusal::Origin), "a form");
+        assert_eq!((fetched("GET", "navigate"), fetched("GET", "no-cors")), (Ok(()), Err(Denial::Origin)));
+        assert_eq!(fetched("POST", "navigate"), Err(Denial::Origin), "a form");
     }
 
     #[test]
     fn a_proxy_on_this_machine_needs_the_password() {
         let passed_on = [("host", "127.0.0.1:9697"), ("x-forwarded-for", "192.0.2.7")];
         let refused = check("127.0.0.1:9697", None, &passed_on).unwrap_err();
-        assert!(matches!(refused, Refusal::PassedOn(_)), "{refused:?}");
+        assert!(matches!(refused, Denial::PassedOn(_)), "{refused:?}");
         assert!(
             refused.why().contains("x-forwarded-for") && refused.why().contains("highwater.admin.password")
         );
         let with_password = [&passed_on[..], &[("authorization", "Bearer s")]].concat();
         assert_eq!(check("127.0.0.1:9697", Some("s"), &with_password), Ok(()));
-        assert_eq!(check("127.0.0.1:9697", Some("s"), &passed_on), Err(Refusal::Password));
+        assert_eq!(check("127.0.0.1:9697", Some("s"), &passed_on), Err(Denial::Password));
     }
 
     /// nginx sends the address behind it as `Host`, unless somebody tells it to keep the browser's.
@@ -248,22 +248,22 @@ mod tests {
         };
         assert_eq!(posted(("highwater-page", "1")), Ok(()), "the page's own script");
         assert_eq!(posted(("sec-fetch-site", "same-origin")), Ok(()), "the browser says so");
-        assert_eq!(posted(("sec-fetch-site", "cross-site")), Err(Refusal::Origin));
-        assert_eq!(posted(("accept", "*/*")), Err(Refusal::Origin), "nobody vouches for it");
+        assert_eq!(posted(("sec-fetch-site", "cross-site")), Err(Denial::Origin));
+        assert_eq!(posted(("accept", "*/*")), Err(Denial::Origin), "nobody vouches for it");
     }
 
     #[test]
     fn other_machines_need_the_password() {
         let open = |password, headers: &[(&str, &str)]| check("0.0.0.0:9644", password, headers);
-        assert_eq!(open(None, &[("host", "127.0.0.1")]), Err(Refusal::Unprotected));
+        assert_eq!(open(None, &[("host", "127.0.0.1")]), Err(Denial::Unprotected));
         let given = |authorization| {
             open(Some("s:\u{e9}"), &[("host", "node.example"), ("authorization", authorization)])
         };
-        assert_eq!(open(Some("s"), &[("host", "node.example")]), Err(Refusal::Password));
+        assert_eq!(open(Some("s"), &[("host", "node.example")]), Err(Denial::Password));
         // printf 'me:s:é' | base64
         assert_eq!(given("Basic bWU6czrDqQ=="), Ok(()));
         for wrong in ["Basic bWU6cw==", "Basic ?", "Bearer s", "s", ""] {
-            assert_eq!(given(wrong), Err(Refusal::Password), "{wrong}");
+            assert_eq!(given(wrong), Err(Denial::Password), "{wrong}");
         }
         assert_eq!(open(Some("token"), &[("authorization", "Bearer token")]), Ok(()));
     }

@@ -36,7 +36,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
-use guard::{Guard, Refusal};
+use guard::{Denial, Guard};
 use highwater_net_tcp::contained;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -90,7 +90,7 @@ async fn watch(guard: Guard, request: Request, next: Next) -> Response {
         Ok(()) => contained("the page", next.run(request)).await,
         Err(refusal) => {
             let mut response = (refusal.status(), refusal.why()).into_response();
-            if refusal == Refusal::Password {
+            if refusal == Denial::Password {
                 let ask = header::HeaderValue::from_static("Basic realm=\"Highwater\", charset=\"UTF-8\"");
                 response.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
             }

@@ -3,7 +3,7 @@
 //!
 //! Elections and reassignments have none. They concern partitions that are there, and moving a whole broker's is everyday work.
 
-use crate::forward::Refusal;
+use crate::forward::RequestRefusal;
 use crate::node::Node;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use highwater_protocol::{ErrorCode, RequestBody};
@@ -15,7 +15,7 @@ const CHANGES_MAX: usize = 10_000;
 const DESCRIBED_MAX: usize = 100_000;
 
 /// Why a request is refused that asks for too much.
-pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<Refusal> {
+pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<RequestRefusal> {
     let (count, most, does, what) = match request {
         RequestBody::CreateTopics(request) => {
             let by_default = node.broker_config().num_partitions;
@@ -45,7 +45,7 @@ pub(super) fn refusal(node: &Node, request: &RequestBody) -> Option<Refusal> {
     (count > most).then(|| {
         let why =
             format!("One request may {does} at most {most} {what}, and this one has {count}. Send several.");
-        Refusal::new(ErrorCode::PolicyViolation, why)
+        RequestRefusal::new(ErrorCode::PolicyViolation, why)
     })
 }
 

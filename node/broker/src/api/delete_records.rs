@@ -59,9 +59,9 @@ struct Pending {
 
 impl Answer for Pending {
     /// The places of topic and partition in the request, and what became of the partition.
-    type Part = ((usize, usize), Result<Offset, ErrorCode>);
+    type Contribution = ((usize, usize), Result<Offset, ErrorCode>);
 
-    fn add(&mut self, ((t, p), result): Self::Part) {
+    fn add(&mut self, ((t, p), result): Self::Contribution) {
         let slot = &mut self.topics[t].partitions[p];
         *slot = answer(slot.partition_index, result);
     }

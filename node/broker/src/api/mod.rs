@@ -151,7 +151,7 @@ impl Call<'_> {
 
     /// Refuses all that an administrative request names.
     fn refuse(self, code: ErrorCode, why: impl Into<String>) {
-        self.responder.refuse_all(&self.raw.body, &forward::Refusal::new(code, why));
+        self.responder.refuse_all(&self.raw.body, &forward::RequestRefusal::new(code, why));
     }
 
     /// The listener on which the request came: addresses in the answer are those of the same one.

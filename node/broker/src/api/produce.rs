@@ -40,15 +40,15 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
     let acks = match request.acks {
         0 | 1 => Acks::Leader,
         -1 => Acks::All,
-        _ => return refuse_all(call, request, &Refusal::Code(ErrorCode::InvalidRequiredAcks)),
+        _ => return refuse_all(call, request, &BatchRejection::Code(ErrorCode::InvalidRequiredAcks)),
     };
     let named = request.transactional_id.as_deref().map(|id| transactions::named(&call, id, IMPLIED_SINCE));
     let transaction = match named.transpose() {
         Ok(transaction) => transaction,
-        Err(code) => return refuse_all(call, request, &Refusal::Code(code)),
+        Err(code) => return refuse_all(call, request, &BatchRejection::Code(code)),
     };
     if transaction.is_some() && !call.broker.has(&TRANSACTIONS) && !call.broker.serves_transactions() {
-        return refuse_all(call, request, &Refusal::NoTransactions);
+        return refuse_all(call, request, &BatchRejection::NoTransactions);
     }
     let mut answers = Answers::begin(request, call.broker.id());
     let mut bytes = 0;
@@ -103,7 +103,7 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
 }
 
 /// Why a batch does not reach its partition.
-enum Refusal {
+enum BatchRejection {
     Code(ErrorCode),
     /// There is no room for more records.
     DiskFull,
@@ -117,23 +117,23 @@ fn prepare(
     call: &Call<'_>,
     asked: &InTopic<'_, PartitionProduceData>,
     takes_transactional: bool,
-) -> Result<(Arc<Partition>, ValidBatch), Refusal> {
+) -> Result<(Arc<Partition>, ValidBatch), BatchRejection> {
     let found = call.partition(Write, asked.topic, asked.partition.index);
-    let partition = found.map_err(Refusal::Code)?;
+    let partition = found.map_err(BatchRejection::Code)?;
     if highwater_core::metadata::is_closed(partition.topic()) && call.caller.name() != ADMIN_CLIENT_ID {
-        return Err(Refusal::Code(ErrorCode::InvalidTopicException));
+        return Err(BatchRejection::Code(ErrorCode::InvalidTopicException));
     }
     if !partition.has_room() {
-        return Err(Refusal::DiskFull);
+        return Err(BatchRejection::DiskFull);
     }
     let rules = batch_rules(&partition.config(), call.broker.clock().timestamp(), call.responder.version());
     let bytes = asked.partition.records.clone().unwrap_or_default();
     let batch = call.broker.scratches().validate(bytes, &Rules { takes_transactional, ..rules });
-    Ok((partition, batch.map_err(Refusal::Batch)?))
+    Ok((partition, batch.map_err(BatchRejection::Batch)?))
 }
 
 /// Answers every partition with one error; without acks the connection ends instead, as Kafka's does.
-fn refuse_all(call: Call<'_>, request: &ProduceView, refusal: &Refusal) {
+fn refuse_all(call: Call<'_>, request: &ProduceView, refusal: &BatchRejection) {
     let mut answers = Answers::begin(request, call.broker.id());
     for asked in request.partitions() {
         let index = answers.add(&asked);
@@ -186,25 +186,25 @@ impl Answers {
         self.partitions.len() - 1
     }
 
-    fn refuse(&mut self, index: usize, refusal: &Refusal) {
+    fn refuse(&mut self, index: usize, refusal: &BatchRejection) {
         let answer = &mut self.partitions[index];
         match refusal {
-            Refusal::Code(code) => {
+            BatchRejection::Code(code) => {
                 answer.error_code = *code;
                 answer.error_message = explanation(*code, self.broker);
             }
             // The code that Kafka's brokers have for all troubles of a disk. Clients try again.
-            Refusal::DiskFull => {
+            BatchRejection::DiskFull => {
                 answer.error_code = ErrorCode::KafkaStorageError;
                 let broker = self.broker;
                 answer.error_message =
                     Some(format!("{DISK_IS_FULL}: broker {broker} takes no records until there is room"));
             }
-            Refusal::NoTransactions => {
+            BatchRejection::NoTransactions => {
                 answer.error_code = ErrorCode::TransactionalIdAuthorizationFailed;
                 answer.error_message = Some(transactions::NOT_SERVED.to_owned());
             }
-            Refusal::Batch(error) => {
+            BatchRejection::Batch(error) => {
                 answer.error_code = error.code();
                 answer.error_message = Some(error.to_string());
                 let faults = error.record_errors().iter();
@@ -314,9 +314,9 @@ struct Pending {
 }
 
 impl Answer for Pending {
-    type Part = (usize, Result<Produced, ProduceError>);
+    type Contribution = (usize, Result<Produced, ProduceError>);
 
-    fn add(&mut self, (index, result): Self::Part) {
+    fn add(&mut self, (index, result): Self::Contribution) {
         self.answers.complete(&self.broker, index, result);
     }
 

@@ -3,7 +3,7 @@
 //! Whoever comes first gives the answer: the controller with what it did, or the clock with REQUEST_TIMED_OUT. What was not
 //! begun by then is not done any more; what was begun is finished, and nobody knows how far it came.
 
-use super::refusal::Refusal;
+use super::refusal::RequestRefusal;
 use super::responder::Responder;
 use crate::runtime::timers::Timed;
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Due {
         if let Some(responder) = self.take() {
             let why = "this was not done within the time that the request allows (timeout_ms), and may still be done: check \
                        whether it was done before you send the request again";
-            responder.refuse_all(&self.body, &Refusal::timed_out(why));
+            responder.refuse_all(&self.body, &RequestRefusal::timed_out(why));
         }
     }
 }

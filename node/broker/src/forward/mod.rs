@@ -15,7 +15,7 @@ mod due;
 mod refusal;
 mod responder;
 
-pub(crate) use refusal::Refusal;
+pub(crate) use refusal::RequestRefusal;
 pub use responder::Responder;
 pub(crate) use responder::{Heard, LENGTH_BYTES, Unheard};
 
@@ -73,11 +73,11 @@ struct ForwardRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ForwardReply {
     correlation: u64,
-    outcome: Outcome,
+    outcome: ForwardResult,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Outcome {
+enum ForwardResult {
     /// The payload is the answer, from its header on.
     Answer {
         /// For how long the client's connection is muted (KIP-219).
@@ -343,7 +343,7 @@ impl Forwarder {
     fn answered(&self, reply: ForwardReply, payload: Vec<Bytes>) {
         let now = self.now();
         let Ok(mut state) = self.cell.lock() else { return };
-        if reply.outcome == Outcome::NotController {
+        if reply.outcome == ForwardResult::NotController {
             if let Some(waiting) = state.waiting.get_mut(reply.correlation) {
                 waiting.asked = None;
                 waiting.next_at = now + RETRY_BACKOFF;
@@ -355,7 +355,7 @@ impl Forwarder {
         let Some(waiting) = state.waiting.close(reply.correlation) else { return };
         let responder = waiting.responder;
         match reply.outcome {
-            Outcome::Answer { throttle_ms, offset } => {
+            ForwardResult::Answer { throttle_ms, offset } => {
                 let throttle = Duration::from_millis(u64::from(throttle_ms));
                 let answer = payload.into_iter().next().unwrap_or_default();
                 let until = now + APPLY_TIME_MAX;
@@ -364,11 +364,11 @@ impl Forwarder {
                 drop(state);
                 self.applied();
             }
-            Outcome::Refused { why } => {
+            ForwardResult::Refused { why } => {
                 drop(state);
                 responder.refuse(why);
             }
-            Outcome::NotController => unreachable!("handled above"),
+            ForwardResult::NotController => unreachable!("handled above"),
         }
     }
 
@@ -427,7 +427,7 @@ impl Waiting {
             }
         };
         match self.responder.is_client() {
-            true => self.responder.refuse_all(&self.body, &Refusal::timed_out(&why)),
+            true => self.responder.refuse_all(&self.body, &RequestRefusal::timed_out(&why)),
             false => self.responder.refuse(why),
         }
     }
@@ -446,18 +446,18 @@ impl PeerAnswer {
     pub(super) fn give(self, answer: Bytes, throttle: Duration) {
         let throttle_ms = u32::try_from(throttle.as_millis()).unwrap_or(u32::MAX);
         let offset = self.view.image().offset();
-        self.say(Outcome::Answer { throttle_ms, offset }, vec![answer]);
+        self.say(ForwardResult::Answer { throttle_ms, offset }, vec![answer]);
     }
 
     pub(super) fn not_controller(self) {
-        self.say(Outcome::NotController, Vec::new());
+        self.say(ForwardResult::NotController, Vec::new());
     }
 
     pub(super) fn refuse(self, why: String) {
-        self.say(Outcome::Refused { why }, Vec::new());
+        self.say(ForwardResult::Refused { why }, Vec::new());
     }
 
-    fn say(&self, outcome: Outcome, payload: Vec<Bytes>) {
+    fn say(&self, outcome: ForwardResult, payload: Vec<Bytes>) {
         let reply = ForwardReply { correlation: self.correlation, outcome };
         let header = postcard::to_allocvec(&reply).expect("nothing that postcard cannot write");
         let frame = Frame::with_payload(FrameKind::ForwardReply, VERSION, header, payload);
@@ -543,9 +543,9 @@ mod tests {
         assert_eq!(hex(&bytes), "ac02260e01010163014c007f0000010150");
         assert_eq!(postcard::from_bytes::<ForwardRequest>(&bytes), Ok(request));
         let golden = [
-            (Outcome::Answer { throttle_ms: 1, offset: Offset(5) }, "0500010a"),
-            (Outcome::NotController, "0501"),
-            (Outcome::Refused { why: "w".to_owned() }, "05020177"),
+            (ForwardResult::Answer { throttle_ms: 1, offset: Offset(5) }, "0500010a"),
+            (ForwardResult::NotController, "0501"),
+            (ForwardResult::Refused { why: "w".to_owned() }, "05020177"),
         ];
         for (outcome, golden) in golden {
             let reply = ForwardReply { correlation: 5, outcome };

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// What is said, and of everything.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct RequestRefusal {
     code: ErrorCode,
     why: String,
     /// How often the reason was written. Who names a million things reads it no more often than this.
@@ -18,7 +18,7 @@ pub(crate) struct Refusal {
 /// So many get the reason in words, and all others the code alone.
 const SAID_MAX: usize = 1000;
 
-impl Refusal {
+impl RequestRefusal {
     pub(crate) fn new(code: ErrorCode, why: impl Into<String>) -> Self {
         Self { code, why: why.into(), said: Cell::new(0) }
     }

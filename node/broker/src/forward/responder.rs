@@ -2,13 +2,13 @@
 
 use super::PeerAnswer;
 use super::due::{self, Due};
-use super::refusal::Refusal;
+use super::refusal::RequestRefusal;
 use crate::controller::NotController;
 use crate::requests::caller::HandlerTime;
 use crate::runtime::timers::{Timed, Timers};
 use bytes::Bytes;
 use highwater_core::time::Instant;
-use highwater_net_tcp::{Part, Reply, ReplyQueue, RequestHeader, Slot};
+use highwater_net_tcp::{Reply, ReplyPart, ReplyQueue, RequestHeader, Slot};
 use highwater_protocol::{ApiKey, EncodeError, Message, ResponseHeader};
 use std::borrow::Cow;
 use std::fmt;
@@ -119,7 +119,7 @@ impl Responder {
     }
 
     /// Answers the request in `body` with the same refusal for all that it names.
-    pub(crate) fn refuse_all(self, body: &Bytes, refusal: &Refusal) {
+    pub(crate) fn refuse_all(self, body: &Bytes, refusal: &RequestRefusal) {
         let header = self.header;
         match due::read(body, header).and_then(|request| refusal.answer(request)) {
             Some(answer) => self.send_frame(answer.frame(header), Duration::ZERO),
@@ -202,7 +202,7 @@ impl Responder {
     }
 
     /// Answers with `head` (response header and the body's beginning, without the length) and what follows it.
-    pub fn send_parts(self, head: Bytes, parts: Vec<Part>, throttle: Duration) {
+    pub fn send_parts(self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
         match self.target {
             Target::Client { replies, slot } => {
                 replies.reply(slot, Reply::with_parts(head, parts).throttled(throttle));

@@ -5,7 +5,7 @@ use super::storage::Storage;
 use super::waiter::{Deliveries, Waiter};
 use crate::storage::disk::OpId;
 use crate::storage::log::{FlushNote, Log, StartNote};
-use highwater_core::cell::{Cell, Delivered, Outcome};
+use highwater_core::cell::{Cell, Delivered, LogResult};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Input, LostRange, Offline, Replica, Replicated, Role};
@@ -66,7 +66,7 @@ impl State {
             Ok(through) => self.cell.input(now, Input::Flushed { through }),
             Err(error) => {
                 let what = "syncing the log failed; the partition goes offline";
-                let _: Outcome<()> = self.storage.failed(&error, what);
+                let _: LogResult<()> = self.storage.failed(&error, what);
                 self.cell.input(now, Input::FlushFailed);
             }
         }

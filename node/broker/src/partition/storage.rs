@@ -3,7 +3,7 @@
 use crate::storage::disk::{OpId, Submitted};
 use crate::storage::log::{Appended, FlushJob, FlushScope, Log, LogError, StartNote};
 use highwater_core::batch::StampedBatch;
-use highwater_core::cell::{self, Outcome};
+use highwater_core::cell::{self, LogResult};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{CutReason, Producers};
 use highwater_core::time::Now;
@@ -113,26 +113,26 @@ impl Storage {
     }
 
     /// The outcome of an append that the disk owed.
-    pub(super) fn completed(&mut self, id: OpId, result: io::Result<()>) -> Outcome<Offset> {
+    pub(super) fn completed(&mut self, id: OpId, result: io::Result<()>) -> LogResult<Offset> {
         let outcome = self.log.complete(id, result);
         self.append_done(outcome)
     }
 
-    fn append_done(&mut self, result: Result<Appended, LogError>) -> Outcome<Offset> {
+    fn append_done(&mut self, result: Result<Appended, LogError>) -> LogResult<Offset> {
         match result {
             Ok(appended) => {
                 self.is_seal_asked |= appended.has_rolled;
                 self.is_roll_untold |= appended.has_rolled;
-                Outcome::Done(appended.end)
+                LogResult::Done(appended.end)
             }
             Err(error) => self.failed(&error, "appending failed; the partition goes offline"),
         }
     }
 
     /// Tells the operator what has failed.
-    pub(super) fn failed<T>(&self, error: &dyn std::error::Error, what: &str) -> Outcome<T> {
+    pub(super) fn failed<T>(&self, error: &dyn std::error::Error, what: &str) -> LogResult<T> {
         tracing::error!(dir = %self.log.dir().display(), %error, "{what}");
-        Outcome::Failed
+        LogResult::Failed
     }
 
     /// Tells the operator what of this replica's log is gone, and why.
@@ -149,12 +149,12 @@ impl Storage {
 }
 
 impl cell::Log for Storage {
-    fn append(&mut self, now: Now, batch: StampedBatch) -> Outcome<Offset> {
+    fn append(&mut self, now: Now, batch: StampedBatch) -> LogResult<Offset> {
         match self.log.append(&batch.header, batch.head(), batch.rest(), now.wall) {
             Submitted::Done(result) => self.append_done(result),
             Submitted::Pending(id) => {
                 self.owed = Some(id);
-                Outcome::Owed
+                LogResult::Owed
             }
         }
     }
@@ -166,7 +166,7 @@ impl cell::Log for Storage {
         to: Offset,
         rebuilds_producers: bool,
         reason: CutReason,
-    ) -> Outcome<(Offset, Option<Producers>)> {
+    ) -> LogResult<(Offset, Option<Producers>)> {
         let before = self.log.end();
         let cut = self.log.truncate_to(to, now.wall).map_err(OpenError::Log);
         let cut = cut.and_then(|end| {
@@ -176,7 +176,7 @@ impl cell::Log for Storage {
         match cut {
             Ok((end, producers)) => {
                 self.report_cut(before, end, reason);
-                Outcome::Done((end, producers))
+                LogResult::Done((end, producers))
             }
             Err(OpenError::Log(error @ LogError::Corrupt(_))) => {
                 self.log.retire(&error.to_string());
@@ -187,26 +187,26 @@ impl cell::Log for Storage {
         }
     }
 
-    fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> Outcome<()> {
+    fn start_over(&mut self, now: Now, at: Offset, reason: CutReason) -> LogResult<()> {
         let (start, end) = (self.log.log_start(), self.log.end());
         match self.log.reset_to(at, now.wall) {
             Ok(()) => {
                 if start < end {
                     self.report_cut(end, start, reason);
                 }
-                Outcome::Done(())
+                LogResult::Done(())
             }
             Err(error) => self.failed(&error, "emptying the log failed; the partition goes offline"),
         }
     }
 
-    fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> Outcome<bool> {
+    fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool> {
         if let Err(error) = self.log.advance_log_start(to, now.wall) {
             return self.failed(&error, "moving the log start failed; the partition goes offline");
         }
         // A leader's own is noted by whoever asked for it, before anybody is answered.
         self.is_start_asked |= !is_leader;
-        Outcome::Done(false)
+        LogResult::Done(false)
     }
 
     fn flush(&mut self) {

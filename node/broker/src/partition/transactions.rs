@@ -4,7 +4,7 @@ use super::{Partition, Waiter};
 use crate::peers::{FrameHandler, Peers};
 use crate::runtime::cell::CellBroken;
 use crate::view::View;
-use highwater_core::batch::{Marker, Serial, ValidBatch};
+use highwater_core::batch::{Marker, TransactionNumber, ValidBatch};
 use highwater_core::cell::InTransaction;
 use highwater_core::coordinator::group::questions::TxnOffsetCommit;
 use highwater_core::coordinator::transaction::{Route, TxnMessage};
@@ -37,7 +37,7 @@ impl Partition {
         &self,
         producer: Producer,
         marker: Marker,
-        serial: Serial,
+        serial: TransactionNumber,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Produced, ProduceError>> {
         self.append(|cell, now, token| cell.write_marker(now, token, producer, marker, serial), waiter)

@@ -16,7 +16,7 @@ use highwater_core::metadata::peer::{
     BROKER_MESSAGE_VERSION, BrokerReplyBody, BrokerRequest, BrokerRequestBody,
 };
 use highwater_core::metadata::{BrokerState, Committed, Expired, MetadataImage, Record, SessionLimits};
-use highwater_core::registration::desk::{Asker, Duty, Outcome, Seat};
+use highwater_core::registration::desk::{Asker, Duty, RegistrationResult, Seat};
 use highwater_core::time::Instant;
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, PeerIdentity};
 use std::fmt;
@@ -27,7 +27,7 @@ use std::time::Duration;
 const REFUSED_SHARE: u32 = 3;
 
 /// Where the brokers of a cluster speak to its active controller.
-pub struct Desk {
+pub struct BrokerRegistrar {
     id: BrokerId,
     me: Weak<Self>,
     shell: Arc<Shell>,
@@ -37,13 +37,13 @@ pub struct Desk {
     cell: CellLock<Seat>,
 }
 
-impl fmt::Debug for Desk {
+impl fmt::Debug for BrokerRegistrar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Desk").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
-impl Desk {
+impl BrokerRegistrar {
     /// A desk at which nobody sits until this node is the active controller.
     pub fn new(
         shell: Arc<Shell>,
@@ -151,7 +151,7 @@ impl Desk {
         );
     }
 
-    fn reply(&self, asker: &Asker, outcome: Result<Outcome, NotController>) {
+    fn reply(&self, asker: &Asker, outcome: Result<RegistrationResult, NotController>) {
         let (now, is_followed, image) =
             (self.shell.control_clock().mono(), self.controller.is_followed(), self.view.image());
         let reply = self.with_seat(|seat| asker.reply(now, seat.sessions(), (&image, is_followed), outcome));
@@ -235,7 +235,7 @@ fn rebalance_interval(config: &BrokerConfig) -> Option<Duration> {
     config.auto_leader_rebalance.then(|| Duration::from_secs(seconds.max(1)))
 }
 
-impl FrameHandler for Desk {
+impl FrameHandler for BrokerRegistrar {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         let request = match BrokerRequest::decode(frame.version, &frame.header) {
             Ok(request) => request,
@@ -260,7 +260,7 @@ impl FrameHandler for Desk {
     }
 }
 
-impl LinkWatcher for Desk {
+impl LinkWatcher for BrokerRegistrar {
     fn link(&self, peer: BrokerId, link: LinkEvent) {
         let (now, image) = (self.shell.control_clock().mono(), self.view.image());
         self.with_seat(|seat| {
@@ -270,7 +270,7 @@ impl LinkWatcher for Desk {
     }
 }
 
-impl Timed for Desk {
+impl Timed for BrokerRegistrar {
     fn due(&self, at: Instant) {
         let now = self.shell.control_clock().mono();
         if let Ok(mut seat) = self.cell.lock() {

@@ -1,7 +1,7 @@
 //! Brokers and the active controller: who lives, who may lead, and what leaders want changed.
 //!
 //! Two cells. [`Membership`] is the broker's side: it drives `core::registration`, which speaks to whichever node is the
-//! active controller. [`Desk`] is the controller's side: it answers those who speak, plans with the
+//! active controller. [`BrokerRegistrar`] is the controller's side: it answers those who speak, plans with the
 //! [controller](crate::controller), and fences whoever has fallen silent. Both run on the control runtime; a node speaks
 //! to itself through the same frames as to others. What the sides say is `core::metadata::peer`.
 //!
@@ -13,7 +13,7 @@ mod membership;
 pub mod producer_ids;
 mod report;
 
-pub use desk::Desk;
+pub use desk::BrokerRegistrar;
 pub(crate) use desk::session_limits;
 pub(crate) use membership::remember;
 pub use membership::{Beginning, Membership};

@@ -177,7 +177,7 @@ impl FetcherCell {
     /// Sends and delivers until nothing is left to do, or leaves it to the thread that is at it. No lock is held while
     /// partitions step.
     fn carry_out(&self, hub: &Replication) {
-        let mut turn = Turn { cell: &self.cell, is_mine: false };
+        let mut turn = TaskPermit { cell: &self.cell, is_mine: false };
         while let Some(tasks) = turn.next() {
             let mut outcomes = Vec::new();
             let mut has_delivered = false;
@@ -294,19 +294,19 @@ fn batches_of(
 }
 
 /// The right to carry tasks out, which one thread has at a time.
-struct Turn<'a> {
+struct TaskPermit<'a> {
     cell: &'a CellLock<Inner>,
     is_mine: bool,
 }
 
-impl Turn<'_> {
+impl TaskPermit<'_> {
     /// What is to be done next; none if nothing is, or if it is another thread's turn.
     fn next(&mut self) -> Option<VecDeque<FetcherTask<Bytes>>> {
         self.cell.lock().ok()?.cell.take_tasks(&mut self.is_mine)
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for TaskPermit<'_> {
     /// A partition's step has panicked: the others go on.
     fn drop(&mut self) {
         if self.is_mine

@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 /// An answer that parts are added to.
 pub(crate) trait Answer: Send + 'static {
     /// What is added.
-    type Part: Send;
+    type Contribution: Send;
 
     /// Takes a part.
-    fn add(&mut self, part: Self::Part);
+    fn add(&mut self, part: Self::Contribution);
 
     /// Sends the answer: nothing is added any more.
     fn finish(self);
@@ -26,7 +26,7 @@ pub(crate) struct Gathering<A: Answer> {
 struct Inner<A: Answer> {
     waiting: usize,
     /// Parts that came before everybody had been asked.
-    early: Vec<A::Part>,
+    early: Vec<A::Contribution>,
     /// Present from the moment everybody was asked until the answer has left.
     open: Option<A>,
 }
@@ -78,7 +78,7 @@ impl<A: Answer> Gathering<A> {
     }
 
     /// One of the parts expected. One that comes after the answer has left is dropped.
-    pub(crate) fn complete(&self, part: A::Part) {
+    pub(crate) fn complete(&self, part: A::Contribution) {
         let mut inner = self.inner.lock();
         inner.waiting -= 1;
         match &mut inner.open {
@@ -118,7 +118,7 @@ impl<T> Collected<T> {
 }
 
 impl<T: Send + 'static> Answer for Collected<T> {
-    type Part = Vec<T>;
+    type Contribution = Vec<T>;
 
     fn add(&mut self, part: Vec<T>) {
         self.parts.extend(part);

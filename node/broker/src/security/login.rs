@@ -1,6 +1,6 @@
 //! SaslHandshake (17) and SaslAuthenticate (36) on a listener with SASL, and which other requests may pass (KIP-43, KIP-152, KIP-368).
 
-use super::{Gate, UNINFORMED};
+use super::{NodeSecurity, UNINFORMED};
 use bytes::Bytes;
 use highwater_client::random_text;
 use highwater_core::security::quoted;
@@ -33,7 +33,7 @@ enum Stage {
 /// The logins of one connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    gate: Arc<Gate>,
+    gate: Arc<NodeSecurity>,
     conn: ConnInfo,
     phase: LoginPhase,
     stage: Stage,
@@ -42,7 +42,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// `None` on a listener without SASL.
-    pub(crate) fn begin(gate: &Arc<Gate>, conn: &ConnInfo) -> Option<Box<Self>> {
+    pub(crate) fn begin(gate: &Arc<NodeSecurity>, conn: &ConnInfo) -> Option<Box<Self>> {
         let image = gate.view.image();
         let settings = gate.settings(&image, &conn.listener);
         settings.protocol().has_sasl.then(|| {

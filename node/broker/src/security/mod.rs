@@ -20,13 +20,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Why a connection is closed while [`Gate::is_informed`] is false. Clients connect again; a refusal would end them.
+/// Why a connection is closed while [`NodeSecurity::is_informed`] is false. Clients connect again; a refusal would end them.
 pub(crate) const UNINFORMED: &str =
     "this broker has just started, and waits for the present users and ACLs from the controller";
 
 /// What all connections of a node share.
 #[derive(Debug)]
-pub struct Gate {
+pub struct NodeSecurity {
     view: Arc<View>,
     counters: Arc<Counters>,
     authorizer: Option<Arc<Authorizer>>,
@@ -36,7 +36,7 @@ pub struct Gate {
     refusals: Mutex<Notices<String>>,
 }
 
-impl Gate {
+impl NodeSecurity {
     pub(crate) fn new(view: Arc<View>, counters: Arc<Counters>) -> Arc<Self> {
         Arc::new(Self {
             authorizer: Authorizer::of(view.fixed()).map(Arc::new),

@@ -1,6 +1,6 @@
 //! What the client of one connection may do.
 
-use super::Gate;
+use super::NodeSecurity;
 use highwater_core::planted;
 use highwater_core::security::{Acls, Authorizer, Operation, Resource, ResourceType, Subject};
 use highwater_core::sync::Mutex;
@@ -16,7 +16,7 @@ const DECISION_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Rights {
-    gate: Arc<Gate>,
+    gate: Arc<NodeSecurity>,
     authorizer: Arc<Authorizer>,
     principal: Arc<str>,
     host: IpAddr,
@@ -34,7 +34,7 @@ struct Cache {
 
 impl Rights {
     pub(super) fn new(
-        gate: Arc<Gate>,
+        gate: Arc<NodeSecurity>,
         authorizer: Arc<Authorizer>,
         principal: Arc<str>,
         host: IpAddr,
@@ -70,7 +70,7 @@ impl Rights {
 
     /// Counts a refusal, and logs it unless the same one was logged lately.
     pub(crate) fn report(&self, request: ApiKey, operation: Operation, resource: Resource<'_>) {
-        let Gate { view, counters, refusals, .. } = &*self.gate;
+        let NodeSecurity { view, counters, refusals, .. } = &*self.gate;
         counters.access_denials.fetch_add(1, Relaxed);
         let what = format!(
             "{} at {} lacks the right {} on {resource}",

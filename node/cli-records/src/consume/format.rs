@@ -12,10 +12,10 @@ use std::str::FromStr;
 
 /// A format that has been understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Format(Vec<Part>);
+pub(super) struct Format(Vec<FormatItem>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum FormatItem {
     Literal(Vec<u8>),
     Topic,
     Partition,
@@ -36,7 +36,7 @@ impl FromStr for Format {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.trim().eq_ignore_ascii_case("json") {
-            return Ok(Self(vec![Part::Json, Part::Literal(b"\n".to_vec())]));
+            return Ok(Self(vec![FormatItem::Json, FormatItem::Literal(b"\n".to_vec())]));
         }
         let mut parts = Vec::new();
         let mut literal = Vec::new();
@@ -61,30 +61,30 @@ impl FromStr for Format {
                 }
             };
             if !literal.is_empty() {
-                parts.push(Part::Literal(std::mem::take(&mut literal)));
+                parts.push(FormatItem::Literal(std::mem::take(&mut literal)));
             }
             parts.push(part);
         }
         if !literal.is_empty() {
-            parts.push(Part::Literal(literal));
+            parts.push(FormatItem::Literal(literal));
         }
         Ok(Self(parts))
     }
 }
 
-fn placeholder(c: char) -> Result<Part, String> {
+fn placeholder(c: char) -> Result<FormatItem, String> {
     Ok(match c {
-        't' => Part::Topic,
-        'p' => Part::Partition,
-        'o' => Part::Offset,
-        'T' => Part::Timestamp,
-        'D' => Part::DateTime,
-        'k' => Part::Key,
-        'v' | 's' => Part::Value,
-        'K' => Part::KeyLength,
-        'V' | 'S' => Part::ValueLength,
-        'R' => Part::ValueLengthBytes,
-        'h' => Part::Headers,
+        't' => FormatItem::Topic,
+        'p' => FormatItem::Partition,
+        'o' => FormatItem::Offset,
+        'T' => FormatItem::Timestamp,
+        'D' => FormatItem::DateTime,
+        'k' => FormatItem::Key,
+        'v' | 's' => FormatItem::Value,
+        'K' => FormatItem::KeyLength,
+        'V' | 'S' => FormatItem::ValueLength,
+        'R' => FormatItem::ValueLengthBytes,
+        'h' => FormatItem::Headers,
         other => {
             return Err(format!("%{other} is nothing; there are %t %p %o %T %D %k %v %s %h %K %S %R %%"));
         }
@@ -106,26 +106,26 @@ impl Format {
         };
         for part in &self.0 {
             match part {
-                Part::Literal(bytes) => out.write_all(bytes)?,
-                Part::Topic => out.write_all(record.lane.topic.as_bytes())?,
-                Part::Partition => write!(out, "{}", record.lane.partition)?,
-                Part::Offset => write!(out, "{}", record.offset)?,
-                Part::Timestamp => write!(out, "{}", record.timestamp.0)?,
-                Part::DateTime => out.write_all(datetime::format(record.timestamp).as_bytes())?,
-                Part::Key => write_all(out, record.key.as_deref().unwrap_or_default())?,
-                Part::Value => write_all(out, record.value.as_deref().unwrap_or_default())?,
-                Part::KeyLength => write!(out, "{}", length(record.key.as_ref()))?,
-                Part::ValueLength => write!(out, "{}", length(record.value.as_ref()))?,
-                Part::ValueLengthBytes => {
+                FormatItem::Literal(bytes) => out.write_all(bytes)?,
+                FormatItem::Topic => out.write_all(record.lane.topic.as_bytes())?,
+                FormatItem::Partition => write!(out, "{}", record.lane.partition)?,
+                FormatItem::Offset => write!(out, "{}", record.offset)?,
+                FormatItem::Timestamp => write!(out, "{}", record.timestamp.0)?,
+                FormatItem::DateTime => out.write_all(datetime::format(record.timestamp).as_bytes())?,
+                FormatItem::Key => write_all(out, record.key.as_deref().unwrap_or_default())?,
+                FormatItem::Value => write_all(out, record.value.as_deref().unwrap_or_default())?,
+                FormatItem::KeyLength => write!(out, "{}", length(record.key.as_ref()))?,
+                FormatItem::ValueLength => write!(out, "{}", length(record.value.as_ref()))?,
+                FormatItem::ValueLengthBytes => {
                     let length = i32::try_from(length(record.value.as_ref())).unwrap_or(i32::MAX);
                     out.write_all(&length.to_be_bytes())?;
                 }
-                Part::Headers => {
+                FormatItem::Headers => {
                     let mut headers = Vec::new();
                     write_headers(&mut headers, &record.headers)?;
                     write_all(out, &headers)?;
                 }
-                Part::Json => serde_json::to_writer(&mut *out, &RecordJson::new(record))?,
+                FormatItem::Json => serde_json::to_writer(&mut *out, &RecordJson::new(record))?,
             }
         }
         Ok(())

@@ -281,14 +281,14 @@ async fn running(client: &Client) -> Result<BTreeSet<i32>, CliError> {
 }
 
 /// What became of a partition, or why nothing did.
-type Outcome = (Place, Result<(), CliError>);
+type ElectionResult = (Place, Result<(), CliError>);
 
 /// Asks the controller for elections in these partitions, or in all. Partitions that need none are left out.
 pub(super) async fn ask(
     client: &Client,
     kind: Kind,
     topics: Option<BTreeMap<&str, Vec<i32>>>,
-) -> Result<Vec<Outcome>, CliError> {
+) -> Result<Vec<ElectionResult>, CliError> {
     let what = "leaders were not elected";
     let named = |(topic, partitions): (&str, Vec<i32>)| ElectLeadersRequestTopicPartitions {
         topic: topic.to_owned(),

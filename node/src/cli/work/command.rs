@@ -23,7 +23,7 @@ const KILLED: i32 = 128 + libc::SIGKILL;
 
 /// What came of a command.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum CommandResult {
     /// The record is done.
     Done,
     /// The command asks for a later try.
@@ -92,36 +92,38 @@ impl Job {
     }
 
     /// Runs the command. Blocks.
-    pub(super) fn run(&self, record: &SharedRecord, errors: &ErrorOutput) -> Outcome {
+    pub(super) fn run(&self, record: &SharedRecord, errors: &ErrorOutput) -> CommandResult {
         let kills_before = kills_for_memory();
         let mut command = match self.start(record, errors) {
             Ok(started) => started,
-            Err(error) => return Outcome::Hindered(Hindrance::Unstarted(refusal(&self.program, &error))),
+            Err(error) => {
+                return CommandResult::Hindered(Hindrance::Unstarted(refusal(&self.program, &error)));
+            }
         };
         let leader = command.child.id();
         self.running().insert(leader);
         let ended = command.child.wait();
         self.running().remove(&leader);
         let ended = match ended {
-            Ok(ended) if ended.success() => return Outcome::Done,
-            Ok(ended) if ended.code() == Some(COMES_AGAIN) => return Outcome::Later,
+            Ok(ended) if ended.success() => return CommandResult::Done,
+            Ok(ended) if ended.code() == Some(COMES_AGAIN) => return CommandResult::Later,
             Ok(ended) => ended,
             // Whoever started us may have had SIGCHLD ignored.
             Err(error) => {
                 let why = format!("the exit code of {} is unknown: {error}", self.program);
-                return Outcome::Hindered(Hindrance::Interrupted(why));
+                return CommandResult::Hindered(Hindrance::Interrupted(why));
             }
         };
         if os::has_lost_reader(io::stdout().as_fd()) {
-            return Outcome::Unread;
+            return CommandResult::Unread;
         }
         let last_words = command.last_words.text();
         match interruption(ended, kills_for_memory() > kills_before) {
             Some(why) => {
                 let last = last_words.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-                Outcome::Hindered(Hindrance::Interrupted(format!("{} {why}{last}", self.program)))
+                CommandResult::Hindered(Hindrance::Interrupted(format!("{} {why}{last}", self.program)))
             }
-            None => Outcome::Failed(Failure { ended, last_words }),
+            None => CommandResult::Failed(Failure { ended, last_words }),
         }
     }
 
@@ -232,30 +234,30 @@ mod tests {
         }
     }
 
-    fn outcome_of(record: &SharedRecord, script: &str) -> Outcome {
+    fn outcome_of(record: &SharedRecord, script: &str) -> CommandResult {
         let job = Job::new(&["sh", "-c", script].map(str::to_owned)).expect("there is a shell");
         job.run(record, &ErrorOutput::new().0)
     }
 
-    fn outcome(script: &str) -> Outcome {
+    fn outcome(script: &str) -> CommandResult {
         outcome_of(&record(), script)
     }
 
     #[test]
     fn the_exit_code_says_what_becomes_of_the_record() {
-        assert!(matches!(outcome("exit 0"), Outcome::Done));
-        assert!(matches!(outcome("exit 75"), Outcome::Later));
-        let Outcome::Failed(failure) = outcome("echo no such customer >&2; exit 3") else {
+        assert!(matches!(outcome("exit 0"), CommandResult::Done));
+        assert!(matches!(outcome("exit 75"), CommandResult::Later));
+        let CommandResult::Failed(failure) = outcome("echo no such customer >&2; exit 3") else {
             panic!("it failed")
         };
         assert_eq!(failure.to_string(), "exit code 3: no such customer");
-        assert!(matches!(outcome("kill -SEGV $$"), Outcome::Failed(_)), "it has crashed");
+        assert!(matches!(outcome("kill -SEGV $$"), CommandResult::Failed(_)), "it has crashed");
     }
 
     #[test]
     fn what_keeps_a_command_from_its_work_is_no_failure() {
         let why = |script| match outcome(script) {
-            Outcome::Hindered(Hindrance::Interrupted(why)) => why,
+            CommandResult::Hindered(Hindrance::Interrupted(why)) => why,
             other => panic!("{script}: {other:?}"),
         };
         assert!(why("no-such-program").contains("lacks a program (exit code 127)"));
@@ -269,30 +271,30 @@ mod tests {
     #[test]
     fn a_command_gets_the_whole_record() {
         let told = r#"test "$(cat)/$HIGHWATER_KEY/$HIGHWATER_HEADER_TRACE_ID/$HIGHWATER_DELIVERY_COUNT" = value/k/7/3"#;
-        assert!(matches!(outcome(told), Outcome::Done));
+        assert!(matches!(outcome(told), CommandResult::Done));
         let place = r#"test "$HIGHWATER_TOPIC/$HIGHWATER_PARTITION/$HIGHWATER_OFFSET" = orders/2/5"#;
-        assert!(matches!(outcome(place), Outcome::Done));
+        assert!(matches!(outcome(place), CommandResult::Done));
         let bytes = r#"test "$HIGHWATER_KEY_BASE64/$HIGHWATER_HEADER_TRACE_ID_BASE64" = awB4/Nw=="#;
-        assert!(matches!(outcome(bytes), Outcome::Done), "with its zero");
+        assert!(matches!(outcome(bytes), CommandResult::Done), "with its zero");
     }
 
     #[test]
     fn what_fits_into_no_variable_is_in_a_file() {
         let long = SharedRecord { key: Some(vec![b'k'; 1 << 20].into()), ..record() };
         let told = r#"test -z "$HIGHWATER_KEY" -a "$HIGHWATER_HEADER_TRACE_ID" = 7 && grep -q '"key":"kkkk' "$HIGHWATER_RECORD_FILE""#;
-        assert!(matches!(outcome_of(&long, told), Outcome::Done));
+        assert!(matches!(outcome_of(&long, told), CommandResult::Done));
         let header =
             |at: usize| Header { key: format!("h{at}").into(), value: Some(vec![b'v'; 50_000].into()) };
         let many = SharedRecord { headers: (0..200).map(header).collect(), ..record() };
         let told = r#"test "$HIGHWATER_OFFSET" = 5 && grep -q '"h199"' "$HIGHWATER_RECORD_FILE""#;
-        assert!(matches!(outcome_of(&many, told), Outcome::Done), "each fits, and all together do not");
+        assert!(matches!(outcome_of(&many, told), CommandResult::Done), "each fits, and all together do not");
     }
 
     #[test]
     fn nobody_waits_for_what_a_command_leaves_behind() {
         let begun = std::time::Instant::now();
-        assert!(matches!(outcome("sleep 60 & exit 0"), Outcome::Done));
-        assert!(matches!(outcome("sleep 60 & exit 1"), Outcome::Failed(_)));
+        assert!(matches!(outcome("sleep 60 & exit 0"), CommandResult::Done));
+        assert!(matches!(outcome("sleep 60 & exit 1"), CommandResult::Failed(_)));
         assert!(begun.elapsed() < std::time::Duration::from_secs(50));
     }
 }

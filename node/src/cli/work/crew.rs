@@ -1,6 +1,6 @@
 //! Threads that run commands, each for one record at a time.
 
-use super::command::{Job, Outcome};
+use super::command::{CommandResult, Job};
 use super::error_output::ErrorOutput;
 use super::troubles::Task;
 use highwater_broker::runtime::os::ProcessSignal;
@@ -20,7 +20,7 @@ const LAST_WORDS_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Crew {
     job: Arc<Job>,
     tasks: mpsc::Sender<Task>,
-    done: async_mpsc::UnboundedReceiver<(Task, Outcome)>,
+    done: async_mpsc::UnboundedReceiver<(Task, CommandResult)>,
     /// Tells when the error output of all commands has arrived.
     errors: async_mpsc::Receiver<()>,
     size: usize,
@@ -71,7 +71,7 @@ impl Crew {
     }
 
     /// The next record that was worked on, and what came of it. Waits for ever if nobody is busy.
-    pub(super) async fn done(&mut self) -> (Task, Outcome) {
+    pub(super) async fn done(&mut self) -> (Task, CommandResult) {
         match self.done.recv().await {
             Some(done) => {
                 self.busy -= 1;

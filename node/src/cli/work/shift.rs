@@ -1,7 +1,7 @@
 //! Takes records, has commands run for them, and tells the group what became of each.
 
 use super::attempts::Attempts;
-use super::command::{Hindrance, Outcome};
+use super::command::{CommandResult, Hindrance};
 use super::crew::Crew;
 use super::troubles::{Next, Task, Troubles};
 use super::{WorkArgs, Worked};
@@ -142,11 +142,11 @@ impl<'a> Shift<'a> {
     }
 
     /// Draws the conclusion from what came of a command.
-    fn heed(&mut self, task: Task, outcome: Outcome) -> Result<(), CliError> {
+    fn heed(&mut self, task: Task, outcome: CommandResult) -> Result<(), CliError> {
         let kind = match outcome {
-            Outcome::Done => AcknowledgeType::Accept,
-            Outcome::Later => AcknowledgeType::Release,
-            Outcome::Failed(failure) => {
+            CommandResult::Done => AcknowledgeType::Accept,
+            CommandResult::Later => AcknowledgeType::Release,
+            CommandResult::Failed(failure) => {
                 let kind = if self.args.reject { AcknowledgeType::Reject } else { AcknowledgeType::Release };
                 let outcome = self.attempts.outcome(&task.record, kind);
                 if outcome == AcknowledgeType::Reject {
@@ -157,8 +157,8 @@ impl<'a> Shift<'a> {
                 self.worked.count(outcome);
                 return Ok(());
             }
-            Outcome::Hindered(hindrance) => return self.heed_hindrance(task, hindrance),
-            Outcome::Unread => {
+            CommandResult::Hindered(hindrance) => return self.heed_hindrance(task, hindrance),
+            CommandResult::Unread => {
                 self.hindered.push(task.record);
                 return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
             }
@@ -219,8 +219,8 @@ impl<'a> Shift<'a> {
                 }
                 (task, outcome) = self.crew.done() => {
                     match outcome {
-                        Outcome::Done => self.settle(&task.record, AcknowledgeType::Accept),
-                        Outcome::Later => self.settle(&task.record, AcknowledgeType::Release),
+                        CommandResult::Done => self.settle(&task.record, AcknowledgeType::Accept),
+                        CommandResult::Later => self.settle(&task.record, AcknowledgeType::Release),
                         _ => self.give_back(&task.record),
                     }
                 }

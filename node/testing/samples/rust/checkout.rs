@@ -9,9 +9,9 @@ use std::time::Duration;
 const TOPIC: &str = "shipments";
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> Outcome<Offset> {
+async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> Fallible<Offset> {
     let record =
         NewRecord { key: Some(order.to_owned().into()), value: Some("ship".into()), ..Default::default() };
     let delivery = producer.send(TOPIC, None, record.clone()).await?.delivered();
@@ -27,7 +27,7 @@ async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> O
 }
 
 /// Every paid order is shipped once.
-pub(crate) async fn test(client: impl Fn(&str) -> Cluster<TcpDial>, has_mistake: bool) -> Outcome<()> {
+pub(crate) async fn test(client: impl Fn(&str) -> Cluster<TcpDial>, has_mistake: bool) -> Fallible<()> {
     let paid: Vec<_> = (1..=8).map(|number| format!("order-{number}")).collect();
     let producer = Producer::new(client("checkout"), ProducerOptions::default()).await?;
     let mut last = Offset(0);

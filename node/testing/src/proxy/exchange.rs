@@ -1,6 +1,6 @@
 //! One request and its answer, with the trouble that they meet.
 
-use super::watched::{AnyRequest, Outcome};
+use super::watched::{AnyRequest, ResponseSummary};
 use super::{Connection, Proxy};
 use crate::nodes::Running;
 use crate::timeline::Fact;
@@ -17,7 +17,7 @@ struct Exchange<'a> {
     trouble: Option<Trouble>,
     /// Empty if the request needs none; `None` if the connection breaks.
     answer: Option<Bytes>,
-    outcome: Outcome,
+    outcome: ResponseSummary,
 }
 
 impl Exchange<'_> {
@@ -75,7 +75,7 @@ impl Connection {
             seen,
             trouble: None,
             answer: None,
-            outcome: Outcome::default(),
+            outcome: ResponseSummary::default(),
         };
         self.meet_trouble(&mut it).await;
         if it.is_heard() {

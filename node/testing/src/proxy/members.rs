@@ -1,6 +1,6 @@
 //! Requests with which members come, stay and go.
 
-use super::watched::{Context, Outcome, Watched};
+use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
 use crate::timeline::Fact;
 use highwater_protocol::{ErrorCode, Message, Reader, Uuid, messages as wire};
@@ -19,9 +19,9 @@ macro_rules! membership {
                 Self::Response { error_code, ..Default::default() }
             }
 
-            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
+            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
                 let fact: fn(&Self, &Self::Response, &Context) -> Option<Fact> = $fact;
-                Outcome::of(answer.error_code, fact(self, answer, context))
+                ResponseSummary::of(answer.error_code, fact(self, answer, context))
             }
         }
     };

@@ -1,6 +1,6 @@
 //! Requests about committed offsets and transactions.
 
-use super::watched::{Context, Outcome, Watched};
+use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
 use crate::timeline::Fact;
 use highwater_protocol::{ErrorCode, messages as wire};
@@ -25,8 +25,9 @@ macro_rules! commit {
                 Self::Response { topics: topics.collect(), throttle_time_ms: 0 }
             }
 
-            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
-                let (mut outcome, mut offsets) = (Outcome::default(), std::collections::BTreeMap::new());
+            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
+                let (mut outcome, mut offsets) =
+                    (ResponseSummary::default(), std::collections::BTreeMap::new());
                 for topic in &self.topics {
                     for it in &topic.partitions {
                         let place = context.place(&topic.name, topic.topic_id, it.partition_index);
@@ -87,8 +88,8 @@ impl Watched for wire::OffsetFetchRequest {
         }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
-        Outcome::of(answer.groups.first().map_or(answer.error_code, |group| group.error_code), None)
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
+        ResponseSummary::of(answer.groups.first().map_or(answer.error_code, |group| group.error_code), None)
     }
 }
 
@@ -99,8 +100,8 @@ impl Watched for wire::InitProducerIdRequest {
         wire::InitProducerIdResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
-        Outcome::of(answer.error_code, [Fact::Began { is_stored: !answer.error_code.is_error() }])
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
+        ResponseSummary::of(answer.error_code, [Fact::Began { is_stored: !answer.error_code.is_error() }])
     }
 }
 
@@ -111,8 +112,8 @@ impl Watched for wire::EndTxnRequest {
         wire::EndTxnResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> Outcome {
-        Outcome::of(
+    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
+        ResponseSummary::of(
             answer.error_code,
             [Fact::Ended { commits: self.committed, is_stored: !answer.error_code.is_error() }],
         )

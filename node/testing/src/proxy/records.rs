@@ -1,6 +1,6 @@
 //! Requests that write and read records.
 
-use super::watched::{Context, Outcome, Watched};
+use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
 use crate::timeline::{Excerpt, Fact, Place, RECORDS_MAX, Stored, Write};
 use bytes::Bytes;
@@ -30,8 +30,8 @@ impl Watched for wire::ProduceRequest {
         wire::ProduceResponse { responses: topics.collect(), ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
-        let (mut outcome, mut batches) = (Outcome::default(), BTreeMap::new());
+    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
+        let (mut outcome, mut batches) = (ResponseSummary::default(), BTreeMap::new());
         for topic in &self.topic_data {
             batches.extend(
                 topic
@@ -95,7 +95,7 @@ impl Watched for wire::FetchRequest {
         wire::FetchResponse { responses: topics.collect(), ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
+    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
         if self.session_epoch <= 0 {
             context.positions.clear();
         }
@@ -106,7 +106,7 @@ impl Watched for wire::FetchRequest {
                     .insert(context.place(&topic.topic, topic.topic_id, it.partition), it.fetch_offset);
             }
         }
-        let mut outcome = Outcome::of(answer.error_code, None);
+        let mut outcome = ResponseSummary::of(answer.error_code, None);
         for topic in &answer.responses {
             for it in &topic.partitions {
                 let place = context.place(&topic.topic, topic.topic_id, it.partition_index);
@@ -150,13 +150,13 @@ impl Watched for wire::ShareFetchRequest {
         wire::ShareFetchResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
+    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
         let place = |id: Uuid, partition| context.place("", id, partition);
         let asked =
             self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
         let facts = asked
             .flat_map(|(id, it)| acknowledged(place(id, it.partition_index), &it.acknowledgement_batches));
-        let mut outcome = Outcome::of(answer.error_code, facts);
+        let mut outcome = ResponseSummary::of(answer.error_code, facts);
         for topic in &answer.responses {
             for it in &topic.partitions {
                 let reads = it.acquired_records.iter().map(|got| Fact::Read {
@@ -182,13 +182,13 @@ impl Watched for wire::ShareAcknowledgeRequest {
         wire::ShareAcknowledgeResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome {
+    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
         let asked =
             self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
         let facts = asked.flat_map(|(id, it)| {
             acknowledged(context.place("", id, it.partition_index), &it.acknowledgement_batches)
         });
         let mut errors = answer.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
-        Outcome::of(errors.find(|code| code.is_error()).unwrap_or(answer.error_code), facts)
+        ResponseSummary::of(errors.find(|code| code.is_error()).unwrap_or(answer.error_code), facts)
     }
 }

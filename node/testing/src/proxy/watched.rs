@@ -28,12 +28,12 @@ impl Context {
 
 /// The first error of an answer, and what request and answer say together.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct ResponseSummary {
     pub(super) error: ErrorCode,
     pub(super) facts: Vec<Fact>,
 }
 
-impl Outcome {
+impl ResponseSummary {
     pub(super) fn of(error: ErrorCode, facts: impl IntoIterator<Item = Fact>) -> Self {
         Self { error, facts: facts.into_iter().collect() }
     }
@@ -60,7 +60,7 @@ pub(super) trait Watched: highwater_protocol::Request + Sync {
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response;
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> Outcome;
+    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary;
 }
 
 /// [`Watched`] without its types, so that the exchange is compiled once.
@@ -69,8 +69,8 @@ pub(super) trait AnyRequest: Sync {
     fn sender(&self) -> Option<(&str, &str)>;
     fn awaits_answer(&self) -> bool;
     fn refusal_frame(&self, header: &RequestHeader, code: ErrorCode) -> Option<Bytes>;
-    fn refused(&self, code: ErrorCode, context: &mut Context) -> Outcome;
-    fn answered(&self, header: &RequestHeader, frame: &Bytes, context: &mut Context) -> Outcome;
+    fn refused(&self, code: ErrorCode, context: &mut Context) -> ResponseSummary;
+    fn answered(&self, header: &RequestHeader, frame: &Bytes, context: &mut Context) -> ResponseSummary;
 }
 
 impl<R: Watched> AnyRequest for R {
@@ -90,11 +90,11 @@ impl<R: Watched> AnyRequest for R {
         header.response().frame(&self.refusal(code)).ok()
     }
 
-    fn refused(&self, code: ErrorCode, context: &mut Context) -> Outcome {
+    fn refused(&self, code: ErrorCode, context: &mut Context) -> ResponseSummary {
         self.outcome(&self.refusal(code), context)
     }
 
-    fn answered(&self, header: &RequestHeader, frame: &Bytes, context: &mut Context) -> Outcome {
+    fn answered(&self, header: &RequestHeader, frame: &Bytes, context: &mut Context) -> ResponseSummary {
         let decoded = decode_response::<R>(&frame.slice(LENGTH_BYTES..), header.version);
         self.outcome(&decoded.expect("the broker writes what our client reads").1, context)
     }

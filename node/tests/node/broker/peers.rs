@@ -9,8 +9,8 @@ use highwater_core::metadata::peer::{
 };
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange};
 use highwater_core::transport::{
-    Class, FORMATS, Format, FormatRange, Frame, FrameKind, Hello, HelloAnswer, LocalPeer, PeerIdentity,
-    Refusal,
+    Class, FORMATS, Format, FormatRange, Frame, FrameKind, HandshakeRefusal, Hello, HelloAnswer, LocalPeer,
+    PeerIdentity,
 };
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -66,7 +66,7 @@ fn a_node_of_another_cluster_is_turned_away_and_the_log_says_why() {
     let broker = Serve::ephemeral().start();
     let ours = broker.told("cluster_id").expect("a cluster id").to_owned();
     let (_, answer) = call(&broker, &hello("not-this-one"));
-    assert_eq!(answer, HelloAnswer::Refused(Refusal::ForeignCluster { ours: ours.clone() }));
+    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::ForeignCluster { ours: ours.clone() }));
     let log = broker.stop_cleanly();
     assert!(log.contains("node 2 at 127.0.0.1:"), "{log}");
     let why = format!("is turned away: it belongs to cluster not-this-one, and this node to cluster {ours}");
@@ -79,7 +79,7 @@ fn a_release_without_a_common_format_is_turned_away_and_the_log_says_why() {
     let cluster = broker.told("cluster_id").expect("a cluster id").to_owned();
     let formats = FormatRange { min: 200, max: 201 };
     let (_, answer) = call(&broker, &Hello { formats, ..hello(&cluster) });
-    assert_eq!(answer, HelloAnswer::Refused(Refusal::UnsupportedFormat { ours: FORMATS }));
+    assert_eq!(answer, HelloAnswer::Refused(HandshakeRefusal::UnsupportedFormat { ours: FORMATS }));
     let log = broker.stop_cleanly();
     let why = format!("is turned away: the refusing node speaks frame formats {FORMATS}");
     assert!(log.contains(&why), "{log}");

@@ -38,7 +38,7 @@ struct Outgoing {
 
 /// The batches of one partition, in their order.
 #[derive(Debug, Default)]
-struct Lane {
+struct PartitionQueue {
     next_sequence: Sequence,
     /// How many batches were begun.
     begun: u64,
@@ -47,7 +47,7 @@ struct Lane {
     retry_at: Option<Time>,
 }
 
-impl Lane {
+impl PartitionQueue {
     /// Brokers remember five batches of a producer: none may be begun that is further away from the oldest unanswered.
     fn is_full(&self) -> bool {
         self.outgoing.front().is_some_and(|oldest| self.begun - oldest.number >= IN_FLIGHT_MAX)
@@ -62,7 +62,7 @@ pub(crate) struct Producer {
     topics: Vec<String>,
     pace: Time,
     id: ProducerId,
-    lanes: BTreeMap<TopicPartition, Lane>,
+    lanes: BTreeMap<TopicPartition, PartitionQueue>,
     /// Requests by number.
     waiting: BTreeMap<u64, TopicPartition>,
     is_stopping: bool,
@@ -94,7 +94,7 @@ impl Producer {
 
     /// What it waits for, for people.
     pub(crate) fn waits_for(&self, truth: &Truth) -> String {
-        let lane = |(partition, lane): (&TopicPartition, &Lane)| {
+        let lane = |(partition, lane): (&TopicPartition, &PartitionQueue)| {
             let oldest = lane.outgoing.front()?;
             let name = truth.name_of(*partition);
             let (value, request, leader) = (oldest.value, oldest.request, self.contact.leader(*partition));
@@ -138,7 +138,7 @@ impl Producer {
         let index = self.contact.rng.below(count);
         let partition =
             TopicPartition { topic_id, partition: highwater_core::ids::PartitionIndex(index as i32) };
-        if self.lanes.get(&partition).is_some_and(Lane::is_full) {
+        if self.lanes.get(&partition).is_some_and(PartitionQueue::is_full) {
             return;
         }
         let records = 1 + self.contact.rng.below(3) as i32;

@@ -12,7 +12,7 @@ use highwater_core::ids::{BrokerEpoch, BrokerId, DirectoryId};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{BrokerRequest, RegisterBroker};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange, SessionLimits};
-use highwater_core::registration::desk::{Asker, Duty, Outcome, Seat};
+use highwater_core::registration::desk::{Asker, Duty, RegistrationResult, Seat};
 use highwater_core::registration::{self, BrokerLifecycle, Effect, Input, LifecycleConfig};
 use highwater_core::time::Now;
 use highwater_core::transport::LinkEvent;
@@ -182,7 +182,7 @@ impl Broker {
         env: &mut Env,
         meta: &Meta,
         asker: &Asker,
-        outcome: Result<Outcome, NotController>,
+        outcome: Result<RegistrationResult, NotController>,
     ) {
         let now = env.clock().mono;
         let committed = (&**meta.image(), meta.quorum().is_followed(now));

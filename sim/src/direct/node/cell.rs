@@ -8,7 +8,7 @@ use crate::direct::env::{Env, Hook, Local};
 use crate::direct::message::{Caller, CellDue, Due, Fetched, Response};
 use crate::direct::oracles::check;
 use highwater_core::batch::{StampedBatch, ValidBatch};
-use highwater_core::cell::{self, Ask, Delivered, Deliveries, Delivery, Outcome, Served};
+use highwater_core::cell::{self, Ask, Delivered, Deliveries, Delivery, LogResult, Served};
 use highwater_core::coordinator::{Coordinator, Reading, coordinators_of};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{ReadLimit, Slot, WatchNumber};
@@ -254,9 +254,9 @@ impl Cell {
         match due {
             CellDue::Deadline => self.core.due(now, now.mono),
             CellDue::Flushed { through, truncations } => match disk.flushed(through, truncations) {
-                Outcome::Done(through) => self.core.input(now, Input::Flushed { through }),
-                Outcome::Failed => self.core.input(now, Input::FlushFailed),
-                Outcome::Owed => return,
+                LogResult::Done(through) => self.core.input(now, Input::Flushed { through }),
+                LogResult::Failed => self.core.input(now, Input::FlushFailed),
+                LogResult::Owed => return,
             },
             CellDue::Appended => self.core.appended(now, disk.append_comes_back()),
             CellDue::Loaded(reading) => return self.loaded(env, reading),

@@ -13,7 +13,7 @@ use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::Machine;
 use highwater_core::metadata::{Committed, Controller, MetadataImage, PlanContext, Record};
 use highwater_core::quorum::{Input, Quorum, QuorumConfig, ReplicaKey, SnapshotId, VoteRecord};
-use highwater_core::registration::desk::{Asker, Outcome};
+use highwater_core::registration::desk::{Asker, RegistrationResult};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const SNAPSHOT_INTERVAL: i64 = 60;
 #[derive(Debug)]
 pub(crate) enum Then {
     Client(Caller, ErrorCode),
-    Broker(Asker, Outcome),
+    Broker(Asker, RegistrationResult),
     Nobody,
 }
 

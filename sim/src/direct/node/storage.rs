@@ -7,7 +7,7 @@ use super::store::SimLog;
 use crate::direct::env::{Env, Hook};
 use crate::direct::message::{CellDue, Due};
 use highwater_core::batch::StampedBatch;
-use highwater_core::cell::{Log, Outcome};
+use highwater_core::cell::{Log, LogResult};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{CutReason, Producers};
 use highwater_core::time::Now;
@@ -50,25 +50,25 @@ impl Storage {
 
 impl Disk<'_> {
     /// A slow append has come back.
-    pub(crate) fn append_comes_back(&mut self) -> Outcome<Offset> {
-        self.storage.owed.take().map_or(Outcome::Owed, |batch| self.store(batch))
+    pub(crate) fn append_comes_back(&mut self) -> LogResult<Offset> {
+        self.storage.owed.take().map_or(LogResult::Owed, |batch| self.store(batch))
     }
 
     /// A flush has come back: up to where the log is durable, unless it was cut meanwhile.
-    pub(crate) fn flushed(&mut self, through: Offset, truncations: u32) -> Outcome<Offset> {
+    pub(crate) fn flushed(&mut self, through: Offset, truncations: u32) -> LogResult<Offset> {
         if std::mem::take(&mut self.env.disks[self.env.here.node].flush_fails) {
             self.env.tell(format_args!("a flush of {} fails", self.env.truth.name_of(self.storage.id)));
             self.env.hooks.push(Hook::Died { node: self.env.here.node });
             self.storage.has_failed = true;
         }
         if self.fails("flush") {
-            return Outcome::Failed;
+            return LogResult::Failed;
         }
         if !self.env.disk_operation() || truncations != self.storage.truncations {
-            return Outcome::Owed;
+            return LogResult::Owed;
         }
         self.storage.log.mark_flushed(through);
-        Outcome::Done(self.storage.log.flushed().min(through))
+        LogResult::Done(self.storage.log.flushed().min(through))
     }
 
     /// Whether the log fails at this operation, or has before; the node goes on without it.
@@ -81,17 +81,17 @@ impl Disk<'_> {
         self.storage.has_failed
     }
 
-    fn store(&mut self, batch: StampedBatch) -> Outcome<Offset> {
+    fn store(&mut self, batch: StampedBatch) -> LogResult<Offset> {
         if self.fails("append") {
-            return Outcome::Failed;
+            return LogResult::Failed;
         }
         if !self.env.disk_operation() {
-            return Outcome::Owed;
+            return LogResult::Owed;
         }
         let header = batch.header;
         let chain = self.storage.log.append(batch);
         self.env.truth.placed(self.storage.id, &header, chain);
-        Outcome::Done(self.storage.log.end())
+        LogResult::Done(self.storage.log.end())
     }
 
     /// A cut of the log: false if the process died before it.
@@ -104,11 +104,11 @@ impl Disk<'_> {
 }
 
 impl Log for Disk<'_> {
-    fn append(&mut self, _now: Now, batch: StampedBatch) -> Outcome<Offset> {
+    fn append(&mut self, _now: Now, batch: StampedBatch) -> LogResult<Offset> {
         let Some(delay) = self.env.append_delay() else { return self.store(batch) };
         self.storage.owed = Some(batch);
         self.env.plan(self.env.now + delay, Due::Cell(self.storage.id, CellDue::Appended));
-        Outcome::Owed
+        LogResult::Owed
     }
 
     fn truncate(
@@ -117,34 +117,34 @@ impl Log for Disk<'_> {
         to: Offset,
         rebuilds_producers: bool,
         reason: CutReason,
-    ) -> Outcome<(Offset, Option<Producers>)> {
+    ) -> LogResult<(Offset, Option<Producers>)> {
         let name = self.env.truth.name_of(self.storage.id);
         if !self.cuts(format_args!("cuts {name} to {to}: {reason:?}")) {
-            return Outcome::Owed;
+            return LogResult::Owed;
         }
         let log = &mut self.storage.log;
         log.truncate(to);
         self.env.hooks.push(Hook::Truncated { node: self.env.here.node, partition: self.storage.id });
-        Outcome::Done((log.end(), rebuilds_producers.then(|| log.scanned_producers())))
+        LogResult::Done((log.end(), rebuilds_producers.then(|| log.scanned_producers())))
     }
 
-    fn start_over(&mut self, _now: Now, at: Offset, reason: CutReason) -> Outcome<()> {
+    fn start_over(&mut self, _now: Now, at: Offset, reason: CutReason) -> LogResult<()> {
         let name = self.env.truth.name_of(self.storage.id);
         if !self.cuts(format_args!("starts {name} over at {at}: {reason:?}")) {
-            return Outcome::Owed;
+            return LogResult::Owed;
         }
         let chain = self.env.truth.partition(self.storage.id).and_then(|known| known.chain_at(at));
         self.storage.log.reset(at, chain);
-        Outcome::Done(())
+        LogResult::Done(())
     }
 
     /// What a disk of this driver notes, it notes at once.
-    fn advance_start(&mut self, _now: Now, to: Offset, _is_leader: bool) -> Outcome<bool> {
+    fn advance_start(&mut self, _now: Now, to: Offset, _is_leader: bool) -> LogResult<bool> {
         if !self.env.disk_operation() {
-            return Outcome::Owed;
+            return LogResult::Owed;
         }
         self.storage.log.advance_start(to);
-        Outcome::Done(true)
+        LogResult::Done(true)
     }
 
     fn flush(&mut self) {

@@ -4,14 +4,14 @@ use super::cell::{Cell, Cells, Waiter, coordinate};
 use super::store::whole;
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Response};
-use crate::transactions::{Ask, COPIERS, Lane, PAYMENTS, Read, TIMEOUT_MS, Told, What};
+use crate::transactions::{Ask, COPIERS, NamedPartition, PAYMENTS, Read, TIMEOUT_MS, Told, What};
 use highwater_core::cell::InTransaction;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::coordinator::group::questions::{StableOffsetFetch, TxnOffsetCommit};
 use highwater_core::coordinator::registry::{OFFSETS, TRANSACTIONS};
 use highwater_core::coordinator::transaction::questions::{
-    Add, Addition, AdditionKind, Applicant, End, Init, Outcome,
+    Add, Addition, AdditionKind, Applicant, End, Init, TransactionResult,
 };
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, PartitionIndex, ProducerId, TopicPartition};
@@ -23,7 +23,7 @@ use highwater_protocol::messages::{
     OffsetFetchRequestTopics, OffsetFetchResponseGroup,
 };
 
-fn find(image: &MetadataImage, (topic, index): Lane) -> Option<TopicPartition> {
+fn find(image: &MetadataImage, (topic, index): NamedPartition) -> Option<TopicPartition> {
     Some(TopicPartition { topic_id: image.topic(topic)?.id, partition: PartitionIndex(index) })
 }
 
@@ -84,7 +84,7 @@ fn serve_at(
             ask(env, cell, caller, add(partitions), |answer| answer.map(|_| Told::Done));
         }
         What::End(marker) => {
-            let end = End(id.to_owned(), Outcome { producer, marker, ends_epoch: !is_old }, unused);
+            let end = End(id.to_owned(), TransactionResult { producer, marker, ends_epoch: !is_old }, unused);
             ask(env, cell, caller, end, |answer| answer.map(Told::Producer));
         }
         What::Write(.., batch) => {

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::records::Unit;
-use super::{Source, Units};
+use super::records::PartitionOrTask;
+use super::{Partitions, Source};
 
 /// Bounds the time for groups whose subscriptions overlap in long chains. Equal subscriptions need one round.
 const ROUNDS_MAX: usize = 32;
@@ -14,26 +14,26 @@ const ROUNDS_MAX: usize = 32;
 pub(super) struct Seats<'a, 'p> {
     /// Each member's rack or process.
     pub(super) places: Vec<Option<&'p str>>,
-    pub(super) holders: BTreeMap<Unit, usize>,
+    pub(super) holders: BTreeMap<PartitionOrTask, usize>,
     /// The places that have a unit's data.
-    pub(super) places_of: &'a dyn Fn(Unit) -> Vec<&'p str>,
+    pub(super) places_of: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
 }
 
 /// Units that the same members can take.
 pub(super) struct Pool {
     pub(super) members: Vec<usize>,
-    pub(super) units: Vec<Unit>,
+    pub(super) units: Vec<PartitionOrTask>,
 }
 
 impl Pool {
     /// Pools with few members come first: their units have the least choice.
     pub(super) fn of_topics(topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Self> {
-        let mut pools = BTreeMap::<_, Vec<Unit>>::new();
+        let mut pools = BTreeMap::<_, Vec<PartitionOrTask>>::new();
         for (source, partitions, members) in topics {
             pools
                 .entry((members.len(), members))
                 .or_default()
-                .extend((0..partitions).map(|index| Unit::active(source, index)));
+                .extend((0..partitions).map(|index| PartitionOrTask::active(source, index)));
         }
         pools.into_iter().map(|((_, members), units)| Self { members, units }).collect()
     }
@@ -42,14 +42,14 @@ impl Pool {
 /// What one member has of one pool, and how many it shall have.
 #[derive(Default)]
 struct Share {
-    units: Vec<Unit>,
+    units: Vec<PartitionOrTask>,
     quota: usize,
 }
 
 /// A pool that is being assigned.
 struct Table {
     shares: BTreeMap<usize, Share>,
-    free: Vec<Unit>,
+    free: Vec<PartitionOrTask>,
 }
 
 impl Table {
@@ -104,7 +104,7 @@ impl Table {
     /// Members above their quota give up far units, and then those with high numbers: so they keep some of each topic.
     fn shed(&mut self, seats: &Seats<'_, '_>) {
         for (member, share) in self.shares.iter_mut().filter(|(_, share)| share.units.len() > share.quota) {
-            let is_far = |unit: Unit| {
+            let is_far = |unit: PartitionOrTask| {
                 seats.places[*member].is_some_and(|place| !(seats.places_of)(unit).contains(&place))
             };
             share.units.sort_by_cached_key(|unit| (is_far(*unit), unit.partition));
@@ -133,7 +133,7 @@ impl Table {
         }
     }
 
-    fn offer(&mut self, unit: Unit, queue: &mut VecDeque<usize>) -> bool {
+    fn offer(&mut self, unit: PartitionOrTask, queue: &mut VecDeque<usize>) -> bool {
         while let Some(member) = queue.pop_front() {
             let share = self.share(member);
             if share.units.len() < share.quota {
@@ -147,15 +147,15 @@ impl Table {
 }
 
 /// Evens out the units of all pools together.
-pub(super) fn uniform(seats: &Seats<'_, '_>, pools: &[Pool]) -> Vec<Units> {
-    let mut targets = vec![Units::new(); seats.places.len()];
+pub(super) fn uniform(seats: &Seats<'_, '_>, pools: &[Pool]) -> Vec<Partitions> {
+    let mut targets = vec![Partitions::new(); seats.places.len()];
     add(seats, pools, &mut targets);
     targets
 }
 
 /// As [`uniform`], for members that have other units already.
-pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Units]) {
-    let mut loads: Vec<usize> = targets.iter().map(Units::len).collect();
+pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Partitions]) {
+    let mut loads: Vec<usize> = targets.iter().map(Partitions::len).collect();
     let mut tables: Vec<Table> = pools.iter().map(|pool| Table::new(seats, pool, &mut loads)).collect();
     for round in 0..ROUNDS_MAX {
         let mut is_even = round > 0;
@@ -174,25 +174,26 @@ pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Units]) 
 }
 
 /// Evens out each topic. Topics with the same readers and as many partitions are spread alike, so that their keys can be joined.
-pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Units> {
+pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Partitions> {
     let mut alike = BTreeMap::<_, Vec<Source>>::new();
     for (source, partitions, members) in topics {
         alike.entry((partitions, members)).or_default().push(source);
     }
-    let mut targets = vec![Units::new(); seats.places.len()];
+    let mut targets = vec![Partitions::new(); seats.places.len()];
     for ((partitions, members), sources) in alike {
         // The others follow the topic that has most owners.
         let owners = |source: &Source| {
-            seats.holders.range(Unit::active(*source, 0)..Unit::active(*source, partitions)).count()
+            seats
+                .holders
+                .range(PartitionOrTask::active(*source, 0)..PartitionOrTask::active(*source, partitions))
+                .count()
         };
         let model = sources.iter().copied().max_by_key(owners).expect("an entry has a topic");
         let spread = uniform(seats, &Pool::of_topics(vec![(model, partitions, members)]));
         for (target, units) in targets.iter_mut().zip(spread) {
-            target.extend(
-                units
-                    .iter()
-                    .flat_map(|unit| sources.iter().map(|source| Unit::active(*source, unit.partition))),
-            );
+            target.extend(units.iter().flat_map(|unit| {
+                sources.iter().map(|source| PartitionOrTask::active(*source, unit.partition))
+            }));
         }
     }
     targets
@@ -205,11 +206,11 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
-    fn seats(members: usize, holders: BTreeMap<Unit, usize>) -> Seats<'static, 'static> {
+    fn seats(members: usize, holders: BTreeMap<PartitionOrTask, usize>) -> Seats<'static, 'static> {
         Seats { places: vec![None; members], holders, places_of: &|_| Vec::new() }
     }
 
-    fn holders(targets: &[Units]) -> BTreeMap<Unit, usize> {
+    fn holders(targets: &[Partitions]) -> BTreeMap<PartitionOrTask, usize> {
         targets
             .iter()
             .enumerate()
@@ -222,7 +223,7 @@ mod tests {
 
         #[test]
         fn equal_readers_get_even_shares_by_the_fewest_moves(members in 1..7_usize, owners in vec(0..8_usize, 1..40)) {
-            let units: Vec<_> = (0..owners.len() as i32).map(|n| Unit::active(n as Source % 3, n / 3)).collect();
+            let units: Vec<_> = (0..owners.len() as i32).map(|n| PartitionOrTask::active(n as Source % 3, n / 3)).collect();
             let before = seats(members, units.iter().copied().zip(owners.clone()).collect());
             let targets = uniform(&before, &[Pool { members: (0..members).collect(), units }]);
             let (least, larger) = (owners.len() / members, owners.len() % members);
@@ -245,9 +246,9 @@ mod tests {
                 };
                 let targets = assign(BTreeMap::new());
                 let owners = holders(&targets);
-                prop_assert_eq!(owners.len(), targets.iter().map(Units::len).sum::<usize>());
+                prop_assert_eq!(owners.len(), targets.iter().map(Partitions::len).sum::<usize>());
                 for (id, partitions, readers) in &topics {
-                    prop_assert!((0..*partitions).all(|n| readers.contains(&owners[&Unit::active(*id, n)])));
+                    prop_assert!((0..*partitions).all(|n| readers.contains(&owners[&PartitionOrTask::active(*id, n)])));
                 }
                 prop_assert_eq!(assign(owners), targets);
             }
@@ -256,19 +257,21 @@ mod tests {
 
     #[test]
     fn a_new_topic_follows_its_twin() {
-        let before =
-            seats(2, [1, 0, 1].into_iter().zip(0..).map(|(owner, n)| (Unit::active(5, n), owner)).collect());
+        let before = seats(
+            2,
+            [1, 0, 1].into_iter().zip(0..).map(|(owner, n)| (PartitionOrTask::active(5, n), owner)).collect(),
+        );
         let targets = range(&before, [4, 5, 6].map(|id| (id, 3, vec![0, 1])).into());
-        assert_eq!(targets[0], [4, 5, 6].map(|id| Unit::active(id, 1)).into());
+        assert_eq!(targets[0], [4, 5, 6].map(|id| PartitionOrTask::active(id, 1)).into());
     }
 
     #[test]
     fn partitions_go_to_the_rack_of_a_replica() {
-        let racks = |unit: Unit| vec![if unit.partition < 3 { "b" } else { "a" }];
-        for holders in [BTreeMap::new(), (0..6).map(|n| (Unit::active(1, n), 0)).collect()] {
+        let racks = |unit: PartitionOrTask| vec![if unit.partition < 3 { "b" } else { "a" }];
+        for holders in [BTreeMap::new(), (0..6).map(|n| (PartitionOrTask::active(1, n), 0)).collect()] {
             let seats = Seats { places: vec![Some("a"), Some("b")], holders, places_of: &racks };
             let targets = uniform(&seats, &Pool::of_topics(vec![(1, 6, vec![0, 1])]));
-            assert_eq!(targets[1], (0..3).map(|n| Unit::active(1, n)).collect());
+            assert_eq!(targets[1], (0..3).map(|n| PartitionOrTask::active(1, n)).collect());
         }
     }
 }

@@ -10,10 +10,10 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Message, Reader};
 
 use super::super::classic::{CONSUMER, MEMBER_ID_REQUIRED_VERSION, leaving_cause, new_member_id};
-use super::super::{JoinContext, Turn};
+use super::super::{GroupPlanner, JoinContext};
 use super::membership::JOINS;
-use super::records::{Kind, Profile, Unit};
-use super::{AssignedGroup, Member, Units};
+use super::records::{Kind, PartitionOrTask, Profile};
+use super::{AssignedGroup, Member, Partitions};
 use crate::guard;
 use crate::metadata::MetadataImage;
 
@@ -27,10 +27,12 @@ pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
         .find_map(|version| M::decode(&mut Reader::new(&bytes.slice(2..)), version).ok())
 }
 
-pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPartition]) -> Units {
+pub(super) fn units_of(image: &MetadataImage, topics: &[ConsumerProtocolTopicPartition]) -> Partitions {
     let known = topics.iter().filter_map(|named| Some((image.topic(&named.topic)?.id, &named.partitions)));
     known
-        .flat_map(|(id, partitions)| partitions.iter().map(move |index| Unit::of_topic(id.0, *index)))
+        .flat_map(|(id, partitions)| {
+            partitions.iter().map(move |index| PartitionOrTask::of_topic(id.0, *index))
+        })
         .collect()
 }
 
@@ -56,7 +58,7 @@ impl AssignedGroup {
     pub(super) fn classic_assignment<'a>(
         &self,
         image: &MetadataImage,
-        units: impl IntoIterator<Item = &'a Unit>,
+        units: impl IntoIterator<Item = &'a PartitionOrTask>,
     ) -> Bytes {
         let topics = self
             .named(image, units)
@@ -79,13 +81,13 @@ impl AssignedGroup {
         if !member.is_classic() {
             return Err(ErrorCode::UnknownMemberId);
         }
-        guard!(GroupGeneration, generation == member.holdings.epoch)
+        guard!(GroupGeneration, generation == member.current.epoch)
             .then_some(member)
             .ok_or(ErrorCode::IllegalGeneration)
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     pub(in super::super) fn join_assigned(
         &mut self,
         group: &mut AssignedGroup,
@@ -137,7 +139,7 @@ impl Turn<'_> {
             Some(&units_of(&environment.image, &subscription.owned_partitions)),
         );
         Ok(JoinGroupResponse {
-            generation_id: group.members[&member_id].holdings.epoch,
+            generation_id: group.members[&member_id].current.epoch,
             protocol_type: Some(CONSUMER.to_owned()),
             protocol_name: Some(protocol.clone()),
             member_id,
@@ -161,7 +163,7 @@ impl Turn<'_> {
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
-            assignment: group.classic_assignment(&group.last_image(), member.holdings.assigned.keys()),
+            assignment: group.classic_assignment(&group.last_image(), member.current.assigned.keys()),
             ..Default::default()
         })
     }
@@ -176,7 +178,7 @@ impl Turn<'_> {
         self.keep_alive(group, member_id);
         self.refresh_target(group);
         let is_blind = group.environment.is_none() && group.members.values().all(Member::is_classic);
-        let must_join = is_blind || group.next_holdings(member_id, Some(&Units::new())).is_some();
+        let must_join = is_blind || group.next_holdings(member_id, Some(&Partitions::new())).is_some();
         self.await_member(group, member_id, must_join);
         if must_join { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
     }

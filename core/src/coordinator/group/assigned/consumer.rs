@@ -7,10 +7,10 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
-use super::super::{GroupReply, Groups, Turn};
+use super::super::{GroupPlanner, GroupReply, Groups};
 use super::membership::{Beat, JOINS};
-use super::records::{Kind, Profile, Role, Unit};
-use super::{AssignedGroup, HeartbeatContext, Refusal, Units, by_source, invalid};
+use super::records::{Kind, PartitionOrTask, Profile, Role};
+use super::{ApiError, AssignedGroup, HeartbeatContext, Partitions, by_source, invalid};
 use crate::ids::{Offset, Token};
 use crate::metadata::MetadataImage;
 use crate::pattern::{Pattern, PatternError, PatternLimits};
@@ -57,7 +57,7 @@ impl Matches {
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a ConsumerGroupHeartbeat.
     pub(in super::super) fn consumer_heartbeat(
         &mut self,
@@ -95,7 +95,7 @@ impl Turn<'_> {
         groups: &mut Groups,
         beat: &Beat<'_>,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let group = self.group_for(groups, Kind::Consumer, beat)?;
         let member_id = Some(beat.member_id.to_owned());
         if beat.epoch < JOINS {
@@ -106,11 +106,11 @@ impl Turn<'_> {
                 ..Default::default()
             });
         }
-        let owned: Option<Units> = request.topic_partitions.as_ref().map(|topics| {
+        let owned: Option<Partitions> = request.topic_partitions.as_ref().map(|topics| {
             topics
                 .iter()
                 .flat_map(|topic| {
-                    topic.partitions.iter().map(|index| Unit::of_topic(topic.topic_id.0, *index))
+                    topic.partitions.iter().map(|index| PartitionOrTask::of_topic(topic.topic_id.0, *index))
                 })
                 .collect()
         });
@@ -121,13 +121,13 @@ impl Turn<'_> {
         let is_news = self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref());
         // A client says everything again when it has missed an answer.
         let is_full = owned.is_some() && beat.rebalance_timeout_ms >= 0;
-        let holdings = &group.members[beat.member_id].holdings;
+        let current = &group.members[beat.member_id].current;
         let topic =
             |(id, partitions): (u128, _)| TopicPartitions { topic_id: Uuid(id.to_be_bytes()), partitions };
-        let topics = || by_source(holdings.assigned.keys(), Role::Active).into_iter().map(topic).collect();
+        let topics = || by_source(current.assigned.keys(), Role::Active).into_iter().map(topic).collect();
         Ok(ConsumerGroupHeartbeatResponse {
             member_id,
-            member_epoch: holdings.epoch,
+            member_epoch: current.epoch,
             heartbeat_interval_ms: group.heartbeat_interval_ms(beat),
             assignment: (is_news || is_full).then(|| Assignment { topic_partitions: topics() }),
             ..Default::default()
@@ -179,7 +179,7 @@ fn subscribed(known: Profile, request: &ConsumerGroupHeartbeatRequest) -> Profil
     }
 }
 
-fn check(beat: &Beat<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+fn check(beat: &Beat<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ApiError> {
     beat.check()?;
     if beat.epoch == JOINS && request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
         return invalid("A member that joins needs an empty list of partitions.");

@@ -13,7 +13,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::describe::GROUP_OPERATIONS;
 use super::membership::BACK_SOON;
-use super::records::{Kind, Role, Unit};
+use super::records::{Kind, PartitionOrTask, Role};
 use super::{AssignedGroup, Member, by_source};
 use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
@@ -21,7 +21,7 @@ use crate::time::Instant;
 
 impl Member {
     pub(super) const fn shown_epoch(&self) -> i32 {
-        if self.holdings.is_away { BACK_SOON } else { self.holdings.epoch }
+        if self.current.is_away { BACK_SOON } else { self.current.epoch }
     }
 }
 
@@ -50,7 +50,7 @@ impl AssignedGroup {
     pub(super) fn named<'a>(
         &self,
         image: &MetadataImage,
-        units: impl IntoIterator<Item = &'a Unit>,
+        units: impl IntoIterator<Item = &'a PartitionOrTask>,
     ) -> Vec<TopicPartitions> {
         let mut named = Vec::new();
         for (source, partitions) in by_source(units, Role::Active) {
@@ -99,7 +99,7 @@ impl AssignedGroup {
             client_host: member.profile.client_host.clone(),
             subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
             subscribed_topic_regex: member.profile.pattern.clone(),
-            assignment: Assignment { topic_partitions: self.named(image, member.holdings.assigned.keys()) },
+            assignment: Assignment { topic_partitions: self.named(image, member.current.assigned.keys()) },
             target_assignment: Assignment { topic_partitions: self.named(image, &member.target) },
             member_type: i8::from(!member.is_classic()),
         };
@@ -123,12 +123,12 @@ impl AssignedGroup {
             client_id: member.profile.client_id.clone(),
             client_host: member.profile.client_host.clone(),
             member_assignment: self
-                .classic_assignment(image, &member.holdings.units().collect::<super::Units>()),
+                .classic_assignment(image, &member.current.units().collect::<super::Partitions>()),
             target_assignment: self.classic_assignment(image, &member.target),
             awaited_ms: member
                 .awaited_since
                 .map_or(-1, |since| i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX)),
-            is_away: member.holdings.is_away,
+            is_away: member.current.is_away,
             ..Default::default()
         };
         DescribedGroup {

@@ -1,18 +1,18 @@
 //! From the log to groups, and the checks that the two agree.
 
 use super::super::audit::{same, session};
-use super::super::{GroupTimer, Groups, Turn, records};
-use super::records::{Part, Role};
+use super::super::{GroupPlanner, GroupTimer, Groups, records};
+use super::records::{RecordKey, Role};
 use super::streams::Application;
 use super::{AssignedDurable, AssignedGroup, Member};
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Takes up the groups of the log. A change of protocol may have been cut between two batches: the header decides, and what is
     /// left of the other side is deleted.
     pub(in super::super) fn resume_assigned(&mut self, groups: &mut Groups) {
         for (id, logged) in &self.durable.assigned {
             let Some(header) = logged.header else {
-                self.erase(id, logged.profiles.keys().chain(logged.holdings.keys()));
+                self.erase(id, logged.profiles.keys().chain(logged.current.keys()));
                 continue;
             };
             if self.durable.groups.contains_key(id) {
@@ -21,12 +21,12 @@ impl Turn<'_> {
             let application = Application::from_record(logged.topology.as_deref());
             let mut group = AssignedGroup { id: id.clone(), header, application, ..Default::default() };
             for (member_id, profile) in &logged.profiles {
-                let holdings = logged.holdings.get(member_id).cloned().unwrap_or_default();
+                let current = logged.current.get(member_id).cloned().unwrap_or_default();
                 let (target, is_awaited) =
-                    (holdings.assigned.keys().copied().collect(), !holdings.revoking.is_empty());
+                    (current.assigned.keys().copied().collect(), !current.revoking.is_empty());
                 group.insert(
                     member_id,
-                    Member { profile: profile.clone(), holdings, target, ..Default::default() },
+                    Member { profile: profile.clone(), current, target, ..Default::default() },
                 );
                 self.keep_alive(&group, member_id);
                 self.await_member(&mut group, member_id, is_awaited);
@@ -41,8 +41,8 @@ impl Turn<'_> {
         group_id: &str,
         member_ids: impl IntoIterator<Item = &'m String>,
     ) {
-        self.plan.append(Part::Header.tombstone(group_id));
-        self.plan.append(Part::Topology.tombstone(group_id));
+        self.plan.append(RecordKey::Header.tombstone(group_id));
+        self.plan.append(RecordKey::Topology.tombstone(group_id));
         member_ids.into_iter().for_each(|member_id| self.erase_member(group_id, member_id));
     }
 }
@@ -68,11 +68,11 @@ impl AssignedGroup {
         same("topology", &application.topology, &reloaded.application.topology)?;
         same("the number of members", &members.len(), &reloaded.members.len())?;
         members.iter().try_for_each(
-            |(id, Member { profile, holdings, target: _, awaited_since: _, progress: _ })| {
+            |(id, Member { profile, current, target: _, awaited_since: _, progress: _ })| {
                 same(
                     id,
-                    &Some((profile, holdings)),
-                    &reloaded.members.get(id).map(|it| (&it.profile, &it.holdings)),
+                    &Some((profile, current)),
+                    &reloaded.members.get(id).map(|it| (&it.profile, &it.current)),
                 )
             },
         )
@@ -80,7 +80,7 @@ impl AssignedGroup {
 
     /// Without one of these, a dead or stuck member would keep its partitions for ever.
     pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
-        let revoking = self.members.iter().filter(|(_, member)| !member.holdings.revoking.is_empty());
+        let revoking = self.members.iter().filter(|(_, member)| !member.current.revoking.is_empty());
         let releases =
             revoking.map(|(id, _)| GroupTimer::Release { group_id: self.id.clone(), member_id: id.clone() });
         self.members.keys().map(|id| session(&self.id, id)).chain(releases)
@@ -90,9 +90,9 @@ impl AssignedGroup {
         let logged = logged.expect("a group that the broker assigns is logged");
         assert_eq!(logged.header, Some(self.header));
         assert!(self.members.keys().eq(logged.profiles.keys()), "members are logged");
-        for (id, Member { holdings, .. }) in &self.members {
-            assert!(logged.holdings.get(id).is_none_or(|logged| logged == holdings), "holdings are logged");
-            assert!(holdings.epoch <= self.header.epoch, "no member is ahead of its group");
+        for (id, Member { current, .. }) in &self.members {
+            assert!(logged.current.get(id).is_none_or(|logged| logged == current), "holdings are logged");
+            assert!(current.epoch <= self.header.epoch, "no member is ahead of its group");
         }
         let active = self.holders.iter().map(|(unit, _)| unit).filter(|unit| unit.role == Role::Active);
         assert!(active.is_sorted_by(|a, b| a < b), "a partition has one owner (O22)");

@@ -6,9 +6,9 @@ use super::super::audit::session;
 use super::super::classic::millis;
 use super::super::history::in_words;
 use super::super::records::STRING_BYTES_MAX;
-use super::super::{GroupTimer, Turn};
-use super::records::{Holdings, Part, Profile, Role};
-use super::{AssignedGroup, HeartbeatContext, Member, Refusal, Units, invalid};
+use super::super::{GroupPlanner, GroupTimer};
+use super::records::{CurrentAssignment, Profile, RecordKey, Role};
+use super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions, invalid};
 use crate::coordinator::{Record, batch_bytes};
 use crate::guard;
 
@@ -31,7 +31,7 @@ pub(super) struct Beat<'a> {
 }
 
 impl Beat<'_> {
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), ApiError> {
         let ids = [
             ("group", Some(self.group_id)),
             ("member", Some(self.member_id)),
@@ -70,13 +70,13 @@ impl Beat<'_> {
     }
 }
 
-pub(super) fn unknown(group_id: &str, member_id: &str) -> Refusal {
+pub(super) fn unknown(group_id: &str, member_id: &str) -> ApiError {
     (ErrorCode::UnknownMemberId, format!("Group {group_id} has no member {member_id}."))
 }
 
 impl AssignedGroup {
     /// The member for which a request speaks: by its id, and if it names an instance id, as its present holder.
-    pub(super) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, Refusal> {
+    pub(super) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, ApiError> {
         if let Some(instance_id) = instance_id {
             let holder = self.instances.get(instance_id).ok_or_else(|| unknown(&self.id, member_id))?;
             if !guard!(GroupInstanceId, holder == member_id) {
@@ -90,14 +90,14 @@ impl AssignedGroup {
     }
 
     /// A member names its epoch. After lost answers it names an older one, and must not claim what it has lost since.
-    fn check_epoch(&self, beat: &Beat<'_>, owned: Option<&Units>) -> Result<(), Refusal> {
-        let holdings = &self.identify(beat.member_id, beat.instance_id)?.holdings;
-        let is_modest = |owned: &Units| {
-            owned.iter().all(|unit| unit.role != Role::Active || holdings.since(*unit).is_some())
+    fn check_epoch(&self, beat: &Beat<'_>, owned: Option<&Partitions>) -> Result<(), ApiError> {
+        let current = &self.identify(beat.member_id, beat.instance_id)?.current;
+        let is_modest = |owned: &Partitions| {
+            owned.iter().all(|unit| unit.role != Role::Active || current.since(*unit).is_some())
         };
         let has_missed =
-            (holdings.previous_epoch..holdings.epoch).contains(&beat.epoch) && owned.is_some_and(is_modest);
-        if guard!(MemberEpoch, !holdings.is_away && (beat.epoch == holdings.epoch || has_missed)) {
+            (current.previous_epoch..current.epoch).contains(&beat.epoch) && owned.is_some_and(is_modest);
+        if guard!(MemberEpoch, !current.is_away && (beat.epoch == current.epoch || has_missed)) {
             return Ok(());
         }
         let why = format!(
@@ -116,15 +116,15 @@ impl AssignedGroup {
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Lets a member in, or checks one that is in, and takes its profile.
     pub(super) fn receive(
         &mut self,
         group: &mut AssignedGroup,
         beat: &Beat<'_>,
         profile: Profile,
-        owned: Option<&Units>,
-    ) -> Result<(), Refusal> {
+        owned: Option<&Partitions>,
+    ) -> Result<(), ApiError> {
         if beat.epoch != JOINS {
             group.check_epoch(beat, owned)?;
         }
@@ -138,9 +138,10 @@ impl Turn<'_> {
         group: &mut AssignedGroup,
         member_id: &str,
         profile: Profile,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if group.members.get(member_id).is_none_or(|member| member.profile != profile) {
-            let record = self.fitting(Part::Profile(member_id.to_owned()).record(&group.id, &profile))?;
+            let record =
+                self.fitting(RecordKey::Profile(member_id.to_owned()).record(&group.id, &profile))?;
             let known = self.vacate(group, member_id, &profile)?;
             let cause = known.as_ref().map_or(Some("joined"), |known| difference(&known.profile, &profile));
             if known.is_some() && cause.is_some() {
@@ -148,7 +149,7 @@ impl Turn<'_> {
             }
             let member = Member { profile, ..known.unwrap_or_default() };
             self.plan.append(record);
-            self.plan.append(Part::Holdings(member_id.to_owned()).record(&group.id, &member.holdings));
+            self.plan.append(RecordKey::Assignment(member_id.to_owned()).record(&group.id, &member.current));
             group.insert(member_id, member);
             group.application.touch();
             if let Some(cause) = cause {
@@ -159,7 +160,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    pub(super) fn fitting(&self, record: Record) -> Result<Record, Refusal> {
+    pub(super) fn fitting(&self, record: Record) -> Result<Record, ApiError> {
         if batch_bytes([&record]) > self.config.append_bytes_max {
             return invalid(
                 "The subscription or topology is larger than max.message.bytes of __consumer_offsets.",
@@ -174,7 +175,7 @@ impl Turn<'_> {
         group: &mut AssignedGroup,
         member_id: &str,
         profile: &Profile,
-    ) -> Result<Option<Member>, Refusal> {
+    ) -> Result<Option<Member>, ApiError> {
         if let Some(known) = group.members.get(member_id) {
             if known.profile.instance_id != profile.instance_id {
                 return invalid("A member cannot change its instance id.");
@@ -191,7 +192,7 @@ impl Turn<'_> {
         };
         // The classic protocol has no word for "back soon": there the newer process wins.
         let old = &group.members[&holder];
-        if !(old.holdings.is_away || old.is_classic() || profile.protocols.is_some()) {
+        if !(old.current.is_away || old.is_classic() || profile.protocols.is_some()) {
             let why = format!("Member {holder} at {} still has this instance id.", old.profile.client_host);
             return Err((ErrorCode::UnreleasedInstanceId, why));
         }
@@ -200,11 +201,11 @@ impl Turn<'_> {
     }
 
     /// A member leaves, for good or for a moment.
-    pub(super) fn depart(&mut self, group: &mut AssignedGroup, beat: &Beat<'_>) -> Result<(), Refusal> {
+    pub(super) fn depart(&mut self, group: &mut AssignedGroup, beat: &Beat<'_>) -> Result<(), ApiError> {
         let member = group.identify(beat.member_id, beat.instance_id)?;
         if beat.epoch == BACK_SOON {
-            let holdings = Holdings { is_away: true, ..member.holdings.clone() };
-            self.hold(group, beat.member_id, holdings);
+            let current = CurrentAssignment { is_away: true, ..member.current.clone() };
+            self.hold(group, beat.member_id, current);
             self.release_for_absent(group, beat.member_id);
             self.keep_alive(group, beat.member_id);
         } else {
@@ -217,15 +218,15 @@ impl Turn<'_> {
         let (GroupTimer::Session { member_id, .. } | GroupTimer::Release { member_id, .. }) = timer else {
             return;
         };
-        let Some(Member { profile, holdings, .. }) = group.members.get(member_id) else { return };
+        let Some(Member { profile, current, .. }) = group.members.get(member_id) else { return };
         let (what, ms) = match timer {
-            GroupTimer::Release { .. } if holdings.revoking.is_empty() => {
+            GroupTimer::Release { .. } if current.revoking.is_empty() => {
                 ("did not join again for", profile.rebalance_timeout_ms)
             }
             GroupTimer::Release { .. } => {
                 ("did not let go of its partitions for", profile.rebalance_timeout_ms)
             }
-            _ if holdings.is_away => ("stopped, and did not come back for", profile.session_timeout_ms),
+            _ if current.is_away => ("stopped, and did not come back for", profile.session_timeout_ms),
             _ => ("sent no heartbeat for", profile.session_timeout_ms),
         };
         self.dismiss(group, member_id, &format!("{what} {}", in_words(ms)));
@@ -246,8 +247,8 @@ impl Turn<'_> {
     }
 
     pub(super) fn erase_member(&mut self, group_id: &str, member_id: &str) {
-        self.plan.append(Part::Holdings(member_id.to_owned()).tombstone(group_id));
-        self.plan.append(Part::Profile(member_id.to_owned()).tombstone(group_id));
+        self.plan.append(RecordKey::Assignment(member_id.to_owned()).tombstone(group_id));
+        self.plan.append(RecordKey::Profile(member_id.to_owned()).tombstone(group_id));
         self.plan.cancel(session(group_id, member_id));
         self.plan
             .cancel(GroupTimer::Release { group_id: group_id.to_owned(), member_id: member_id.to_owned() });

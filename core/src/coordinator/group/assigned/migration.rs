@@ -7,24 +7,24 @@ use highwater_protocol::messages::{
 };
 
 use super::super::classic::{self, CONSUMER, ClassicGroup, ClassicGroupState};
-use super::super::{Group, Groups, Turn, records};
+use super::super::{Group, GroupPlanner, Groups, records};
 use super::classic_members::{classic_profile, embedded, units_of};
 use super::membership::{Beat, JOINS, unknown};
-use super::records::{Header, Holdings, Kind, Part, Profile};
-use super::{AssignedGroup, Environment, Member, Refusal};
+use super::records::{CurrentAssignment, Header, Kind, Profile, RecordKey};
+use super::{ApiError, AssignedGroup, Environment, Member};
 use crate::coordinator::batch_bytes;
 
 /// Assignors whose members need nothing but partitions from their leader.
 const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// The group of a heartbeat. For a member that joins it is created, or made of another type.
     pub(super) fn group_for<'g>(
         &mut self,
         groups: &'g mut Groups,
         kind: Kind,
         beat: &Beat<'_>,
-    ) -> Result<&'g mut AssignedGroup, Refusal> {
+    ) -> Result<&'g mut AssignedGroup, ApiError> {
         let id = beat.group_id;
         if groups.get::<AssignedGroup>(id).is_none_or(|group| group.header.kind != kind) {
             if beat.epoch != JOINS {
@@ -42,7 +42,7 @@ impl Turn<'_> {
                 Some(Group::Share(_)) => return taken("share"),
                 Some(Group::Assigned(old)) if !old.is_empty() => return taken(old.type_name()),
                 Some(Group::Assigned(old)) => {
-                    self.plan.append(Part::Topology.tombstone(id));
+                    self.plan.append(RecordKey::Topology.tombstone(id));
                     group.header.epoch = old.header.epoch;
                 }
                 Some(Group::Classic(old)) => {
@@ -59,12 +59,12 @@ impl Turn<'_> {
     /// Logs a new group. Its header comes behind its members, and makes them count.
     fn found(&mut self, group: &mut AssignedGroup) {
         for (id, member) in &group.members {
-            self.plan.append(Part::Profile(id.clone()).record(&group.id, &member.profile));
-            self.plan.append(Part::Holdings(id.clone()).record(&group.id, &member.holdings));
+            self.plan.append(RecordKey::Profile(id.clone()).record(&group.id, &member.profile));
+            self.plan.append(RecordKey::Assignment(id.clone()).record(&group.id, &member.current));
         }
         for id in group.members.keys().cloned().collect::<Vec<_>>() {
             self.keep_alive(group, &id);
-            self.await_member(group, &id, !group.members[&id].holdings.revoking.is_empty());
+            self.await_member(group, &id, !group.members[&id].current.revoking.is_empty());
         }
         match group.is_empty() {
             true => self.next_epoch(group),
@@ -103,7 +103,7 @@ impl Turn<'_> {
 
 impl AssignedGroup {
     /// Takes over the members of a classic group with what they own.
-    fn adopt(&mut self, old: &ClassicGroup, environment: &Environment) -> Result<(), Refusal> {
+    fn adopt(&mut self, old: &ClassicGroup, environment: &Environment) -> Result<(), ApiError> {
         self.header.epoch = old.generation.max(0);
         let refusal = |why: &str| {
             (
@@ -140,18 +140,19 @@ impl AssignedGroup {
         };
         for (member, (profile, _, assignment)) in &read {
             let (epoch, assigned) = (old.generation, free(self, &assignment.assigned_partitions));
-            let holdings = Holdings { epoch, previous_epoch: epoch, assigned, ..Holdings::default() };
-            let target = holdings.units().collect();
+            let current =
+                CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..CurrentAssignment::default() };
+            let target = current.units().collect();
             self.insert(
                 &member.member_id,
-                Member { profile: profile.clone(), holdings, target, ..Member::default() },
+                Member { profile: profile.clone(), current, target, ..Member::default() },
             );
         }
         // Between the two rounds of a cooperative rebalance, members still own what is assigned to nobody.
         for (member, (_, subscription, _)) in &read {
             let revoking = free(self, &subscription.owned_partitions);
             let mut adopted = self.take(&member.member_id);
-            adopted.holdings.revoking = revoking;
+            adopted.current.revoking = revoking;
             self.insert(&member.member_id, adopted);
         }
         Ok(())
@@ -165,7 +166,7 @@ impl AssignedGroup {
             .into_iter()
             .flat_map(|member| member.profile.protocols.iter().flatten());
         let protocol = offers.map(|(name, _)| name).find(|name| self.all_offer(name));
-        let member = |(id, Member { profile, holdings, .. }): (&String, &Member)| MemberMetadata {
+        let member = |(id, Member { profile, current, .. }): (&String, &Member)| MemberMetadata {
             member_id: id.clone(),
             group_instance_id: profile.instance_id.clone(),
             client_id: profile.client_id.clone(),
@@ -179,7 +180,7 @@ impl AssignedGroup {
                 .find(|(name, _)| Some(name) == protocol)
                 .map(|(_, it)| it.clone().into())
                 .unwrap_or_default(),
-            assignment: self.classic_assignment(&self.last_image(), holdings.assigned.keys()),
+            assignment: self.classic_assignment(&self.last_image(), current.assigned.keys()),
         };
         GroupMetadataValue {
             protocol_type: CONSUMER.to_owned(),

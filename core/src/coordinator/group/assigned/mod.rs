@@ -32,7 +32,7 @@ use super::history::History;
 use crate::config::AssignedGroupConfig;
 use crate::metadata::MetadataImage;
 use crate::time::Instant;
-use records::{Header, Holdings, Kind, Profile, Role, Unit};
+use records::{CurrentAssignment, Header, Kind, PartitionOrTask, Profile, Role};
 
 pub use consumer::{ConsumerAnswer, Matches};
 pub use records::AssignedDurable;
@@ -40,8 +40,8 @@ pub use streams::StreamsAnswer;
 
 /// A topic's id, or a subtopology's place in its topology.
 type Source = u128;
-type Units = BTreeSet<Unit>;
-type Refusal = (ErrorCode, String);
+type Partitions = BTreeSet<PartitionOrTask>;
+type ApiError = (ErrorCode, String);
 
 /// What a group needs to know of its cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -79,7 +79,7 @@ pub(super) struct AssignedGroup {
     /// The member of each instance id.
     instances: BTreeMap<String, String>,
     /// Who holds which unit, also while letting go of it.
-    holders: BTreeSet<(Unit, String)>,
+    holders: BTreeSet<(PartitionOrTask, String)>,
     /// As of the last request. A new coordinator has none.
     environment: Option<Arc<Environment>>,
     patterns: BTreeMap<String, Matches>,
@@ -91,8 +91,8 @@ pub(super) struct AssignedGroup {
 #[derive(Debug, Default)]
 struct Member {
     profile: Profile,
-    holdings: Holdings,
-    target: Units,
+    current: CurrentAssignment,
+    target: Partitions,
     /// Since when the group waits for it to let go, or to join again.
     awaited_since: Option<Instant>,
     progress: streams::Progress,
@@ -104,7 +104,7 @@ impl Member {
     }
 
     fn has_its_target(&self) -> bool {
-        self.holdings.revoking.is_empty() && self.holdings.assigned.keys().eq(&self.target)
+        self.current.revoking.is_empty() && self.current.assigned.keys().eq(&self.target)
     }
 }
 
@@ -126,10 +126,10 @@ impl AssignedGroup {
     }
 
     fn is_settled(&self) -> bool {
-        let present = || self.members.values().filter(|member| !member.holdings.is_away);
+        let present = || self.members.values().filter(|member| !member.current.is_away);
         self.is_empty()
             || (self.target.is_current
-                && present().all(|member| member.holdings.epoch == self.header.epoch)
+                && present().all(|member| member.current.epoch == self.header.epoch)
                 && self.members.values().all(Member::has_its_target))
     }
 
@@ -139,7 +139,7 @@ impl AssignedGroup {
 
     fn insert(&mut self, member_id: &str, member: Member) {
         self.instances.extend(member.profile.instance_id.clone().map(|id| (id, member_id.to_owned())));
-        self.holders.extend(member.holdings.units().map(|unit| (unit, member_id.to_owned())));
+        self.holders.extend(member.current.units().map(|unit| (unit, member_id.to_owned())));
         self.members.insert(member_id.to_owned(), member);
     }
 
@@ -148,14 +148,14 @@ impl AssignedGroup {
         if let Some(instance_id) = &member.profile.instance_id {
             self.instances.remove(instance_id);
         }
-        for unit in member.holdings.units() {
+        for unit in member.current.units() {
             self.holders.remove(&(unit, member_id.to_owned()));
         }
         member
     }
 
     /// Those who hold this partition or task, in any role.
-    fn holders_of(&self, unit: Unit) -> impl Iterator<Item = (Role, &str)> {
+    fn holders_of(&self, unit: PartitionOrTask) -> impl Iterator<Item = (Role, &str)> {
         let first = unit.with(Role::Active);
         let holders = self.holders.range((first, String::new())..);
         holders
@@ -165,7 +165,10 @@ impl AssignedGroup {
 }
 
 /// The partitions of each source among units that are in order.
-fn by_source<'a>(units: impl IntoIterator<Item = &'a Unit>, role: Role) -> Vec<(Source, Vec<i32>)> {
+fn by_source<'a>(
+    units: impl IntoIterator<Item = &'a PartitionOrTask>,
+    role: Role,
+) -> Vec<(Source, Vec<i32>)> {
     let mut sources: Vec<(Source, Vec<i32>)> = Vec::new();
     for unit in units.into_iter().filter(|unit| unit.role == role) {
         match sources.last_mut() {
@@ -176,6 +179,6 @@ fn by_source<'a>(units: impl IntoIterator<Item = &'a Unit>, role: Role) -> Vec<(
     sources
 }
 
-fn invalid<T>(why: &str) -> Result<T, Refusal> {
+fn invalid<T>(why: &str) -> Result<T, ApiError> {
     Err((ErrorCode::InvalidRequest, why.to_owned()))
 }

@@ -3,7 +3,7 @@
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetFetchRequestGroup};
 
-use super::records::{Kind, Unit};
+use super::records::{Kind, PartitionOrTask};
 use super::{AssignedGroup, Member, Source};
 use crate::guard;
 use crate::time::Timestamp;
@@ -17,18 +17,18 @@ impl AssignedGroup {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let holdings = &member.holdings;
+        let current = &member.current;
         let has_kept = |topic: &OffsetCommitRequestTopic| {
             let source = match self.header.kind {
                 Kind::Consumer => Some(Source::from_be_bytes(topic.topic_id.0)),
                 Kind::Streams => self.application.reader_of(&topic.name),
             };
-            let since = |index| holdings.since(Unit::active(source?, index));
+            let since = |index| current.since(PartitionOrTask::active(source?, index));
             topic.partitions.iter().all(|it| since(it.partition_index).is_some_and(|since| since <= epoch))
         };
         let is_owner =
-            epoch == holdings.epoch || (epoch < holdings.epoch && request.topics.iter().all(has_kept));
-        if guard!(AssignmentEpoch, is_owner && !holdings.is_away) { Ok(()) } else { Err(member.stale()) }
+            epoch == current.epoch || (epoch < current.epoch && request.topics.iter().all(has_kept));
+        if guard!(AssignmentEpoch, is_owner && !current.is_away) { Ok(()) } else { Err(member.stale()) }
     }
 
     /// Accepts the member's previous epoch, too: reading offsets is harmless, and some clients take an error to mean that
@@ -38,7 +38,7 @@ impl AssignedGroup {
             return Ok(());
         };
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let known = member.holdings.previous_epoch..=member.holdings.epoch;
+        let known = member.current.previous_epoch..=member.current.epoch;
         if guard!(MemberEpoch, known.contains(&request.member_epoch)) { Ok(()) } else { Err(member.stale()) }
     }
 

@@ -1,21 +1,21 @@
 //! The way of one member from what it holds to its target: it lets go, gets the group's epoch, and gets what is free.
 
 use super::super::classic::millis;
-use super::super::{GroupEvent, GroupTimer, Turn};
-use super::records::{Holdings, Part, Role, Unit};
-use super::{AssignedGroup, Member, Units};
+use super::super::{GroupEvent, GroupPlanner, GroupTimer};
+use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, Role};
+use super::{AssignedGroup, Member, Partitions};
 use crate::guard;
 
 impl Member {
     /// A copy of a task's state stays until the task itself arrives, so that the state is not built twice.
-    fn keeps(&self, unit: Unit) -> bool {
+    fn keeps(&self, unit: PartitionOrTask) -> bool {
         self.target.contains(&unit) || self.target.contains(&unit.with(Role::Active))
     }
 }
 
 impl AssignedGroup {
     /// A unit has one active holder. Threads of one process share their state's directory, so only one of them has a task.
-    fn is_free_for(&self, member_id: &str, unit: Unit) -> bool {
+    fn is_free_for(&self, member_id: &str, unit: PartitionOrTask) -> bool {
         let process = |id: &str| &self.members[id].profile.process_id;
         let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
         let is_taken = others.any(|(role, holder)| {
@@ -25,25 +25,29 @@ impl AssignedGroup {
     }
 
     /// What a member holds after its next step, if it can take one. `owned` is what it says that it has.
-    pub(super) fn next_holdings(&self, member_id: &str, owned: Option<&Units>) -> Option<Holdings> {
+    pub(super) fn next_holdings(
+        &self,
+        member_id: &str,
+        owned: Option<&Partitions>,
+    ) -> Option<CurrentAssignment> {
         let (member, epoch) = (&self.members[member_id], self.header.epoch);
-        let owns_any = |holdings: &Holdings| {
-            holdings.revoking.keys().any(|unit| owned.is_none_or(|owned| owned.contains(unit)))
+        let owns_any = |current: &CurrentAssignment| {
+            current.revoking.keys().any(|unit| owned.is_none_or(|owned| owned.contains(unit)))
         };
-        let is_done = member.holdings.epoch == epoch && !member.holdings.is_away && member.has_its_target();
-        if is_done || owns_any(&member.holdings) {
+        let is_done = member.current.epoch == epoch && !member.current.is_away && member.has_its_target();
+        if is_done || owns_any(&member.current) {
             return None;
         }
         let (assigned, revoking) = member
-            .holdings
+            .current
             .assigned
             .iter()
             .map(|(unit, since)| (*unit, *since))
             .partition(|(unit, _)| member.keeps(*unit));
-        let mut next = Holdings { assigned, revoking, is_away: false, ..member.holdings };
+        let mut next = CurrentAssignment { assigned, revoking, is_away: false, ..member.current };
         if owns_any(&next) {
             // A commit in the member's epoch is good for any partition, so all are freed together, when that epoch ends.
-            next.revoking.extend(&member.holdings.revoking);
+            next.revoking.extend(&member.current.revoking);
             return Some(next);
         }
         next.revoking.clear();
@@ -55,21 +59,21 @@ impl AssignedGroup {
                 next.assigned.insert(*unit, epoch);
             }
         }
-        Some(next).filter(|next| *next != member.holdings)
+        Some(next).filter(|next| *next != member.current)
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Takes the next step of a member that has named this epoch. Returns whether it needs to hear its assignment.
     pub(super) fn reconcile(
         &mut self,
         group: &mut AssignedGroup,
         member_id: &str,
         named_epoch: i32,
-        owned: Option<&Units>,
+        owned: Option<&Partitions>,
     ) -> bool {
         self.refresh_target(group);
-        let held = &group.members[member_id].holdings;
+        let held = &group.members[member_id].current;
         let mut is_news =
             named_epoch != held.epoch || owned.is_some_and(|owned| !held.assigned.keys().eq(owned));
         if let Some(mut next) = group.next_holdings(member_id, owned) {
@@ -81,7 +85,7 @@ impl Turn<'_> {
             // It has done its part: the time for a further revocation begins anew.
             self.await_member(group, member_id, false);
         }
-        self.await_member(group, member_id, !group.members[member_id].holdings.revoking.is_empty());
+        self.await_member(group, member_id, !group.members[member_id].current.revoking.is_empty());
         if group.history.is_open() && group.is_settled() {
             group.history.settle(self.now.wall);
             let (epoch, members) = (group.header.epoch, group.members.len());
@@ -93,25 +97,25 @@ impl Turn<'_> {
     /// A member that is away reads nothing, so nobody waits for it to let go.
     pub(super) fn release_for_absent(&mut self, group: &mut AssignedGroup, member_id: &str) {
         let member = &group.members[member_id];
-        let mut holdings = member.holdings.clone();
-        holdings.revoking.clear();
-        holdings.assigned.retain(|unit, _| member.keeps(*unit));
-        self.hold(group, member_id, holdings);
+        let mut current = member.current.clone();
+        current.revoking.clear();
+        current.assigned.retain(|unit, _| member.keeps(*unit));
+        self.hold(group, member_id, current);
         self.await_member(group, member_id, false);
     }
 
     /// Sets and logs what a member holds.
-    pub(super) fn hold(&mut self, group: &mut AssignedGroup, member_id: &str, holdings: Holdings) {
-        let old = &group.members[member_id].holdings;
-        if *old == holdings {
+    pub(super) fn hold(&mut self, group: &mut AssignedGroup, member_id: &str, current: CurrentAssignment) {
+        let old = &group.members[member_id].current;
+        if *old == current {
             return;
         }
-        self.plan.append(Part::Holdings(member_id.to_owned()).record(&group.id, &holdings));
-        if (&old.assigned, &old.revoking) == (&holdings.assigned, &holdings.revoking) {
-            group.member_mut(member_id).holdings = holdings;
+        self.plan.append(RecordKey::Assignment(member_id.to_owned()).record(&group.id, &current));
+        if (&old.assigned, &old.revoking) == (&current.assigned, &current.revoking) {
+            group.member_mut(member_id).current = current;
         } else {
             let member = group.take(member_id);
-            group.insert(member_id, Member { holdings, ..member });
+            group.insert(member_id, Member { current, ..member });
             group.application.touch();
         }
     }

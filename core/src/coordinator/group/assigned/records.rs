@@ -1,6 +1,6 @@
 //! What the log has of groups that the broker assigns. The format is ours, so both kinds of groups have the same one.
 //!
-//! A key is the type as 16 bits, then the group and a [`Part`] in postcard. A value is its version as 16 bits, then postcard.
+//! A key is the type as 16 bits, then the group and a [`RecordKey`] in postcard. A value is its version as 16 bits, then postcard.
 //! A new field needs a new version.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +17,11 @@ pub(in super::super) const TYPE: i16 = 10_000;
 const VERSION: i16 = 0;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Part {
+pub(super) enum RecordKey {
     Header,
     Topology,
     Profile(String),
-    Holdings(String),
+    Assignment(String),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,13 +70,13 @@ pub(super) enum Role {
 
 /// What is assigned: a partition of a topic, or a task of a subtopology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Unit {
+pub(super) struct PartitionOrTask {
     pub(super) source: Source,
     pub(super) partition: i32,
     pub(super) role: Role,
 }
 
-impl Unit {
+impl PartitionOrTask {
     pub(super) const fn active(source: Source, partition: i32) -> Self {
         Self { source, partition, role: Role::Active }
     }
@@ -91,11 +91,11 @@ impl Unit {
 }
 
 /// Units, each with the epoch in which the member got it (KIP-1251).
-pub(super) type Held = BTreeMap<Unit, i32>;
+pub(super) type Held = BTreeMap<PartitionOrTask, i32>;
 
 /// What a member was told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Holdings {
+pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
     /// The epoch that it named last. It names that one again if answers were lost.
     pub(super) previous_epoch: i32,
@@ -107,18 +107,18 @@ pub(super) struct Holdings {
     pub(super) revoking: Held,
 }
 
-impl Holdings {
-    pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
+impl CurrentAssignment {
+    pub(super) fn units(&self) -> impl Iterator<Item = PartitionOrTask> {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
-    pub(super) fn since(&self, unit: Unit) -> Option<i32> {
+    pub(super) fn since(&self, unit: PartitionOrTask) -> Option<i32> {
         self.assigned.get(&unit).or_else(|| self.revoking.get(&unit)).copied()
     }
 }
 
 mod each_source_once {
-    use super::{BTreeMap, Deserialize, Held, Role, Serialize, Source, Unit};
+    use super::{BTreeMap, Deserialize, Held, PartitionOrTask, Role, Serialize, Source};
 
     type Sources = BTreeMap<Source, Vec<(i32, Role, i32)>>;
 
@@ -132,7 +132,9 @@ mod each_source_once {
 
     pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Held, D::Error> {
         let units = Sources::deserialize(from)?.into_iter().flat_map(|(source, units)| {
-            units.into_iter().map(move |(partition, role, since)| (Unit { source, partition, role }, since))
+            units
+                .into_iter()
+                .map(move |(partition, role, since)| (PartitionOrTask { source, partition, role }, since))
         });
         Ok(units.collect())
     }
@@ -145,7 +147,7 @@ pub struct AssignedDurable {
     /// As on the wire, after its version.
     pub(super) topology: Option<Vec<u8>>,
     pub(super) profiles: BTreeMap<String, Profile>,
-    pub(super) holdings: BTreeMap<String, Holdings>,
+    pub(super) current: BTreeMap<String, CurrentAssignment>,
 }
 
 pub(in super::super) fn replay(
@@ -161,13 +163,13 @@ pub(in super::super) fn replay(
             None => members.remove(&id),
         };
     }
-    let (group_id, part): (String, Part) = decode(TYPE, &record.key)?;
+    let (group_id, part): (String, RecordKey) = decode(TYPE, &record.key)?;
     let group = groups.entry(group_id.clone()).or_default();
     match part {
-        Part::Header => group.header = value(record)?,
-        Part::Topology => group.topology = value(record)?,
-        Part::Profile(id) => set(&mut group.profiles, id, value(record)?),
-        Part::Holdings(id) => set(&mut group.holdings, id, value(record)?),
+        RecordKey::Header => group.header = value(record)?,
+        RecordKey::Topology => group.topology = value(record)?,
+        RecordKey::Profile(id) => set(&mut group.profiles, id, value(record)?),
+        RecordKey::Assignment(id) => set(&mut group.current, id, value(record)?),
     }
     if *group == AssignedDurable::default() {
         groups.remove(&group_id);
@@ -175,7 +177,7 @@ pub(in super::super) fn replay(
     Ok(())
 }
 
-impl Part {
+impl RecordKey {
     pub(super) fn record(self, group_id: &str, value: &impl Serialize) -> Record {
         Record { value: Some(encode(VERSION, value)), ..self.tombstone(group_id) }
     }
@@ -200,9 +202,13 @@ mod tests {
 
     #[test]
     fn the_format_stays() {
-        let assigned = Held::from([(Unit::active(9, 1), 2), (Unit::active(9, 3).with(Role::Warmup), 4)]);
-        let holdings = Holdings { epoch: 4, previous_epoch: 3, assigned, ..Holdings::default() };
-        let record = Part::Holdings("m".into()).record("g", &holdings);
+        let assigned = Held::from([
+            (PartitionOrTask::active(9, 1), 2),
+            (PartitionOrTask::active(9, 3).with(Role::Warmup), 4),
+        ]);
+        let current =
+            CurrentAssignment { epoch: 4, previous_epoch: 3, assigned, ..CurrentAssignment::default() };
+        let record = RecordKey::Assignment("m".into()).record("g", &current);
         assert_eq!(record.key, b"\x27\x10\x01g\x03\x01m"[..]);
         assert_eq!(record.value.unwrap(), [0, 0, 8, 6, 0, 1, 9, 2, 2, 0, 4, 6, 2, 8, 0][..]);
         assert_eq!(

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::super::{GroupEvent, Turn};
+use super::super::{GroupEvent, GroupPlanner};
 use super::assignor::{self, Pool, Seats};
-use super::records::{Kind, Part, Profile, Unit};
-use super::{AssignedGroup, Environment, Source, Units};
+use super::records::{Kind, PartitionOrTask, Profile, RecordKey};
+use super::{AssignedGroup, Environment, Partitions, Source};
 use crate::config::AssignedGroupConfig;
 use crate::guard;
 use crate::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -75,8 +75,12 @@ impl AssignedGroup {
         )
     }
 
-    fn assign_partitions(&self, image: &MetadataImage, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Units> {
-        let racks = |unit: Unit| {
+    fn assign_partitions(
+        &self,
+        image: &MetadataImage,
+        topics: Vec<(Source, i32, Vec<usize>)>,
+    ) -> Vec<Partitions> {
+        let racks = |unit: PartitionOrTask| {
             let at = TopicPartition {
                 topic_id: TopicId(unit.source.to_be_bytes()),
                 partition: PartitionIndex(unit.partition),
@@ -88,7 +92,7 @@ impl AssignedGroup {
             .members
             .values()
             .enumerate()
-            .flat_map(|(place, member)| member.holdings.assigned.keys().map(move |unit| (*unit, place)));
+            .flat_map(|(place, member)| member.current.assigned.keys().map(move |unit| (*unit, place)));
         let seats = Seats {
             places: self.members.values().map(|member| member.profile.rack.as_deref()).collect(),
             holders: held.collect(),
@@ -101,7 +105,7 @@ impl AssignedGroup {
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Begins an epoch whose target is yet to be computed.
     pub(super) fn change(&mut self, group: &mut AssignedGroup, member_id: &str, cause: &str) {
         // Members of the new protocols make up their ids, which mean nothing to people.
@@ -124,7 +128,7 @@ impl Turn<'_> {
     pub(super) fn next_epoch(&mut self, group: &mut AssignedGroup) {
         group.header.epoch = group.header.epoch.saturating_add(1);
         group.header.since_ms = self.now.wall.0;
-        self.plan.append(Part::Header.record(&group.id, &group.header));
+        self.plan.append(RecordKey::Header.record(&group.id, &group.header));
     }
 
     /// Computes the target if members or topics have changed.
@@ -160,14 +164,14 @@ impl Turn<'_> {
         group.patterns.retain(|pattern, _| used.contains(pattern));
     }
 
-    fn aim_at(&mut self, group: &mut AssignedGroup, targets: Vec<Units>) {
+    fn aim_at(&mut self, group: &mut AssignedGroup, targets: Vec<Partitions>) {
         let is_same = group.members.values().map(|member| &member.target).eq(&targets);
-        let is_unheard = group.members.values().all(|member| member.holdings.epoch < group.header.epoch);
+        let is_unheard = group.members.values().all(|member| member.current.epoch < group.header.epoch);
         if !guard!(OneTargetPerEpoch, is_same || is_unheard) {
             self.next_epoch(group);
         }
         group.members.values_mut().zip(targets).for_each(|(member, target)| member.target = target);
-        let absent = group.members.iter().filter(|(_, member)| member.holdings.is_away);
+        let absent = group.members.iter().filter(|(_, member)| member.current.is_away);
         for member_id in absent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.release_for_absent(group, &member_id);
         }

@@ -5,7 +5,7 @@ use highwater_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGrou
 
 use super::super::assigned::AssignedGroup;
 use super::super::records::STRING_BYTES_MAX;
-use super::super::{GroupReply, Groups, JoinContext, Turn, records};
+use super::super::{GroupPlanner, GroupReply, Groups, JoinContext, records};
 use super::{ClassicGroup, ClassicGroupState, Member};
 use crate::coordinator::batch_bytes;
 use crate::ids::Token;
@@ -62,7 +62,7 @@ pub(in super::super) fn new_member_id(context: &JoinContext, request: &JoinGroup
     format!("{name}-{}", JavaUuid(context.member_uuid.0))
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a JoinGroup.
     pub(in super::super) fn join(
         &mut self,

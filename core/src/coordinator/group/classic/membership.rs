@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
 
 use super::super::assigned::AssignedGroup;
 use super::super::history::in_words;
-use super::super::{GroupReply, Groups, Turn};
+use super::super::{GroupPlanner, GroupReply, Groups};
 use super::join::with_reason;
 use super::{ClassicGroup, ClassicGroupState};
 use crate::ids::Token;
@@ -25,7 +25,7 @@ pub(in super::super) fn leaving_cause(reason: Option<&str>, rebalance_timeout_ms
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a Heartbeat. It tells nothing that is logged, and is answered at once.
     pub(in super::super) fn heartbeat(
         &mut self,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 
-use super::super::{GroupEvent, GroupReply, GroupTimer, Turn, records};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, records};
 use super::{ClassicGroup, ClassicGroupState, InitialDelay, millis};
 use crate::ids::Token;
 
@@ -15,7 +15,7 @@ const EAGER_ASSIGNORS: [&str; 3] = ["range", "roundrobin", "sticky"];
 /// How long to wait at least for the first of a group's silent members; they may have allowed no time at all.
 const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Takes up a group that was loaded: every member has its whole session time to show itself.
     pub(in super::super) fn resume(&mut self, group: &mut ClassicGroup) {
         for member_id in group.members.keys() {

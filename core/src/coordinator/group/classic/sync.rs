@@ -7,7 +7,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 
 use super::super::assigned::AssignedGroup;
-use super::super::{GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups, records};
 use super::{ClassicGroup, ClassicGroupState};
 use crate::coordinator::batch_bytes;
 use crate::ids::Token;
@@ -15,7 +15,7 @@ use crate::ids::Token;
 /// From this version the client says the protocol it believes in (KIP-559).
 const PROTOCOL_NAMED_VERSION: i16 = 5;
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a SyncGroup.
     pub(in super::super) fn sync(
         &mut self,

@@ -18,7 +18,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 use super::assigned::AssignedGroup;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::records::STRING_BYTES_MAX;
-use super::{GroupReply, Groups, Turn, records};
+use super::{GroupPlanner, GroupReply, Groups, records};
 use crate::coordinator::{Producer, Record, batch_bytes};
 use crate::guard;
 use crate::ids::{PartitionIndex, Token};
@@ -31,7 +31,7 @@ const TXN_GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
 /// "No offset" in an answer.
 const NO_OFFSET: i64 = -1;
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans an OffsetCommit.
     pub(super) fn commit_offsets(
         &mut self,

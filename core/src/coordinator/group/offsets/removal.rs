@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::classic::{ClassicGroup, ClassicGroupState};
-use super::super::{DeletedTopic, Group, GroupEvent, GroupReply, GroupTimer, Groups, Turn, records};
+use super::super::{DeletedTopic, Group, GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups, records};
 use crate::ids::{PartitionIndex, Token};
 use crate::share::REDRIVES_GROUP;
 use crate::time::Timestamp;
@@ -23,7 +23,7 @@ enum AgeFrom {
     AtLeast(Timestamp),
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans an OffsetDelete (KIP-496).
     pub(in super::super) fn delete_offsets(
         &mut self,

@@ -9,7 +9,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::describe::GROUP_OPERATIONS;
 use super::super::records::{self, STRING_BYTES_MAX};
-use super::super::{GroupEvent, GroupReply, Groups, Turn};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, Groups};
 use super::{SHARE, ShareGroup, ShareMember};
 use crate::ids::Token;
 
@@ -18,7 +18,7 @@ const FIRST_EPOCH: i32 = 1;
 /// How partitions are spread: there is one way.
 const ASSIGNOR: &str = "simple";
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a ShareGroupDescribe.
     pub(in super::super) fn describe_share_groups(
         &mut self,

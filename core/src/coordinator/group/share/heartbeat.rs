@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::records::{self, STRING_BYTES_MAX};
-use super::super::{GroupEvent, GroupReply, GroupTimer, Groups, Turn};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups};
 use super::{ShareContext, ShareGroup, ShareMember};
 use crate::guard;
 use crate::ids::{Token, TopicId};
@@ -18,9 +18,9 @@ const JOINS: i32 = 0;
 /// The epoch with which it leaves.
 const LEAVES: i32 = -1;
 
-type Refusal = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a ShareGroupHeartbeat.
     pub(in super::super) fn share_heartbeat(
         &mut self,
@@ -47,7 +47,7 @@ impl Turn<'_> {
         groups: &mut Groups,
         context: &ShareContext,
         request: ShareGroupHeartbeatRequest,
-    ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ShareGroupHeartbeatResponse, ApiError> {
         let group_id = request.group_id.clone();
         if groups.is_other_than::<ShareGroup>(&group_id) {
             return Err((ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a share group.")));
@@ -159,7 +159,7 @@ impl Turn<'_> {
         &mut self,
         groups: &mut Groups,
         request: &ShareGroupHeartbeatRequest,
-    ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ShareGroupHeartbeatResponse, ApiError> {
         let group = groups.get_mut::<ShareGroup>(&request.group_id).ok_or_else(|| unknown(request))?;
         if !group.members.contains_key(&request.member_id) {
             return Err(unknown(request));
@@ -215,7 +215,7 @@ impl Turn<'_> {
 
 impl ShareGroup {
     /// A member names the epoch that it was told last, or the one before if it has not got the last answer.
-    fn check_epoch(&self, request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
+    fn check_epoch(&self, request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
         let is_known = match self.members.get(&request.member_id).and_then(|member| member.told) {
             Some((told, before)) => [told, before].contains(&request.member_epoch),
             None => request.member_epoch <= self.epoch,
@@ -229,7 +229,7 @@ impl ShareGroup {
     }
 }
 
-fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
+fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
     let invalid = |why: &str| Err((ErrorCode::InvalidRequest, why.to_owned()));
     let is_too_long = |text: &String| text.len() > STRING_BYTES_MAX;
     if request.group_id.trim().is_empty() {
@@ -253,7 +253,7 @@ fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn unknown(request: &ShareGroupHeartbeatRequest) -> Refusal {
+fn unknown(request: &ShareGroupHeartbeatRequest) -> ApiError {
     let why = format!("Group {} has no member {}.", request.group_id, request.member_id);
     (ErrorCode::UnknownMemberId, why)
 }

@@ -9,7 +9,7 @@ use highwater_core::cell::{FetchReply, PartitionRead};
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Aborted;
-use highwater_net_tcp::Part;
+use highwater_net_tcp::ReplyPart;
 use highwater_protocol::fetch::{FetchResponseWriter, Piece};
 use highwater_protocol::messages::{AbortedTransaction, FetchResponseEpochEndOffset, PartitionData};
 use highwater_protocol::topics::TopicRef;
@@ -162,8 +162,8 @@ pub(in crate::api) fn send_pieces(
     };
     let parts = pieces
         .map(|piece| match piece {
-            FetchPiece::Bytes(bytes) => Part::Bytes(bytes),
-            FetchPiece::Region(region) => Part::File(Arc::new(RegionPart(region))),
+            FetchPiece::Bytes(bytes) => ReplyPart::Bytes(bytes),
+            FetchPiece::Region(region) => ReplyPart::File(Arc::new(RegionPart(region))),
         })
         .collect();
     responder.send_parts(head.slice(LENGTH_BYTES..), parts, throttle);

@@ -26,9 +26,9 @@ use highwater_protocol::{ErrorCode, Uuid};
 /// The status of a topology's description that the cluster does not keep.
 const NOT_STORED: i8 = 1;
 
-type Refusal = (ErrorCode, Option<String>);
+type ApiError = (ErrorCode, Option<String>);
 
-fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
+fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     let checked = topics.try_for_each(|topic| broker.check(Describe, Resource::topic(topic)));
     checked.map_err(|code| (code, Some(lacks(Describe, "a topic of this group"))))
 }
@@ -40,7 +40,7 @@ fn context<'a>(
     group_id: &str,
     topics: impl Iterator<Item = &'a String>,
     config: fn(&Layers<'_>, &ConfigMap) -> AssignedGroupConfig,
-) -> Result<HeartbeatContext, Refusal> {
+) -> Result<HeartbeatContext, ApiError> {
     if !call.broker.serves(feature) {
         let why = format!(
             "This cluster has {feature}=0. Run `highwater cluster features upgrade`, or set group.protocol=classic."
@@ -82,7 +82,7 @@ pub(in crate::api) fn consumer_heartbeat(call: Call<'_>, request: ConsumerGroupH
     }
 }
 
-fn refuse_consumer(responder: Responder, (error_code, error_message): Refusal) {
+fn refuse_consumer(responder: Responder, (error_code, error_message): ApiError) {
     responder.send(&ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
 }
 
@@ -155,7 +155,7 @@ fn gather<Q, G: Send + 'static>(
     }
 }
 
-fn explained(code: ErrorCode, kind: &str, group_id: &str) -> Refusal {
+fn explained(code: ErrorCode, kind: &str, group_id: &str) -> ApiError {
     (code, (code == ErrorCode::GroupIdNotFound).then(|| format!("There is no {kind} group {group_id}.")))
 }
 

@@ -102,9 +102,9 @@ struct Acknowledged {
 }
 
 impl Answer for Acknowledged {
-    type Part = (TopicPartition, Result<(), ErrorCode>);
+    type Contribution = (TopicPartition, Result<(), ErrorCode>);
 
-    fn add(&mut self, (at, result): Self::Part) {
+    fn add(&mut self, (at, result): Self::Contribution) {
         self.results.insert(at, result);
     }
 

@@ -5,7 +5,7 @@ use crate::api::doors::Operation::{Alter, ClusterAction, Describe};
 use crate::api::{Call, Responder};
 use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering, collect};
-use highwater_core::batch::{Marker, Serial};
+use highwater_core::batch::{Marker, TransactionNumber};
 use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::coordinator::transaction::{ListFilter, id_pattern, questions};
 use highwater_core::guard;
@@ -129,8 +129,10 @@ fn write_marker(
         return Err(ErrorCode::InvalidProducerEpoch);
     }
     let marker = if asked.transaction_result { Marker::Commit } else { Marker::Abort };
-    let serial =
-        Serial { coordinator_epoch: LeaderEpoch(asked.coordinator_epoch), number: Serial::UNNUMBERED };
+    let serial = TransactionNumber {
+        coordinator_epoch: LeaderEpoch(asked.coordinator_epoch),
+        number: TransactionNumber::UNNUMBERED,
+    };
     Ok(partition.write_marker(producer, marker, serial, waiter).map_or(ErrorCode::RequestTimedOut, code_of))
 }
 
@@ -142,9 +144,9 @@ fn code_of(result: Result<Produced, ProduceError>) -> ErrorCode {
 struct Marking(Responder, WriteTxnMarkersResponse);
 
 impl Answer for Marking {
-    type Part = ([usize; 3], ErrorCode);
+    type Contribution = ([usize; 3], ErrorCode);
 
-    fn add(&mut self, ([marker, topic, partition], code): Self::Part) {
+    fn add(&mut self, ([marker, topic, partition], code): Self::Contribution) {
         self.1.markers[marker].topics[topic].partitions[partition].error_code = code;
     }
 

@@ -14,7 +14,9 @@ use crate::api::doors::Operation::{self, Write};
 use highwater_core::batch::Marker;
 use highwater_core::cell::InTransaction;
 use highwater_core::coordinator::registry::TRANSACTIONS;
-use highwater_core::coordinator::transaction::questions::{Applicant, End, Init, NEEDS_PRODUCER_ID, Outcome};
+use highwater_core::coordinator::transaction::questions::{
+    Applicant, End, Init, NEEDS_PRODUCER_ID, TransactionResult,
+};
 use highwater_core::coordinator::{Producer, Question};
 use highwater_core::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::ErrorCode;
@@ -156,7 +158,7 @@ pub(super) fn init(call: Call<'_>, id: &str, request: &InitProducerIdRequest) {
 /// Serves EndTxn. It is answered when the decision is committed; the markers may follow.
 pub(super) fn end(call: Call<'_>, request: &EndTxnRequest) {
     let responder = call.responder;
-    let outcome = Outcome {
+    let outcome = TransactionResult {
         producer: producer(request.producer_id, request.producer_epoch),
         marker: if request.committed { Marker::Commit } else { Marker::Abort },
         ends_epoch: responder.version() >= NEXT_EPOCH_SINCE,

@@ -116,8 +116,8 @@ fn converse(mut stream: &TcpStream, floor: &Floor) -> io::Result<()> {
         let request = read_frame(&mut reader, buffer)?;
         for part in floor.answer(&request)? {
             match part {
-                Part::Bytes(bytes) => unsent.extend_from_slice(&bytes),
-                Part::Stretch(stretch) => send(stream, &std::mem::take(&mut unsent), &stretch)?,
+                ResponsePiece::Bytes(bytes) => unsent.extend_from_slice(&bytes),
+                ResponsePiece::Stretch(stretch) => send(stream, &std::mem::take(&mut unsent), &stretch)?,
             }
         }
         // Requests that came together are answered together.
@@ -158,18 +158,18 @@ fn send(stream: &TcpStream, mut before: &[u8], stretch: &Stretch) -> io::Result<
 }
 
 /// A part of an answer.
-enum Part {
+enum ResponsePiece {
     Bytes(Bytes),
     Stretch(Stretch),
 }
 
-impl From<Bytes> for Part {
+impl From<Bytes> for ResponsePiece {
     fn from(bytes: Bytes) -> Self {
         Self::Bytes(bytes)
     }
 }
 
-impl Piece for Part {
+impl Piece for ResponsePiece {
     fn size(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),

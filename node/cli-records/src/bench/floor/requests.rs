@@ -1,6 +1,6 @@
 //! The requests that the floor answers: those that a load generator needs to write to a topic and read it.
 
-use super::Part;
+use super::ResponsePiece;
 use super::log::{Log, Stretch};
 use bytes::Bytes;
 use highwater_core::sync::{Condvar, Mutex};
@@ -61,7 +61,7 @@ impl Floor {
     }
 
     /// The answer to a request, with its length before it.
-    pub(super) fn answer(&self, frame: &Bytes) -> io::Result<Vec<Part>> {
+    pub(super) fn answer(&self, frame: &Bytes) -> io::Result<Vec<ResponsePiece>> {
         let IncomingRequest { header, body, .. } =
             IncomingRequest::decode(frame).map_err(io::Error::other)?;
         let to = header.response();
@@ -90,7 +90,7 @@ impl Floor {
         self.topics.lock().get(name)?.get(usize::try_from(index).ok()?).cloned()
     }
 
-    fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<Part>> {
+    fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<ResponsePiece>> {
         let mut writer = ProduceResponseWriter::new(to, request.partitions().count());
         for asked in request.partitions() {
             let mut answer = PartitionProduceResponse { index: asked.partition.index, ..Default::default() };
@@ -108,7 +108,7 @@ impl Floor {
         Ok(if request.acks == 0 { Vec::new() } else { vec![frame.into()] })
     }
 
-    fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<Part>> {
+    fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<ResponsePiece>> {
         let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
         // Held while reading, so that no append is missed.
         let mut waiting = self.waiting.lock();
@@ -125,7 +125,7 @@ impl Floor {
         let mut writer = FetchResponseWriter::new(to, 0, ErrorCode::None, 0, found.len());
         for (topic, data, stretch) in found {
             writer.topic(topic, 1);
-            writer.partition(&data, stretch.map(Part::Stretch));
+            writer.partition(&data, stretch.map(ResponsePiece::Stretch));
         }
         writer.finish(&Vec::new()).map_err(io::Error::other)
     }

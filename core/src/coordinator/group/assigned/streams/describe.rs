@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
     StreamsAssignment, StreamsEndpoint, StreamsKeyValue, StreamsTaskOffset, StreamsTopicInfo,
 };
 
-use super::super::records::{Kind, Role, Unit};
+use super::super::records::{Kind, PartitionOrTask, Role};
 use super::super::{AssignedGroup, Member};
 use super::{ASSIGNOR, Application};
 use crate::coordinator::group::describe::GROUP_OPERATIONS;
@@ -67,19 +67,22 @@ impl Application {
                 .collect(),
             task_offsets: member.progress.offsets.iter().flat_map(|offsets| self.offsets(offsets)).collect(),
             task_end_offsets: self.offsets(&member.progress.ends),
-            assignment: self.assignment(&member.holdings.assigned.keys()),
+            assignment: self.assignment(&member.current.assigned.keys()),
             target_assignment: self.assignment(&member.target.iter()),
             is_classic: false,
         }
     }
 
-    fn assignment<'a>(&self, units: &(impl Iterator<Item = &'a Unit> + Clone)) -> StreamsAssignment {
+    fn assignment<'a>(
+        &self,
+        units: &(impl Iterator<Item = &'a PartitionOrTask> + Clone),
+    ) -> StreamsAssignment {
         let [active_tasks, standby_tasks, warmup_tasks] =
             [Role::Active, Role::Standby, Role::Warmup].map(|role| self.task_ids(units.clone(), role));
         StreamsAssignment { active_tasks, standby_tasks, warmup_tasks }
     }
 
-    fn offsets(&self, offsets: &BTreeMap<Unit, i64>) -> Vec<StreamsTaskOffset> {
+    fn offsets(&self, offsets: &BTreeMap<PartitionOrTask, i64>) -> Vec<StreamsTaskOffset> {
         let each = offsets.iter().filter_map(|(task, offset)| {
             let subtopology_id = self.subtopology(task.source)?.subtopology_id.clone();
             Some(StreamsTaskOffset { subtopology_id, partition: task.partition, offset: *offset })

@@ -9,10 +9,10 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Message};
 
 use super::super::membership::{Beat, JOINS};
-use super::super::records::{Kind, Part, Profile, Role, Unit};
-use super::super::{AssignedGroup, HeartbeatContext, Member, Refusal, Units, invalid};
+use super::super::records::{Kind, PartitionOrTask, Profile, RecordKey, Role};
+use super::super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions, invalid};
 use super::{Application, topology};
-use crate::coordinator::group::{GroupReply, Groups, Turn};
+use crate::coordinator::group::{GroupPlanner, GroupReply, Groups};
 use crate::ids::Token;
 
 /// What the coordinator makes of a heartbeat.
@@ -36,7 +36,7 @@ impl StreamsAnswer {
     }
 }
 
-impl Turn<'_> {
+impl GroupPlanner<'_> {
     /// Plans a StreamsGroupHeartbeat.
     pub(in crate::coordinator::group) fn streams_heartbeat(
         &mut self,
@@ -65,7 +65,7 @@ impl Turn<'_> {
         groups: &mut Groups,
         beat: &Beat<'_>,
         request: &StreamsGroupHeartbeatRequest,
-    ) -> Result<StreamsAnswer, Refusal> {
+    ) -> Result<StreamsAnswer, ApiError> {
         let topology = check(beat, request)?;
         let group = self.group_for(groups, Kind::Streams, beat)?;
         if let Some(topology) = topology {
@@ -91,7 +91,7 @@ impl Turn<'_> {
         group.take_progress(beat, request);
         if self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref()) || beat.epoch == JOINS {
             let tasks = |role| {
-                Some(group.application.task_ids(group.members[beat.member_id].holdings.assigned.keys(), role))
+                Some(group.application.task_ids(group.members[beat.member_id].current.assigned.keys(), role))
             };
             [response.active_tasks, response.standby_tasks, response.warmup_tasks] =
                 [Role::Active, Role::Standby, Role::Warmup].map(tasks);
@@ -103,7 +103,7 @@ impl Turn<'_> {
             response.partitions_by_user_endpoint = Some(group.endpoints());
         }
         let config = &beat.context.environment.config;
-        response.member_epoch = group.members[beat.member_id].holdings.epoch;
+        response.member_epoch = group.members[beat.member_id].current.epoch;
         response.heartbeat_interval_ms = group.heartbeat_interval_ms(beat);
         response.acceptable_recovery_lag = config.recovery_lag_max;
         response.task_offset_interval_ms = config.task_offset_interval_ms;
@@ -117,12 +117,12 @@ impl Turn<'_> {
         group: &mut AssignedGroup,
         beat: &Beat<'_>,
         topology: StreamsTopology,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if group.is_empty() {
             let Ok(bytes) = topology.to_versioned_bytes(0) else {
                 return invalid("A name in the topology is too long.");
             };
-            let record = self.fitting(Part::Topology.record(&group.id, &bytes.to_vec()))?;
+            let record = self.fitting(RecordKey::Topology.record(&group.id, &bytes.to_vec()))?;
             self.plan.append(record);
             let gathers_until = self.now.mono + beat.context.environment.config.initial_delay;
             group.application = Application { topology, gathers_until, ..Application::default() };
@@ -149,8 +149,8 @@ impl Turn<'_> {
 }
 
 impl Application {
-    fn owned(&self, request: &StreamsGroupHeartbeatRequest) -> Option<Units> {
-        let mut owned = Units::new();
+    fn owned(&self, request: &StreamsGroupHeartbeatRequest) -> Option<Partitions> {
+        let mut owned = Partitions::new();
         for (role, tasks) in [
             (Role::Active, &request.active_tasks),
             (Role::Standby, &request.standby_tasks),
@@ -158,7 +158,11 @@ impl Application {
         ] {
             for ids in tasks.as_ref()? {
                 let Some(source) = self.source_of(&ids.subtopology_id) else { continue };
-                owned.extend(ids.partitions.iter().map(|index| Unit { source, partition: *index, role }));
+                owned.extend(ids.partitions.iter().map(|index| PartitionOrTask {
+                    source,
+                    partition: *index,
+                    role,
+                }));
             }
         }
         Some(owned)
@@ -169,12 +173,15 @@ impl AssignedGroup {
     /// A copy that has caught up makes a new target worthwhile.
     fn take_progress(&mut self, beat: &Beat<'_>, request: &StreamsGroupHeartbeatRequest) {
         let task = |it: &StreamsTaskOffset| {
-            Some((Unit::active(self.application.source_of(&it.subtopology_id)?, it.partition), it.offset))
+            Some((
+                PartitionOrTask::active(self.application.source_of(&it.subtopology_id)?, it.partition),
+                it.offset,
+            ))
         };
         let [offsets, ends] = [&request.task_offsets, &request.task_end_offsets]
             .map(|list| list.as_ref().map(|list| list.iter().filter_map(task).collect()));
         let lag_max = beat.context.environment.config.recovery_lag_max;
-        let warm = |member: &Member| -> Units {
+        let warm = |member: &Member| -> Partitions {
             let copies = member.target.iter().filter(|unit| unit.role != Role::Active);
             copies
                 .map(|unit| unit.with(Role::Active))
@@ -182,8 +189,11 @@ impl AssignedGroup {
                 .collect()
         };
         let member = self.member_mut(beat.member_id);
-        let before =
-            if member.progress.offsets.is_none() && offsets.is_some() { Units::new() } else { warm(member) };
+        let before = if member.progress.offsets.is_none() && offsets.is_some() {
+            Partitions::new()
+        } else {
+            warm(member)
+        };
         member.progress.offsets = offsets.or(member.progress.offsets.take());
         if let Some(ends) = ends {
             member.progress.ends = ends;
@@ -194,16 +204,16 @@ impl AssignedGroup {
 
     /// Where interactive queries find the state of each partition.
     fn endpoints(&self) -> Vec<StreamsEndpointPartitions> {
-        let mut tasks = BTreeMap::<_, [Units; 2]>::new();
+        let mut tasks = BTreeMap::<_, [Partitions; 2]>::new();
         for member in self.members.values() {
             let Some(endpoint) = &member.profile.endpoint else { continue };
             let of_endpoint = tasks.entry(endpoint).or_default();
-            for unit in member.holdings.assigned.keys() {
+            for unit in member.current.assigned.keys() {
                 of_endpoint[usize::from(unit.role != Role::Active)].insert(unit.with(Role::Active));
             }
         }
         let image = self.last_image();
-        let partitions = |tasks: Units| {
+        let partitions = |tasks: Partitions| {
             self.named(&image, &tasks)
                 .into_iter()
                 .map(|it| StreamsTopicPartitions { topic: it.topic_name, partitions: it.partitions })
@@ -238,7 +248,7 @@ fn described(known: Profile, request: &StreamsGroupHeartbeatRequest) -> Profile 
 fn check(
     beat: &Beat<'_>,
     request: &StreamsGroupHeartbeatRequest,
-) -> Result<Option<StreamsTopology>, Refusal> {
+) -> Result<Option<StreamsTopology>, ApiError> {
     beat.check()?;
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     if beat.epoch == JOINS && !lists.iter().all(|tasks| tasks.as_ref().is_some_and(Vec::is_empty)) {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{StreamsStatus, StreamsSubtopology, StreamsTaskIds, StreamsTopology};
 
-use super::records::{Role, Unit};
+use super::records::{PartitionOrTask, Role};
 use super::{Source, by_source};
 use crate::metadata::MetadataImage;
 use crate::time::Instant;
@@ -40,8 +40,8 @@ pub(super) struct Application {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// `None` for a client that does not report them.
-    offsets: Option<BTreeMap<Unit, i64>>,
-    ends: BTreeMap<Unit, i64>,
+    offsets: Option<BTreeMap<PartitionOrTask, i64>>,
+    ends: BTreeMap<PartitionOrTask, i64>,
 }
 
 impl Application {
@@ -92,7 +92,11 @@ impl Application {
             .find(|source| self.inputs(*source).any(|name| name == topic))
     }
 
-    fn task_ids<'a>(&self, units: impl IntoIterator<Item = &'a Unit>, role: Role) -> Vec<StreamsTaskIds> {
+    fn task_ids<'a>(
+        &self,
+        units: impl IntoIterator<Item = &'a PartitionOrTask>,
+        role: Role,
+    ) -> Vec<StreamsTaskIds> {
         let ids = |(source, partitions)| {
             Some(StreamsTaskIds {
                 subtopology_id: self.subtopology(source)?.subtopology_id.clone(),

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::assignor::{self, Pool, Seats};
-use super::super::records::{Role, Unit};
-use super::super::{AssignedGroup, Member, Units};
+use super::super::records::{PartitionOrTask, Role};
+use super::super::{AssignedGroup, Member, Partitions};
 use super::Progress;
 use crate::config::AssignedGroupConfig;
 
 impl Progress {
     /// Whether the member's copy is good enough to run the task. Nobody waits for a client that does not report.
-    pub(super) fn is_warm(&self, task: Unit, lag_max: i64) -> bool {
+    pub(super) fn is_warm(&self, task: PartitionOrTask, lag_max: i64) -> bool {
         let Some(offsets) = &self.offsets else { return true };
         let read = offsets.get(&task).map_or(0, |offset| (*offset).max(0));
         self.ends.get(&task).is_some_and(|end| end.saturating_sub(read) <= lag_max)
@@ -21,18 +21,18 @@ impl Progress {
 struct Draft<'a> {
     members: Vec<&'a Member>,
     /// Who has which task now, in the order of the roles.
-    copies: BTreeMap<Unit, BTreeSet<(Role, usize)>>,
-    targets: Vec<Units>,
+    copies: BTreeMap<PartitionOrTask, BTreeSet<(Role, usize)>>,
+    targets: Vec<Partitions>,
 }
 
 impl AssignedGroup {
-    pub(in super::super) fn assign_tasks(&self, config: &AssignedGroupConfig) -> Vec<Units> {
+    pub(in super::super) fn assign_tasks(&self, config: &AssignedGroupConfig) -> Vec<Partitions> {
         let tasks = self
             .target
             .sources
             .iter()
-            .flat_map(|(source, count)| (0..*count).map(|index| Unit::active(*source, index)));
-        let has_state = |task: &Unit| {
+            .flat_map(|(source, count)| (0..*count).map(|index| PartitionOrTask::active(*source, index)));
+        let has_state = |task: &PartitionOrTask| {
             self.application.subtopology(task.source).is_some_and(|it| !it.state_changelog_topics.is_empty())
         };
         let (stateful, stateless): (Vec<_>, Vec<_>) = tasks.partition(has_state);
@@ -75,31 +75,31 @@ impl<'a> Draft<'a> {
     fn new(members: Vec<&'a Member>) -> Self {
         let mut copies = BTreeMap::<_, BTreeSet<_>>::new();
         for (place, member) in members.iter().enumerate() {
-            for unit in member.holdings.assigned.keys() {
+            for unit in member.current.assigned.keys() {
                 copies.entry(unit.with(Role::Active)).or_default().insert((unit.role, place));
             }
         }
-        Self { targets: vec![Units::new(); members.len()], members, copies }
+        Self { targets: vec![Partitions::new(); members.len()], members, copies }
     }
 
     fn process(&self, member: usize) -> Option<&'a str> {
         self.members[member].profile.process_id.as_deref()
     }
 
-    fn copies_of(&self, task: Unit) -> impl Iterator<Item = (Role, usize)> {
+    fn copies_of(&self, task: PartitionOrTask) -> impl Iterator<Item = (Role, usize)> {
         self.copies.get(&task).into_iter().flatten().copied()
     }
 
     /// Spreads the tasks evenly over the members, and moves as few as it can. A task's present owner is the member that warms it
     /// up. Without one it is the member that runs it, and then a member that has a standby of it.
-    fn spread(&mut self, units: Vec<Unit>) {
-        let holder = |task: &Unit| {
+    fn spread(&mut self, units: Vec<PartitionOrTask>) {
+        let holder = |task: &PartitionOrTask| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != Role::Warmup)?.1))
         };
-        let mut on_disk = BTreeMap::<Unit, Vec<&str>>::new();
+        let mut on_disk = BTreeMap::<PartitionOrTask, Vec<&str>>::new();
         for (place, member) in self.members.iter().enumerate() {
             let reported = member.progress.offsets.iter().flat_map(BTreeMap::keys);
-            for unit in member.holdings.assigned.keys().chain(reported) {
+            for unit in member.current.assigned.keys().chain(reported) {
                 on_disk.entry(unit.with(Role::Active)).or_default().extend(self.process(place));
             }
         }
@@ -113,7 +113,12 @@ impl<'a> Draft<'a> {
     }
 
     /// The member that has the task's state, if its next owner lacks it.
-    fn must_stay_with(&self, task: Unit, owner: usize, config: &AssignedGroupConfig) -> Option<usize> {
+    fn must_stay_with(
+        &self,
+        task: PartitionOrTask,
+        owner: usize,
+        config: &AssignedGroupConfig,
+    ) -> Option<usize> {
         let (_, runner) = self.copies_of(task).next()?;
         let is_ready = self.process(runner) == self.process(owner)
             || self.members[owner].progress.is_warm(task, config.recovery_lag_max);
@@ -124,7 +129,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Each standby is in a process of its own: where a copy is already, else in another rack, else with the least work.
-    fn add_standbys(&mut self, task: Unit, mut busy: Vec<usize>, count: usize) {
+    fn add_standbys(&mut self, task: PartitionOrTask, mut busy: Vec<usize>, count: usize) {
         for _ in 0..count {
             let rack = |member: usize| &self.members[member].profile.rack;
             let free = (0..self.members.len())
