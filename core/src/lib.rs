@@ -29,7 +29,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod batch;
 pub mod cell;
 pub mod client;
 pub mod config;
@@ -37,7 +36,6 @@ pub mod coordinator;
 pub mod error_code;
 pub mod fetch;
 pub mod guard;
-pub mod ids;
 pub mod machine;
 pub mod metadata;
 pub mod notices;
@@ -51,5 +49,7 @@ pub mod retention;
 pub mod security;
 pub mod share;
 pub mod sync;
-pub mod time;
 pub mod transport;
+
+pub use highwater_batch as batch;
+pub use highwater_batch::{ids, time};

@@ -134,7 +134,7 @@ fn nothing_is_shared_by_the_process() {
 #[test]
 fn core_has_no_clock_thread_file_or_socket() {
     let found = offences(
-        |s| s.path.starts_with("core/src/") || s.path.starts_with("core/protocol/src/"),
+        |s| ["core/src/", "core/batch/src/", "core/protocol/src/"].iter().any(|dir| s.path.starts_with(dir)),
         &[
             "std::fs",
             "std::net::Tcp",

@@ -6,7 +6,7 @@
 //! [`Builder`] writes the broker's own.
 //!
 //! This module does not check what depends on the log, such as offsets and the sequences of producers: see
-//! [`crate::replica`]. It refuses the older formats 0 and 1, as Kafka 4 does (KIP-724).
+//! the replica machine. It refuses the older formats 0 and 1, as Kafka 4 does (KIP-724).
 //!
 //! ```text
 //!  0        8       12      16    17   21    23         27       35       43      51     53     57     61
@@ -15,6 +15,14 @@
 //!  |        |       |       |     |    |      | delta    | stamp  | stamp  | id    | epoch| quence       |
 //!  '--- prefix, not under CRC ---' CRC-32C covers everything from the attributes on
 //! ```
+//!
+//! This is the only code that walks over every record, so it is a crate of its own, which the compiler optimises for speed.
+//! [`ids`] and [`time`] are here because batches need them. `highwater-core` offers all of it under its own name.
+
+#![forbid(unsafe_code)]
+
+pub mod ids;
+pub mod time;
 
 mod builder;
 mod compression;
@@ -28,7 +36,7 @@ mod scan;
 mod snappy;
 mod stamp;
 mod validate;
-pub(crate) mod varint;
+pub mod varint;
 
 pub use builder::Builder;
 pub use compression::{Codec, Compression, Scratch};

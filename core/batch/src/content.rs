@@ -102,8 +102,8 @@ fn marker(batch: &Bytes) -> Option<Content> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{replicated, stamp};
     use crate::ids::Offset;
+    use crate::{replicated, stamp};
 
     #[test]
     fn serials_are_ordered_by_coordinator_and_then_across_the_wrap() {

@@ -1,7 +1,7 @@
 //! The reasons for refusing a batch, with the error code and the text that a client gets.
 
 use super::header::HeaderError;
-use crate::error_code::ErrorCode;
+use highwater_protocol::ErrorCode;
 
 /// One record's fault (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -62,9 +62,9 @@ pub fn replicated(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{Builder, Codec, stamp};
     use crate::ids::LeaderEpoch;
     use crate::time::Timestamp;
+    use crate::{Builder, Codec, stamp};
 
     fn stored(base: i64, records: usize) -> Vec<u8> {
         let mut builder = Builder::new(Codec::None);

@@ -21,7 +21,7 @@ pub(crate) fn put(out: &mut Vec<u8>, value: i64) {
 }
 
 /// How many bytes [`put`] writes.
-pub(crate) const fn size(value: i64) -> usize {
+pub const fn size(value: i64) -> usize {
     let raw = ((value << 1) ^ (value >> 63)) as u64;
     let bits = 64 - (raw | 1).leading_zeros() as usize;
     bits.div_ceil(7)
