@@ -8,6 +8,8 @@
 //! - [`Producer`], [`TransactionalProducer`], [`Consumer`] and [`ShareConsumer`] on top of it.
 //!
 //! The crate `highwater-security` has a [`Dial`] with TLS, made from Kafka's `client.properties`.
+//!
+//! Programs that compile with one release compile with the next: `docs/stability.md` has the promise and its limits.
 
 #![forbid(unsafe_code)]
 
@@ -38,6 +40,21 @@ pub use share::{
 pub use stream::{FilePart, Stream};
 pub use transaction::{GroupOffsets, Transaction, TransactionOptions, TransactionalProducer};
 pub use waits::{Awaited, Wait};
+
+// Every type in the signatures above, so that a program needs no other crate of ours.
+pub use bytes::Bytes;
+pub use highwater_core::batch::{Codec, Compression, Header};
+pub use highwater_core::client::consumer::Position;
+pub use highwater_core::client::producer::{
+    DeliveryError, FailureCause, Lane, NewRecord, Settings as ProducerSettings,
+};
+pub use highwater_core::client::share::Delivery;
+pub use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
+pub use highwater_core::replica::Isolation;
+pub use highwater_core::security::Secret;
+pub use highwater_core::security::scram::Hash as ScramHash;
+pub use highwater_core::time::Timestamp;
+pub use highwater_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Request, Uuid, messages};
 
 use std::future::Future;
 use std::io;

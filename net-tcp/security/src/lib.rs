@@ -23,6 +23,8 @@ mod tls;
 
 pub use authority::Authority;
 pub use dial::{CLIENT_SETTINGS, SecureDial};
+pub use highwater_core::config::ConfigMap;
+pub use highwater_core::security::SecurityProtocol;
 pub use oauth::Jwks;
 pub use socket::Socket;
 pub use tls::{Nodes, Renewable, Role, Tls};

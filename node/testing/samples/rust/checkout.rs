@@ -1,8 +1,9 @@
 //! A service that sends each paid order to be shipped, and its test.
 
-use highwater_client::{Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions, TcpDial};
-use highwater_core::client::producer::{Lane, NewRecord};
-use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_client::{
+    Cluster, Consumer, ConsumerOptions, Lane, NewRecord, Offset, PartitionIndex, Producer, ProducerOptions,
+    TcpDial,
+};
 use std::error::Error;
 use std::time::Duration;
 
