@@ -19,6 +19,7 @@
 mod accepting;
 mod admission;
 mod api_table;
+pub mod client;
 mod close;
 mod connection;
 mod contained;
@@ -42,8 +43,6 @@ pub use api_table::{ApiRange, ApiTable};
 pub use close::{CloseReason, OtherProtocol};
 pub use contained::{contain, contained, contained_now};
 pub use counters::{Counters, CountersSnapshot};
-/// The client under the name that it had as a module of this crate.
-pub use highwater_client as client;
 pub use limits::{Limits, ListenerLimits};
 pub use listener::{Listen, SocketOptions, Stream, TcpListen};
 pub use order::HoldsBack;

@@ -6,7 +6,7 @@
     reason = "each test file uses a part of it"
 )]
 
-use highwater_net_tcp::client::{ClientOptions, Cluster, ClusterOptions, Dial};
+use highwater_client::{ClientOptions, Cluster, ClusterOptions, Dial};
 use highwater_net_tcp::{
     ApiTable, CloseReason, ConnCtx, ConnInfo, Limits, Listen, Reply, ReplyQueue, Request, Requests, Server,
     Service,

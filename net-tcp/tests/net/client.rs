@@ -1,9 +1,9 @@
 //! The client's connections and its view of a cluster.
 
 use crate::broker::*;
+use highwater_client::*;
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionIndex};
-use highwater_net_tcp::client::*;
 use highwater_net_tcp::*;
 use highwater_protocol::messages::*;
 use highwater_protocol::*;

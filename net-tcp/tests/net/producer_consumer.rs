@@ -2,12 +2,12 @@
 
 use crate::broker::*;
 use bytes::Bytes;
+use highwater_client::*;
 use highwater_core::batch::BatchHeader;
 use highwater_core::client::producer::{FailureCause, Lane, NewRecord, Settings};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use highwater_net_tcp::ApiTable;
-use highwater_net_tcp::client::*;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ApiKey, ErrorCode, RequestBody, ResponseBody, Uuid};
 use std::collections::BTreeMap;

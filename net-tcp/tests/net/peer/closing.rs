@@ -1,9 +1,9 @@
 //! A connection that says why it ends, and whose other side does not end it.
 
 use super::common::{Caller, plan};
+use highwater_client::TcpDial;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{Class, LinkEvent, Notice};
-use highwater_net_tcp::client::TcpDial;
 use highwater_net_tcp::peer::PeerOptions;
 use highwater_net_tcp::{Listen, SocketOptions, Stream, TcpListen};
 use std::io;

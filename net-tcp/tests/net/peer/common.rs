@@ -2,12 +2,12 @@
 #![allow(unreachable_pub, missing_debug_implementations, reason = "a part of the test, not an interface")]
 
 use bytes::Bytes;
+use highwater_client::{Dial, TcpDial};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     Class, FRAME_LENGTH_BYTES, Format, Frame, FrameKind, Hello, HelloAnswer, LinkEvent, LocalPeer, Notice,
     PeerAddress, PeerHandler, PeerIdentity, PeerTransport, SendError,
 };
-use highwater_net_tcp::client::{Dial, TcpDial};
 use highwater_net_tcp::peer::{PeerCounters, PeerCountersSnapshot, PeerOptions, PeerParts, TcpPeers};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::collections::{BTreeMap, BTreeSet};

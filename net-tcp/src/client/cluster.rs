@@ -1,0 +1,191 @@
+//! A cluster, its brokers and its topics, with the errors of release 7e67183.
+
+use super::{ClientError, ClientOptions, ClusterOptions, Connection, Dial, Partition};
+use highwater_client::messages::MetadataResponse;
+use highwater_client::{self as current, BrokerId, LeaderEpoch, PartitionIndex, Request, Uuid};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Where a broker is. Shown as it is written: `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BrokerAddress {
+    /// Name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+}
+
+impl BrokerAddress {
+    /// Reads `host:port`, `[v6]:port` included.
+    pub fn parse(address: &str) -> Result<Self, ClientError> {
+        Ok(Self::of(current::BrokerAddress::parse(address)?))
+    }
+
+    pub(super) fn of(address: current::BrokerAddress) -> Self {
+        Self { host: address.host, port: address.port }
+    }
+
+    pub(super) fn into_current(self) -> current::BrokerAddress {
+        current::BrokerAddress { host: self.host, port: self.port }
+    }
+}
+
+impl fmt::Display for BrokerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.clone().into_current().fmt(f)
+    }
+}
+
+/// A topic as the metadata last told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// Its id; zero from a broker that has none.
+    pub id: Uuid,
+    /// Its partitions by index.
+    pub partitions: BTreeMap<PartitionIndex, Partition>,
+}
+
+impl Topic {
+    /// See [`highwater_client::Topic::leader`].
+    pub fn leader(&self, partition: PartitionIndex) -> Result<(BrokerId, LeaderEpoch), ClientError> {
+        // Only the one partition is copied, so that the cost does not grow with the topic.
+        let partitions = self.partitions.range(partition..=partition).map(|(index, state)| (*index, *state));
+        let topic = current::Topic { name: self.name.clone(), id: self.id, partitions: partitions.collect() };
+        Ok(topic.leader(partition)?)
+    }
+}
+
+/// A client's view of a cluster. Cheap to clone; clones share connections and metadata.
+#[derive(Debug)]
+pub struct Cluster<D>(pub(super) current::Cluster<D>);
+
+impl<D> Clone for Cluster<D> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<D: Dial> Cluster<D> {
+    /// See [`highwater_client::Cluster::new`].
+    pub fn new(dial: D, bootstrap: &str, options: ClusterOptions) -> Result<Self, ClientError> {
+        Ok(Self(current::Cluster::new(dial, bootstrap, options)?))
+    }
+
+    /// See [`highwater_client::Cluster::options`].
+    pub fn options(&self) -> &ClusterOptions {
+        self.0.options()
+    }
+
+    /// See [`highwater_client::Cluster::cluster_id`].
+    pub fn cluster_id(&self) -> Option<String> {
+        self.0.cluster_id()
+    }
+
+    /// See [`highwater_client::Cluster::unreached`].
+    pub fn unreached(&self) -> Option<(Duration, ClientError)> {
+        self.0.unreached().map(|(time, why)| (time, why.into()))
+    }
+
+    /// See [`highwater_client::Cluster::brokers`].
+    pub fn brokers(&self) -> BTreeMap<BrokerId, BrokerAddress> {
+        self.0.brokers().into_iter().map(|(id, address)| (id, BrokerAddress::of(address))).collect()
+    }
+
+    /// See [`highwater_client::Cluster::topic_name`].
+    pub fn topic_name(&self, id: Uuid) -> Option<String> {
+        self.0.topic_name(id)
+    }
+
+    /// See [`highwater_client::Cluster::send`].
+    pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
+        Ok(self.0.send(request).await?)
+    }
+
+    /// See [`highwater_client::Cluster::send_to`].
+    pub async fn send_to<R: Request + Sync>(
+        &self,
+        broker: BrokerId,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        Ok(self.0.send_to(broker, request).await?)
+    }
+
+    /// See [`highwater_client::Cluster::retry`].
+    pub async fn retry<T, F>(&self, mut call: impl FnMut() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let attempt = || {
+            let called = call();
+            async { called.await.map_err(ClientError::into_current) }
+        };
+        Ok(self.0.retry(attempt).await?)
+    }
+
+    /// See [`highwater_client::Cluster::broker`].
+    pub async fn broker(&self, broker: BrokerId) -> Result<Connection, ClientError> {
+        Ok(Connection(self.0.broker(broker).await?))
+    }
+
+    /// See [`highwater_client::Cluster::dedicated`].
+    pub async fn dedicated(
+        &self,
+        broker: BrokerId,
+        options: ClientOptions,
+    ) -> Result<Connection, ClientError> {
+        Ok(Connection(self.0.dedicated(broker, options).await?))
+    }
+
+    /// See [`highwater_client::Cluster::send_to_controller`].
+    pub async fn send_to_controller<R: Request + Sync>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        Ok(self.0.send_to_controller(request).await?)
+    }
+
+    /// See [`highwater_client::Cluster::any`].
+    pub async fn any(&self) -> Result<Connection, ClientError> {
+        Ok(Connection(self.0.any().await?))
+    }
+
+    /// See [`highwater_client::Cluster::topic`].
+    pub async fn topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
+        let topic = self.0.topic(name).await?;
+        Ok(Arc::new(Topic { name: topic.name.clone(), id: topic.id, partitions: topic.partitions.clone() }))
+    }
+
+    /// See [`highwater_client::Cluster::leader`].
+    pub async fn leader(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<(BrokerId, LeaderEpoch), ClientError> {
+        Ok(self.0.leader(topic, partition).await?)
+    }
+
+    /// See [`highwater_client::Cluster::known_leader`].
+    pub fn known_leader(&self, topic: &str, partition: PartitionIndex) -> Option<(BrokerId, Uuid)> {
+        self.0.known_leader(topic, partition)
+    }
+
+    /// See [`highwater_client::Cluster::forget`].
+    pub fn forget(&self, topic: &str) {
+        self.0.forget(topic);
+    }
+
+    /// See [`highwater_client::Cluster::refresh`].
+    pub async fn refresh(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
+        Ok(self.0.refresh(topics).await?)
+    }
+
+    /// See [`highwater_client::Cluster::coordinator`].
+    pub async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
+        Ok(self.0.coordinator(group).await?)
+    }
+}

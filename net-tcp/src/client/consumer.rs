@@ -1,0 +1,154 @@
+//! The consumers, with the options and errors of release 7e67183.
+
+use super::{
+    AcknowledgeType, ClientError, Cluster, ConsumedRecord, Dial, LostAcknowledgement, MembershipOptions,
+    Reset, ShareOptions, SharedRecord,
+};
+use highwater_client::{self as current, Lane, Offset};
+use std::time::Duration;
+
+/// How a consumer reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerOptions {
+    /// Longest wait of a broker that has nothing yet (`fetch.max.wait.ms`).
+    pub fetch_wait_max: Duration,
+    /// What is worth an answer before that (`fetch.min.bytes`).
+    pub fetch_bytes_min: i32,
+    /// Most bytes of one answer (`fetch.max.bytes`).
+    pub fetch_bytes_max: i32,
+    /// Most bytes of one partition (`max.partition.fetch.bytes`).
+    pub partition_bytes_max: i32,
+    /// Where to begin in a partition without a committed offset, or with one that is gone (`auto.offset.reset`).
+    pub reset: Reset,
+    /// How often a group's consumer commits by itself (`auto.commit.interval.ms`); `None` leaves it to
+    /// [`Consumer::commit`].
+    pub auto_commit: Option<Duration>,
+}
+
+impl Default for ConsumerOptions {
+    fn default() -> Self {
+        let defaults = current::ConsumerOptions::default();
+        Self {
+            fetch_wait_max: defaults.fetch_wait_max,
+            fetch_bytes_min: defaults.fetch_bytes_min,
+            fetch_bytes_max: defaults.fetch_bytes_max,
+            partition_bytes_max: defaults.partition_bytes_max,
+            reset: defaults.reset,
+            auto_commit: defaults.auto_commit,
+        }
+    }
+}
+
+impl ConsumerOptions {
+    const fn into_current(self) -> current::ConsumerOptions {
+        current::ConsumerOptions {
+            fetch_wait_max: self.fetch_wait_max,
+            fetch_bytes_min: self.fetch_bytes_min,
+            fetch_bytes_max: self.fetch_bytes_max,
+            partition_bytes_max: self.partition_bytes_max,
+            reset: self.reset,
+            auto_commit: self.auto_commit,
+            // These programs could not ask what was skipped, so lost records must be an error.
+            skips_lost: false,
+        }
+    }
+}
+
+/// Reads records from partitions, alone or as a member of a group.
+#[derive(Debug)]
+pub struct Consumer<D: Dial>(current::Consumer<D>);
+
+impl<D: Dial> Consumer<D> {
+    /// See [`highwater_client::Consumer::assign`].
+    pub fn assign(
+        cluster: Cluster<D>,
+        options: ConsumerOptions,
+        partitions: impl IntoIterator<Item = (Lane, Option<Offset>)>,
+    ) -> Self {
+        Self(current::Consumer::assign(cluster.0, options.into_current(), partitions))
+    }
+
+    /// See [`highwater_client::Consumer::subscribe`].
+    pub fn subscribe(
+        cluster: Cluster<D>,
+        options: ConsumerOptions,
+        membership: MembershipOptions,
+        topics: impl IntoIterator<Item = String>,
+    ) -> Self {
+        Self(current::Consumer::subscribe(cluster.0, options.into_current(), membership, topics))
+    }
+
+    /// See [`highwater_client::Consumer::positions`].
+    pub fn positions(&self) -> impl Iterator<Item = (&Lane, Option<Offset>)> {
+        self.0.positions()
+    }
+
+    /// See [`highwater_client::Consumer::seek`].
+    pub fn seek(&mut self, lane: &Lane, offset: Offset) -> bool {
+        self.0.seek(lane, offset)
+    }
+
+    /// See [`highwater_client::Consumer::poll`].
+    pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
+        Ok(self.0.poll().await?)
+    }
+
+    /// See [`highwater_client::Consumer::commit`].
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        Ok(self.0.commit().await?)
+    }
+
+    /// See [`highwater_client::Consumer::close`].
+    pub async fn close(self) -> Result<(), ClientError> {
+        Ok(self.0.close().await?)
+    }
+}
+
+/// A member of a share group.
+#[derive(Debug)]
+pub struct ShareConsumer(current::ShareConsumer);
+
+impl ShareConsumer {
+    /// See [`highwater_client::ShareConsumer::subscribe`].
+    pub fn subscribe<D: Dial>(
+        cluster: Cluster<D>,
+        options: ShareOptions,
+        topics: impl IntoIterator<Item = String>,
+    ) -> Self {
+        Self(current::ShareConsumer::subscribe(cluster.0, options, topics))
+    }
+
+    /// See [`highwater_client::ShareConsumer::poll`].
+    pub async fn poll(&mut self) -> Result<Vec<SharedRecord>, ClientError> {
+        Ok(self.0.poll().await?)
+    }
+
+    /// See [`highwater_client::ShareConsumer::poll_at_most`].
+    pub async fn poll_at_most(&mut self, records_max: usize) -> Result<Vec<SharedRecord>, ClientError> {
+        Ok(self.0.poll_at_most(records_max).await?)
+    }
+
+    /// See [`highwater_client::ShareConsumer::acknowledge`].
+    pub fn acknowledge(&mut self, record: &SharedRecord, kind: AcknowledgeType) {
+        self.0.acknowledge(record, kind);
+    }
+
+    /// See [`highwater_client::ShareConsumer::acknowledge_all`].
+    pub fn acknowledge_all<'a>(
+        &mut self,
+        records: impl IntoIterator<Item = &'a SharedRecord>,
+        kind: AcknowledgeType,
+    ) {
+        self.0.acknowledge_all(records, kind);
+    }
+
+    /// See [`highwater_client::ShareConsumer::commit`].
+    pub async fn commit(&mut self) -> Result<Vec<LostAcknowledgement>, ClientError> {
+        Ok(self.0.commit().await?)
+    }
+
+    /// See [`highwater_client::ShareConsumer::close`].
+    pub async fn close(self) -> Result<(), ClientError> {
+        Ok(self.0.close().await?)
+    }
+}
