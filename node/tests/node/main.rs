@@ -8,4 +8,5 @@ mod docs;
 mod input;
 mod page;
 mod ports;
+mod released;
 mod replication;
