@@ -358,8 +358,8 @@ AssignmentEpoch,
 #[cfg(sim)]
 pub mod run {
     use super::Guard;
+    use crate::sorted::SortedMap;
     use std::cell::Cell;
-    use std::collections::BTreeMap;
 
     /// How often a guard held and how often it did not.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -398,7 +398,7 @@ pub mod run {
     }
 
     /// What each guard of this thread's run has counted so far.
-    pub fn counts() -> BTreeMap<Guard, Count> {
+    pub fn counts() -> SortedMap<Guard, Count> {
         let all = Guard::ALL.iter().map(|guard| (*guard, RUN.with(|run| run[*guard as usize].count.get())));
         all.filter(|(_, count)| *count != Count::default()).collect()
     }

@@ -48,6 +48,7 @@ pub mod replica;
 pub mod retention;
 pub mod security;
 pub mod share;
+pub mod sorted;
 pub mod sync;
 pub mod transport;
 

@@ -1,8 +1,8 @@
 //! When to write a line in a log about something that comes again and again: each subject is spoken of now and then only, so
 //! that clients which ask again several times a second fill no disk.
 
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long nothing more is said of a subject.
@@ -13,13 +13,13 @@ const SUBJECTS_MAX: usize = 100;
 /// What was said lately.
 #[derive(Debug)]
 pub struct Notices<S> {
-    told: BTreeMap<S, Instant>,
+    told: SortedMap<S, Instant>,
     untold: u64,
 }
 
 impl<S> Default for Notices<S> {
     fn default() -> Self {
-        Self { told: BTreeMap::new(), untold: 0 }
+        Self { told: SortedMap::new(), untold: 0 }
     }
 }
 

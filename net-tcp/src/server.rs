@@ -14,8 +14,8 @@ use crate::output::BufferPool;
 use crate::reply::{ReplyQueue, Signal};
 use crate::service::{ConnCtx, ConnId, ConnInfo, Service};
 use highwater_core::notices::Notices;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ struct Inner<S: Service> {
     admission: Arc<Admission>,
     conn_id_next: AtomicU64,
     /// Every live connection's queue, to reach it from outside.
-    live: Mutex<BTreeMap<ConnId, ReplyQueue>>,
+    live: Mutex<SortedMap<ConnId, ReplyQueue>>,
     stopping: watch::Sender<bool>,
     /// Addresses and the reasons for which their connections ended: clients connect again at once.
     closes_told: Mutex<Notices<(IpAddr, String)>>,

@@ -3,18 +3,18 @@
 //! It reads the frames on the wire by the protocol's declarations, so a new request or field needs no line here.
 
 use bytes::Bytes;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::field::Format;
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
-use std::collections::BTreeMap;
 
 /// What was sent, by API.
 #[derive(Clone, Debug, Default)]
-pub struct Census(BTreeMap<i16, Sent>);
+pub struct Census(SortedMap<i16, Sent>);
 
 #[derive(Clone, Debug, Default)]
 struct Sent {
-    versions: BTreeMap<i16, u64>,
+    versions: SortedMap<i16, u64>,
     body: Values,
 }
 

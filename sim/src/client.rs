@@ -8,12 +8,12 @@ use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientOptions, Connection, Login};
 use highwater_core::coordinator::registry::key_type;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use highwater_protocol::schema::VersionRange;
 use highwater_protocol::{ApiKey, ErrorCode, Request, Uuid};
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -164,9 +164,9 @@ const fn oldest_version(key: ApiKey) -> i16 {
 /// What a client knows of the cluster.
 #[derive(Debug, Default)]
 struct Routes {
-    hosts: BTreeMap<i32, String>,
+    hosts: SortedMap<i32, String>,
     /// Who leads, in which epoch.
-    leaders: BTreeMap<PartitionKey, (i32, i32)>,
+    leaders: SortedMap<PartitionKey, (i32, i32)>,
     controller: i32,
 }
 
@@ -180,14 +180,14 @@ pub struct Client {
     /// How the trace calls it.
     pub name: String,
     /// By host.
-    connections: BTreeMap<String, Connection>,
+    connections: SortedMap<String, Connection>,
     routes: Option<Routes>,
     /// Who leads each partition in the newest epoch that anybody told of. A broker that is cut off still answers, with
     /// what was true before (KIP-320).
-    newest: BTreeMap<PartitionKey, (i32, i32)>,
-    coordinators: BTreeMap<String, i32>,
+    newest: SortedMap<PartitionKey, (i32, i32)>,
+    coordinators: SortedMap<String, i32>,
     /// The versions that it speaks, by API, where they are not the usual ones.
-    versions: BTreeMap<i16, VersionRange>,
+    versions: SortedMap<i16, VersionRange>,
     login: Option<Login>,
 }
 
@@ -198,11 +198,11 @@ impl Client {
             world: world.clone(),
             rng,
             name: name.into(),
-            connections: BTreeMap::new(),
+            connections: SortedMap::new(),
             routes: None,
-            newest: BTreeMap::new(),
-            coordinators: BTreeMap::new(),
-            versions: BTreeMap::new(),
+            newest: SortedMap::new(),
+            coordinators: SortedMap::new(),
+            versions: SortedMap::new(),
             login: None,
         }
     }
@@ -413,9 +413,9 @@ fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Pin<Box<dyn Futu
 
 impl Routes {
     /// What a broker tells, where nobody told of a newer leader before.
-    fn of(answer: &MetadataResponse, newest: &mut BTreeMap<PartitionKey, (i32, i32)>) -> Self {
+    fn of(answer: &MetadataResponse, newest: &mut SortedMap<PartitionKey, (i32, i32)>) -> Self {
         let hosts = answer.brokers.iter().map(|broker| (broker.node_id, broker.host.clone())).collect();
-        let mut leaders = BTreeMap::new();
+        let mut leaders = SortedMap::new();
         for topic in &answer.topics {
             for partition in &topic.partitions {
                 let key = (topic.topic_id, partition.partition_index);

@@ -6,8 +6,8 @@ use crate::client::TopicInfo;
 use bytes::Bytes;
 use highwater_broker::node::Node;
 use highwater_core::ids::{ProducerId, Sequence};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Weak;
 
@@ -100,15 +100,15 @@ pub struct PartitionHistory {
     /// Its topic's name.
     pub topic: String,
     /// Every value that a producer sent, acknowledged or not.
-    pub sent: BTreeSet<Bytes>,
+    pub sent: SortedSet<Bytes>,
     /// Records that acks=all acknowledged, by offset.
-    pub acked: BTreeMap<i64, Bytes>,
+    pub acked: SortedMap<i64, Bytes>,
     /// Records that a reader saw, by offset.
-    pub seen: BTreeMap<i64, Bytes>,
+    pub seen: SortedMap<i64, Bytes>,
     /// The largest high watermark or latest offset that a client was told.
     pub latest: i64,
     /// The same, by the leader epoch in which it was told.
-    pub latest_in: BTreeMap<i32, i64>,
+    pub latest_in: SortedMap<i32, i64>,
     /// The largest high watermark that a client was told in the newest leader epoch of which one was. A leader begins
     /// with one that may lag, as Kafka's does; only the latest offset waits until it is exact (KIP-207).
     pub high_watermark: (i32, i64),
@@ -117,7 +117,7 @@ pub struct PartitionHistory {
     /// Records below were deleted by a request that was answered.
     pub removed_before: i64,
     /// The same, by a leader epoch in which the log was then seen to start there.
-    pub removed_in: BTreeMap<i32, i64>,
+    pub removed_in: SortedMap<i32, i64>,
     /// Retention may delete records.
     pub is_retained: bool,
     /// An operator has replicas elected that may lack records: nothing in it is promised to stay.
@@ -145,9 +145,9 @@ pub struct Register {
     /// The last commit that was acknowledged.
     pub acked: Option<i64>,
     /// Commits without an answer: each may or may not count, now or later.
-    pub unknown: BTreeSet<i64>,
+    pub unknown: SortedSet<i64>,
     /// Every commit that was ever sent.
-    pub sent: BTreeSet<i64>,
+    pub sent: SortedSet<i64>,
 }
 
 /// A setting that is changed by one operator.
@@ -156,7 +156,7 @@ pub struct Setting {
     /// The last value that was acknowledged.
     pub acked: Option<String>,
     /// Values that were sent without an answer: each may hold, now or later.
-    pub unknown: BTreeSet<String>,
+    pub unknown: SortedSet<String>,
 }
 
 /// How far a group's members came in one partition, and said so.
@@ -189,33 +189,33 @@ pub struct History {
     /// What the members that change their protocol were told.
     pub(crate) migrants: crate::migrants::Ledger,
     /// By topic id and number.
-    pub partitions: BTreeMap<PartitionKey, PartitionHistory>,
+    pub partitions: SortedMap<PartitionKey, PartitionHistory>,
     /// The same for partitions of compacted topics.
-    pub kept: BTreeMap<PartitionKey, KeptRecords>,
+    pub kept: SortedMap<PartitionKey, KeptRecords>,
     /// The last sequence that each producer has used in a partition of a compacted topic.
-    pub(crate) sequences: BTreeMap<(PartitionKey, ProducerId), Sequence>,
+    pub(crate) sequences: SortedMap<(PartitionKey, ProducerId), Sequence>,
     /// Committed offsets, by group and partition.
-    pub registers: BTreeMap<(String, i32), Register>,
+    pub registers: SortedMap<(String, i32), Register>,
     /// How far groups came that read, by group and partition.
-    pub positions: BTreeMap<(String, i32), GroupPosition>,
+    pub positions: SortedMap<(String, i32), GroupPosition>,
     /// How many partitions the internal topic has. 0 until seen.
     pub coordinator_count: i32,
     /// By partition of the internal topic: the newest epoch in which somebody was seen to lead it. Empty until seen.
-    pub coordinators: BTreeMap<i32, i32>,
+    pub coordinators: SortedMap<i32, i32>,
     /// Commits acknowledged since somebody last looked (O25).
     pub fresh_commits: Vec<FreshCommit>,
     /// Who was assigned what: by group and generation, the owner of each partition.
-    pub owners: BTreeMap<(String, i32), BTreeMap<i32, String>>,
+    pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
     /// Settings of topics that an operator has changed, by topic and name.
-    pub settings: BTreeMap<(Uuid, String), Setting>,
+    pub settings: SortedMap<(Uuid, String), Setting>,
     /// Topics whose deletion was acknowledged.
-    pub deleted: BTreeSet<Uuid>,
+    pub deleted: SortedSet<Uuid>,
     /// Who leads the partitions that clients write to, as of the last look.
-    pub reigns: BTreeMap<PartitionKey, Reign>,
+    pub reigns: SortedMap<PartitionKey, Reign>,
     /// The nodes that have started, by id.
-    pub nodes: BTreeMap<i32, Weak<Node>>,
+    pub nodes: SortedMap<i32, Weak<Node>>,
     /// Logs of which a disk holds something else than was written, by node. What lies there is no replica's word.
-    pub damaged: BTreeSet<(i32, PartitionKey)>,
+    pub damaged: SortedSet<(i32, PartitionKey)>,
     /// What members of the share group had, and what became of it.
     pub shares: Ledger,
     /// The last offsets of batches that acks=all acknowledged since somebody last looked (O14).

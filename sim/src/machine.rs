@@ -25,12 +25,12 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_core::replica::{Offline, Role};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
 use highwater_protocol::Uuid;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::{JoinError, JoinHandle};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -94,8 +94,8 @@ pub struct Machine {
 /// What the last incarnation left behind, as far as it was seen.
 #[derive(Clone, Debug, Default)]
 struct Left {
-    logs: BTreeMap<PartitionKey, (String, LogDump)>,
-    flushed: BTreeMap<PartitionKey, i64>,
+    logs: SortedMap<PartitionKey, (String, LogDump)>,
+    flushed: SortedMap<PartitionKey, i64>,
     cut: Option<Cut>,
     /// A power cut took what the policy lets it take.
     is_loss: bool,

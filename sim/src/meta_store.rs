@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
 
 /// The simulated store. Outlives the node it belongs to, as a disk does.
 #[derive(Debug, Default)]
@@ -13,8 +13,8 @@ pub struct SimMetaStore {
 
 #[derive(Debug, Default)]
 struct State {
-    current: BTreeMap<Vec<u8>, Vec<u8>>,
-    flushed: BTreeMap<Vec<u8>, Vec<u8>>,
+    current: SortedMap<Vec<u8>, Vec<u8>>,
+    flushed: SortedMap<Vec<u8>, Vec<u8>>,
 }
 
 impl SimMetaStore {

@@ -13,9 +13,9 @@ use crate::disk::SimDisk;
 use crate::rng::Rng;
 use bytes::Bytes;
 use highwater_client::Dial;
+use highwater_core::sorted::SortedSet;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_net_tcp::{Listen, SocketOptions, Stream, TcpListen};
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -39,7 +39,7 @@ struct State {
     rng: Rng,
     reset_permille: u32,
     /// From whom to whom nothing arrives.
-    cuts: BTreeSet<(IpAddr, IpAddr)>,
+    cuts: SortedSet<(IpAddr, IpAddr)>,
     /// Those who wait for a cut to be mended.
     held: Vec<Waker>,
     census: Census,
@@ -48,8 +48,13 @@ struct State {
 impl NetFaults {
     /// A network whose flushes are reset so often.
     pub fn new(rng: Rng, reset_permille: u32) -> Arc<Self> {
-        let state =
-            State { rng, reset_permille, cuts: BTreeSet::new(), held: Vec::new(), census: Census::default() };
+        let state = State {
+            rng,
+            reset_permille,
+            cuts: SortedSet::new(),
+            held: Vec::new(),
+            census: Census::default(),
+        };
         Arc::new(Self { state: Mutex::new(state), delivered: AtomicU64::new(0) })
     }
 

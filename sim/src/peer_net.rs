@@ -8,13 +8,14 @@
 use crate::rng::Rng;
 use highwater_broker::peers::{OpenPeers, PeersSetup};
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::transport::{
     Class, FRAME_LENGTH_BYTES, Format, Frame, LinkEvent, PeerAddress, PeerHandler, PeerIdentity,
     PeerTransport, SendError,
 };
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -54,9 +55,9 @@ pub struct PeerNet {
 struct State {
     rng: Rng,
     /// Who lives.
-    nodes: BTreeMap<BrokerId, Arc<Endpoint>>,
+    nodes: SortedMap<BrokerId, Arc<Endpoint>>,
     /// Links that differ from the usual one.
-    wires: BTreeMap<(BrokerId, BrokerId), Wire>,
+    wires: SortedMap<(BrokerId, BrokerId), Wire>,
     usual: Wire,
 }
 
@@ -79,9 +80,9 @@ struct Inbox {
     due: BinaryHeap<Reverse<Due>>,
     sequence: u64,
     /// When the last frame of a sender and class arrives.
-    last: BTreeMap<(BrokerId, Class), Instant>,
+    last: SortedMap<(BrokerId, Class), Instant>,
     /// Whose address the node was told.
-    addresses: BTreeSet<BrokerId>,
+    addresses: SortedSet<BrokerId>,
     is_closed: bool,
 }
 
@@ -119,7 +120,7 @@ impl Ord for Due {
 impl PeerNet {
     /// A network whose links are all like this.
     pub fn new(rng: Rng, usual: Wire) -> Arc<Self> {
-        let state = State { rng, nodes: BTreeMap::new(), wires: BTreeMap::new(), usual };
+        let state = State { rng, nodes: SortedMap::new(), wires: SortedMap::new(), usual };
         Arc::new(Self { state: Mutex::new(state) })
     }
 

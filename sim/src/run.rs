@@ -11,9 +11,9 @@ use crate::rng::Rng;
 use crate::workload;
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::{Guard, run as guards};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use madsim::runtime::{Handle, Runtime};
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub struct RunResult {
     /// What happened how often.
     pub totals: Totals,
     /// How often each guard held and did not.
-    pub guards: BTreeMap<Guard, guards::Count>,
+    pub guards: SortedMap<Guard, guards::Count>,
     /// The simulated time that it took.
     pub simulated: Duration,
     /// How often something arrived over a connection.

@@ -8,7 +8,7 @@ use crate::history::Totals;
 use crate::run::RunResult;
 use highwater_core::guard::Guard;
 use highwater_core::guard::run::Count;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct Summary {
     /// What happened how often in all of them.
     pub totals: Totals,
     /// How often each guard held and did not.
-    pub guards: BTreeMap<Guard, Count>,
+    pub guards: SortedMap<Guard, Count>,
     /// The reports of those that an oracle complained of.
     pub failures: Vec<String>,
     /// The simulated time of all of them.

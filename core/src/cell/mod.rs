@@ -31,7 +31,7 @@ mod share;
 mod share_fetch;
 mod transactions;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::batch::StampedBatch;
 use crate::coordinator::transaction::{Decision, TxnMessage};
@@ -42,6 +42,7 @@ use crate::metadata::PartitionState;
 use crate::replica::{
     Acks, CutReason, Effect, FetchPosition, Input, Leadership, Offline, Producers, Replica, Reply, Role,
 };
+use crate::sorted::SortedMap;
 use crate::time::{Alarm, Instant, Now};
 use transactions::{Verifications, is_marked};
 
@@ -123,7 +124,7 @@ pub struct Cell<W, L> {
     verifications: Verifications<L>,
     outbox: Outbox<Effect>,
     queue: VecDeque<Effect>,
-    waiting: BTreeMap<Token, Waiting<W>>,
+    waiting: SortedMap<Token, Waiting<W>>,
     token_last: Token,
     /// The log owes an outcome.
     is_owed: bool,
@@ -144,7 +145,7 @@ impl<W, L: 'static> Cell<W, L> {
             verifications: Verifications::new(),
             outbox: Outbox::new(),
             queue: VecDeque::new(),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             token_last: Token(0),
             is_owed: false,
             alarm: Alarm::default(),

@@ -17,7 +17,7 @@
 //! - What is committed and cannot be read ends the node: a standby that went on without it would lead with incomplete
 //!   state one day (CQ-08).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ use crate::metadata::{Committed, Controller, MetadataImage, Record, RecordError}
 use crate::quorum::{
     Effect, Event, Input, LogBatch, Message, Quorum, Role, SnapshotId, VoteRecord, VoterChangeError, VoterSet,
 };
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Now;
 
 /// This node is not the active controller, or ceased to be before what was planned was committed. Whether it will be
@@ -172,12 +173,12 @@ pub struct QuorumCell<T, V> {
     queued: VecDeque<Effect>,
     /// Each with the log end that must be committed first.
     waiting: VecDeque<(Offset, T)>,
-    changes: BTreeMap<Token, V>,
+    changes: SortedMap<Token, V>,
     token_last: Token,
     /// A snapshot that was fetched and waits for the machine to take it.
     loaded: Option<(SnapshotId, MetadataImage)>,
     /// Peers whose connection was reset, and that did not answer since.
-    reset: BTreeSet<BrokerId>,
+    reset: SortedSet<BrokerId>,
     was_leading: bool,
     was_active: bool,
 }
@@ -191,10 +192,10 @@ impl<T, V> QuorumCell<T, V> {
             outbox: Outbox::new(),
             queued: VecDeque::new(),
             waiting: VecDeque::new(),
-            changes: BTreeMap::new(),
+            changes: SortedMap::new(),
             token_last: Token(0),
             loaded: None,
-            reset: BTreeSet::new(),
+            reset: SortedSet::new(),
             was_leading: false,
             was_active: false,
         }

@@ -8,7 +8,7 @@
 //! The host takes steps here under its lock, then does the [tasks](ShareTask) without it. One thread does them at a time, and
 //! others leave theirs to it: an answer that comes at once does not grow the stack.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use crate::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, Acquired, Bury, Effect, Holder, Input, Revision,
     SharePartition, ShareSettings,
 };
+use crate::sorted::SortedMap;
 use crate::time::{Alarm, Instant, Now, Timestamp};
 
 /// How long to wait before the state is claimed again.
@@ -125,7 +126,7 @@ pub struct ShareCell<A, F> {
     /// Somebody does the tasks.
     has_turn: bool,
     token_last: Token,
-    acknowledging: BTreeMap<Token, A>,
+    acknowledging: SortedMap<Token, A>,
     /// Fetches that wait for records, and beyond which offset.
     waiting: VecDeque<(F, Offset)>,
     /// The watch at the partition, which tells of new records: its number, and its token once that is known.
@@ -160,7 +161,7 @@ impl<A, F> ShareCell<A, F> {
             tasks: VecDeque::new(),
             has_turn: false,
             token_last: Token(0),
-            acknowledging: BTreeMap::new(),
+            acknowledging: SortedMap::new(),
             waiting: VecDeque::new(),
             watch: None,
             watch_last: 0,

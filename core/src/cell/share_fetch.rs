@@ -11,8 +11,8 @@ use crate::error_code::ErrorCode;
 use crate::fetch::ReadLimit;
 use crate::ids::TopicPartition;
 use crate::share::{AcquireLimits, Acquired, Holder};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 
 /// The partitions that a broker leads for a share group, as one fetch uses them.
 pub trait ShareLeader {
@@ -66,7 +66,7 @@ pub struct ShareAnswer<R> {
 }
 
 /// The reply to a ShareFetch.
-pub type ShareAnswers<R> = BTreeMap<TopicPartition, ShareAnswer<R>>;
+pub type ShareAnswers<R> = SortedMap<TopicPartition, ShareAnswer<R>>;
 
 /// What changes of a ShareFetch. `A` is where the reply goes. [`ShareWanted::advance`] follows each change.
 #[derive(Debug)]

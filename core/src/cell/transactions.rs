@@ -3,7 +3,7 @@
 //! The first write of a transaction waits until the coordinator has confirmed that it will send a marker here (KIP-890).
 //! Later writes of that producer wait behind it, so that they keep their order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use crate::guard;
 use crate::ids::{Sequence, Token};
 use crate::replica::producers::SequenceError;
 use crate::replica::{Acks, Effect, Input, ProduceError, Reply};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// How often the coordinator is asked, and for how long.
@@ -67,17 +68,17 @@ impl<L> Waits<L> {
 
 /// What waits in a cell for coordinators of transactions.
 pub(super) struct Verifications<L> {
-    waiting: BTreeMap<Producer, Waits<L>>,
+    waiting: SortedMap<Producer, Waits<L>>,
     /// The base sequence of the first batch that was refused, for each producer that the log does not know yet. The producer
     /// will retry that batch, so a later one must not be appended before it.
-    refused: BTreeMap<Producer, Sequence>,
+    refused: SortedMap<Producer, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,
 }
 
 impl<L> Verifications<L> {
     pub(super) const fn new() -> Self {
-        Self { waiting: BTreeMap::new(), refused: BTreeMap::new(), due_at: None, unsent: Vec::new() }
+        Self { waiting: SortedMap::new(), refused: SortedMap::new(), due_at: None, unsent: Vec::new() }
     }
 }
 
@@ -258,9 +259,11 @@ impl<W, L: 'static> Cell<W, L> {
             Err(error) => !error.is_coordinator_missing() && error != ErrorCode::ConcurrentTransactions,
         };
         let waiting = &mut self.verifications.waiting;
-        let answered =
-            waiting.extract_if(producer..=producer, |_, waits| is_final && waits.asking == asking).next();
-        let Some((_, Waits { id, is_implied, mut writes, .. })) = answered else { return };
+        let is_awaited = waiting.get(&producer).is_some_and(|waits| waits.asking == asking);
+        if !is_final || !is_awaited {
+            return;
+        }
+        let Waits { id, is_implied, mut writes, .. } = waiting.remove(&producer).expect("it was just found");
         let Err(error) = answer else {
             return writes.into_iter().for_each(|write| self.take_write(now, producer, is_implied, write));
         };
@@ -279,7 +282,7 @@ impl<W, L: 'static> Cell<W, L> {
         if due_at.is_none_or(|at| at > now.mono) {
             return;
         }
-        let over: Vec<_> = waiting.extract_if(.., |_, waits| waits.until <= now.mono).collect();
+        let over = waiting.take_if(|_, waits| waits.until <= now.mono);
         unsent.extend(
             waiting.values_mut().filter(|waits| waits.ask_at <= now.mono).map(|waits| waits.ask(now)),
         );

@@ -4,11 +4,11 @@
 
 use crate::batch::{self, BatchError, Record};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
+use crate::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by topic.
-pub type Assignment = BTreeMap<String, Vec<PartitionIndex>>;
+pub type Assignment = SortedMap<String, Vec<PartitionIndex>>;
 
 /// A member as the assignor sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,9 +25,9 @@ pub struct Subscriber {
 /// they do not divide. `partitions` tells how many each topic has; topics it does not name are left out.
 pub fn assign_ranges(
     subscribers: &[Subscriber],
-    partitions: &BTreeMap<String, i32>,
-) -> BTreeMap<String, Assignment> {
-    let mut assignments: BTreeMap<String, Assignment> =
+    partitions: &SortedMap<String, i32>,
+) -> SortedMap<String, Assignment> {
+    let mut assignments: SortedMap<String, Assignment> =
         subscribers.iter().map(|member| (member.member_id.clone(), Assignment::new())).collect();
     for (topic, &count) in partitions {
         let mut members: Vec<&Subscriber> =
@@ -75,16 +75,16 @@ pub struct Fetched {
 /// off by the size limit and is left for the next fetch. A batch whose sum is wrong is an error and nothing of it is
 /// told (the records before it are lost for this call; they come again with the next fetch).
 pub fn read(data: Bytes, position: Position) -> Result<Fetched, BatchError> {
-    read_committed(data, position, BTreeSet::new())
+    read_committed(data, position, SortedSet::new())
 }
 
 /// As [`read`], without the records of aborted transactions. The broker names each by its first offset and its producer.
 pub fn read_committed(
     data: Bytes,
     position: Position,
-    mut aborted: BTreeSet<(Offset, ProducerId)>,
+    mut aborted: SortedSet<(Offset, ProducerId)>,
 ) -> Result<Fetched, BatchError> {
-    let mut skipped = BTreeSet::new();
+    let mut skipped = SortedSet::new();
     let mut fetched = Fetched { records: Vec::new(), position };
     for (header, batch) in batch::whole_batches(data) {
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
@@ -130,7 +130,7 @@ mod tests {
         }
     }
 
-    fn shown(assignments: BTreeMap<String, Assignment>) -> String {
+    fn shown(assignments: SortedMap<String, Assignment>) -> String {
         let of_member = |(member, assignment): (String, Assignment)| {
             let topics = assignment.into_iter().map(|(topic, partitions)| {
                 format!(" {topic}{:?}", partitions.iter().map(|partition| partition.0).collect::<Vec<_>>())

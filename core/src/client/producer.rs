@@ -9,10 +9,11 @@
 
 use crate::batch::{Builder, Compression, Header};
 use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, Token};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Timestamp};
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,7 +109,7 @@ pub struct ProduceRefusal {
     /// The broker's own words.
     pub message: Option<Arc<str>>,
     /// The records at fault by their place in the batch, with what is wrong (KIP-467). Empty if it is not about some of them.
-    pub records: BTreeMap<i32, Arc<str>>,
+    pub records: SortedMap<i32, Arc<str>>,
 }
 
 impl From<ErrorCode> for ProduceRefusal {
@@ -197,9 +198,9 @@ pub struct Accumulator {
     settings: Settings,
     identity: Option<(ProducerId, ProducerEpoch)>,
     /// Partitions with records that have no fate yet. Each step looks at all of them, so that no other may be here.
-    lanes: BTreeMap<Lane, LaneState>,
+    lanes: SortedMap<Lane, LaneState>,
     /// The next sequences of the other partitions.
-    sequences: BTreeMap<Lane, Sequence>,
+    sequences: SortedMap<Lane, Sequence>,
     batch_id_next: u64,
     buffered_bytes: usize,
     /// A sequence was lost: nothing leaves until there is a new identity.
@@ -252,8 +253,8 @@ impl Accumulator {
         Self {
             settings,
             identity,
-            lanes: BTreeMap::new(),
-            sequences: BTreeMap::new(),
+            lanes: SortedMap::new(),
+            sequences: SortedMap::new(),
             batch_id_next: 0,
             buffered_bytes: 0,
             is_broken: false,
@@ -377,7 +378,7 @@ impl Accumulator {
 
     /// Puts away the partitions whose records all have their fate.
     fn put_away(&mut self) {
-        for (lane, state) in self.lanes.extract_if(.., |_, state| state.is_empty()) {
+        for (lane, state) in self.lanes.take_if(|_, state| state.is_empty()) {
             self.sequences.insert(lane, state.sequence_next);
         }
     }

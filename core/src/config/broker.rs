@@ -8,7 +8,7 @@ use super::schema::listener_setting;
 use super::share::ShareLimits;
 use super::value::{list, parse_boolean, parse_long};
 use super::{BROKER, InvalidValue};
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -45,11 +45,11 @@ pub struct BrokerConfig {
     /// `max.connections.per.ip`
     pub connections_per_ip_max: i32,
     /// `max.connections.per.ip.overrides`
-    pub connections_per_ip_overrides: BTreeMap<IpAddr, i32>,
+    pub connections_per_ip_overrides: SortedMap<IpAddr, i32>,
     /// `max.connection.creation.rate`: new connections per second
     pub connection_creation_rate_max: i32,
     /// What single listeners may have, by their names in capitals
-    pub listener_limits: BTreeMap<String, ListenerLimits>,
+    pub listener_limits: SortedMap<String, ListenerLimits>,
     /// `connections.max.idle.ms`; negative in Kafka is never
     pub connections_idle_ms_max: Option<i64>,
     /// `request.timeout.ms`
@@ -448,8 +448,8 @@ impl<'a> Reader<'a> {
 pub const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
 /// The limits that are given for single listeners (KIP-402, KIP-612).
-fn listener_limits(layers: &Layers<'_>) -> BTreeMap<String, ListenerLimits> {
-    let mut limits: BTreeMap<String, ListenerLimits> = BTreeMap::new();
+fn listener_limits(layers: &Layers<'_>) -> SortedMap<String, ListenerLimits> {
+    let mut limits: SortedMap<String, ListenerLimits> = SortedMap::new();
     // The strongest last.
     for map in [layers.fixed, layers.dynamic_default, layers.dynamic] {
         for (name, text) in map {
@@ -473,7 +473,7 @@ fn listener_limits(layers: &Layers<'_>) -> BTreeMap<String, ListenerLimits> {
 }
 
 /// `address:count` pairs; the last colon divides, so that IPv6 addresses need no brackets.
-fn per_ip_overrides(text: &str) -> Result<BTreeMap<IpAddr, i32>, InvalidValue> {
+fn per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidValue> {
     let pair = |word: &str| {
         let (address, count) = word.rsplit_once(':')?;
         let address = address.trim_start_matches('[').trim_end_matches(']').parse().ok()?;
@@ -523,7 +523,7 @@ mod tests {
         let config = with(&[("max.connections.per.ip.overrides", text)], BrokerConfig::resolve);
         let expect = [("127.0.0.1", 5), ("::1", 7), ("fe80::1", 9)];
         let expect = expect.map(|(ip, n)| (ip.parse().expect("an address"), n));
-        assert_eq!(config.connections_per_ip_overrides, BTreeMap::from(expect));
+        assert_eq!(config.connections_per_ip_overrides, SortedMap::from(expect));
         assert!(with(&[("max.connections.per.ip.overrides", "here:5")], BrokerConfig::validate).is_err());
     }
 
@@ -538,7 +538,7 @@ mod tests {
         let config =
             BrokerConfig::resolve(&Layers { dynamic: &dynamic, dynamic_default: &empty, fixed: &fixed });
         let expect = ListenerLimits { connections_max: Some(6), connection_creation_rate_max: Some(7) };
-        assert_eq!(config.listener_limits, BTreeMap::from([("OUTSIDE".to_owned(), expect)]));
+        assert_eq!(config.listener_limits, SortedMap::from([("OUTSIDE".to_owned(), expect)]));
         assert_eq!(config.connections_max, 9);
     }
 

@@ -14,7 +14,7 @@
 //!    makes of `NOT_COORDINATOR`.
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use crate::batch::{self, BatchError, Builder, Codec, Content, Marker, ValidBatch
 use crate::ids::{LeaderEpoch, Offset, Sequence, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::replica::{ProduceError, Produced};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 
 /// An answer on its way to whoever asked. `H` is what the host lends to those who take answers.
@@ -280,7 +281,7 @@ struct Hosted<C: Coordinator, H> {
     shard: CoordinatorShard<C>,
     outbox: Outbox<Effect<C>>,
     queue: VecDeque<Effect<C>>,
-    asking: BTreeMap<Token, Asker<C, H>>,
+    asking: SortedMap<Token, Asker<C, H>>,
     token_last: Token,
     high_watermark: Offset,
     /// The load that it asks for.
@@ -301,7 +302,7 @@ impl<C: Coordinator, H> Hosted<C, H> {
             shard,
             outbox: Outbox::new(),
             queue: VecDeque::new(),
-            asking: BTreeMap::new(),
+            asking: SortedMap::new(),
             token_last: Token(0),
             high_watermark: Offset::ZERO,
             wanted: None,

@@ -14,7 +14,7 @@
 //! The shard decides nothing about groups, and it knows no batch format: records are keys and values, and the shell
 //! reports their offsets.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
@@ -25,6 +25,7 @@ use super::{Coordinator, Logged, Plan, Producer, Record, ReplayError, ReplyWhen,
 use crate::batch::Marker;
 use crate::ids::{LeaderEpoch, Offset, ProducerId, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 
@@ -194,7 +195,7 @@ struct Active<C: Coordinator> {
     queue: VecDeque<(AppendId, Vec<Record>)>,
     in_flight: Option<AppendId>,
     /// The appends that belong to a transaction, queued or in flight. Each is a batch of its own.
-    transactional: BTreeMap<AppendId, Producer>,
+    transactional: SortedMap<AppendId, Producer>,
     /// Decisions whose markers wait for the commit of an append.
     decisions: VecDeque<(AppendId, Decision, Vec<TopicPartition>)>,
     /// In the log but not yet committed, with the end offset of each.
@@ -424,7 +425,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
             committed,
             queue: VecDeque::new(),
             in_flight: None,
-            transactional: BTreeMap::new(),
+            transactional: SortedMap::new(),
             decisions: VecDeque::new(),
             appended: VecDeque::from([(self.append_last, end)]),
             held: VecDeque::new(),

@@ -3,9 +3,9 @@
 //! A later deadline for the same purpose, as after each heartbeat, leaves the queue alone: the old entry comes up,
 //! finds that it is early, and queues itself again.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 #[derive(Clone, Copy, Debug)]
@@ -18,14 +18,14 @@ struct Armed {
 /// The deadlines of one shard.
 #[derive(Debug)]
 pub(super) struct Timers<T> {
-    armed: BTreeMap<T, Armed>,
-    queue: BTreeMap<(Instant, u64), T>,
+    armed: SortedMap<T, Armed>,
+    queue: SortedMap<(Instant, u64), T>,
     token_next: u64,
 }
 
 impl<T> Default for Timers<T> {
     fn default() -> Self {
-        Self { armed: BTreeMap::new(), queue: BTreeMap::new(), token_next: 0 }
+        Self { armed: SortedMap::new(), queue: SortedMap::new(), token_next: 0 }
     }
 }
 
@@ -59,12 +59,11 @@ impl<T: Clone + Ord> Timers<T> {
     /// Takes one purpose whose deadline has passed, the earliest first.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<T> {
         loop {
-            let entry = self.queue.first_entry()?;
-            let (queued_at, token) = *entry.key();
+            let (&(queued_at, token), _) = self.queue.first_key_value()?;
             if queued_at > now {
                 return None;
             }
-            let timer = entry.remove();
+            let (_, timer) = self.queue.pop_first()?;
             let armed = self.armed.get_mut(&timer).expect("what is queued is armed: cancel removes both");
             assert_eq!(armed.token, token, "one queue entry per purpose");
             if armed.at > now {

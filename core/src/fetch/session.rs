@@ -5,8 +5,8 @@ use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::PartitionIndex;
 use crate::random::SplitMix64;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A session's id; positive.
@@ -164,9 +164,9 @@ impl Default for SessionsLimits {
 #[derive(Debug)]
 pub struct Sessions<S = FetchSet> {
     limits: SessionsLimits,
-    sessions: BTreeMap<SessionId, Session<S>>,
-    by_use: BTreeSet<(Instant, SessionId)>,
-    by_size: BTreeSet<(usize, SessionId)>,
+    sessions: SortedMap<SessionId, Session<S>>,
+    by_use: SortedSet<(Instant, SessionId)>,
+    by_size: SortedSet<(usize, SessionId)>,
     ids: SplitMix64,
 }
 
@@ -175,9 +175,9 @@ impl<S: SessionSet> Sessions<S> {
     pub const fn new(limits: SessionsLimits, seed: u64) -> Self {
         Self {
             limits,
-            sessions: BTreeMap::new(),
-            by_use: BTreeSet::new(),
-            by_size: BTreeSet::new(),
+            sessions: SortedMap::new(),
+            by_use: SortedSet::new(),
+            by_size: SortedSet::new(),
             ids: SplitMix64::new(seed),
         }
     }

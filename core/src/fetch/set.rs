@@ -2,7 +2,7 @@
 
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::sorted::{SortedMap, SortedSet};
 use std::sync::Arc;
 
 /// How many partitions a session may gather.
@@ -86,10 +86,10 @@ struct Entry {
 pub struct FetchSet {
     entries: Vec<Option<Entry>>,
     free: Vec<Slot>,
-    index: BTreeMap<(TopicKey, PartitionIndex), Slot>,
+    index: SortedMap<(TopicKey, PartitionIndex), Slot>,
     /// In reading order: first who was never given records, then who was fed longest ago.
-    dirty: BTreeSet<(u64, Slot)>,
-    taken: BTreeSet<Slot>,
+    dirty: SortedSet<(u64, Slot)>,
+    taken: SortedSet<Slot>,
     /// Counts answers with records.
     meals: u64,
 }

@@ -5,7 +5,7 @@
 //! which would be lost sight of and stay at its partition until that has news, with another one beside it. A watch may also
 //! fire before whoever set it knows under which token.
 
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 
 /// One setting of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,13 +14,13 @@ pub struct WatchNumber(u64);
 /// Watches by place, each a `W` by which it is removed.
 #[derive(Debug)]
 pub struct SlotWatches<K, W> {
-    set: BTreeMap<K, (WatchNumber, W)>,
+    set: SortedMap<K, (WatchNumber, W)>,
     next: u64,
 }
 
 impl<K, W> Default for SlotWatches<K, W> {
     fn default() -> Self {
-        Self { set: BTreeMap::new(), next: 0 }
+        Self { set: SortedMap::new(), next: 0 }
     }
 }
 

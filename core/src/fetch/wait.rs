@@ -1,8 +1,8 @@
 //! A fetch that waits until it has enough records or no more time.
 
 use super::set::Slot;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 
 /// A fetch in waiting: due once it has `min_bytes` over all its partitions, or an error or a divergence in any,
 /// or has waited `max_wait_ms`.
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub struct FetchWait {
     deadline: Instant,
     bytes_min: usize,
-    bytes: BTreeMap<Slot, usize>,
+    bytes: SortedMap<Slot, usize>,
     total: usize,
     has_urgent: bool,
 }
@@ -19,7 +19,7 @@ impl FetchWait {
     /// A wait that has seen nothing yet.
     pub fn new(bytes_min: i32, deadline: Instant) -> Self {
         let bytes_min = usize::try_from(bytes_min).unwrap_or(0);
-        Self { deadline, bytes_min, bytes: BTreeMap::new(), total: 0, has_urgent: false }
+        Self { deadline, bytes_min, bytes: SortedMap::new(), total: 0, has_urgent: false }
     }
 
     /// Notes what a partition has to give now, instead of what it had before.

@@ -4,7 +4,7 @@
 use super::image::{MetadataImage, Topic};
 use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, at};
 use crate::ids::BrokerId;
-use std::collections::BTreeSet;
+use crate::sorted::SortedSet;
 
 impl MetadataImage {
     /// Records that lead from `before` to this image, whatever really happened in between.
@@ -82,7 +82,7 @@ impl MetadataImage {
     }
 
     fn config_changes(&self, before: &Self, records: &mut Vec<Record>) {
-        let resources: BTreeSet<&ConfigResource> =
+        let resources: SortedSet<&ConfigResource> =
             self.config_resources().chain(before.config_resources()).collect();
         for resource in resources {
             let is_gone = matches!(resource, ConfigResource::Topic(id) if self.topic_by_id(*id).is_none());
@@ -90,7 +90,7 @@ impl MetadataImage {
                 continue;
             }
             let (then, now) = (before.config(resource), self.config(resource));
-            let names: BTreeSet<&String> = then.keys().chain(now.keys()).collect();
+            let names: SortedSet<&String> = then.keys().chain(now.keys()).collect();
             for name in names.into_iter().filter(|name| then.get(*name) != now.get(*name)) {
                 let (resource, value) = (resource.clone(), now.get(name).cloned());
                 records.push(Record::Config { resource, name: name.clone(), value });
@@ -99,11 +99,11 @@ impl MetadataImage {
     }
 
     fn quota_changes(&self, before: &Self, records: &mut Vec<Record>) {
-        let entities: BTreeSet<_> = self.quotas().chain(before.quotas()).map(|(entity, _)| entity).collect();
+        let entities: SortedSet<_> = self.quotas().chain(before.quotas()).map(|(entity, _)| entity).collect();
         for entity in entities {
             let value = |image: &Self, key: &String| image.quota(entity).and_then(|q| q.get(key)).copied();
             let keys_of = |image| Self::quota(image, entity).into_iter().flat_map(|quota| quota.keys());
-            let keys: BTreeSet<&String> = keys_of(before).chain(keys_of(self)).collect();
+            let keys: SortedSet<&String> = keys_of(before).chain(keys_of(self)).collect();
             for key in keys.into_iter().filter(|key| value(before, key) != value(self, key)) {
                 let (entity, value) = (entity.clone(), value(self, key));
                 records.push(Record::ClientQuota { entity, key: key.clone(), value });

@@ -1,9 +1,8 @@
 //! What committed metadata mean for the replicas of one broker.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::{BrokerState, ConfigResource, MetadataImage, PartitionState, Record, Topic};
 use crate::ids::{BrokerId, TopicId, TopicPartition};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// What committed records change on a broker.
 #[derive(Debug, Default)]
@@ -11,13 +10,13 @@ pub struct Changes {
     /// Deleted topics. They go first: a new one may have the name.
     pub removed: Vec<TopicId>,
     /// Topics with new partitions.
-    pub opened: BTreeSet<TopicId>,
+    pub opened: SortedSet<TopicId>,
     /// Partitions with another leader, ISR or replicas.
-    pub changed: BTreeMap<TopicPartition, PartitionState>,
+    pub changed: SortedMap<TopicPartition, PartitionState>,
     /// Topics with other settings.
-    pub configured: BTreeSet<TopicId>,
+    pub configured: SortedSet<TopicId>,
     /// Groups with other settings.
-    pub groups: BTreeSet<String>,
+    pub groups: SortedSet<String>,
     /// Brokers have other settings.
     pub are_settings: bool,
     /// Clients have other quotas.

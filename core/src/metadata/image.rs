@@ -10,7 +10,7 @@ use super::topic_name::collision_key;
 use crate::config::{BrokerConfig, ConfigMap, Layers, ShareGroupConfig, TopicConfig};
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use crate::security::Security;
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use std::sync::Arc;
 
 /// A topic and its partitions.
@@ -41,7 +41,7 @@ pub struct MetadataImage {
     /// Names with '.' or '_', by what they would be with '_' alone.
     collisions: CowMap<String, Arc<str>>,
     configs: CowMap<ConfigResource, Arc<ConfigMap>>,
-    quotas: CowMap<QuotaEntity, Arc<BTreeMap<String, f64>>>,
+    quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
     /// Brokers whose registration was never let in, with the last epoch before it that was.
     never_let_in: CowMap<BrokerId, BrokerEpoch>,
@@ -139,12 +139,12 @@ impl MetadataImage {
     }
 
     /// Every client quota.
-    pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<String, f64>)> {
+    pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &SortedMap<String, f64>)> {
         self.quotas.iter().map(|(entity, values)| (entity, &**values))
     }
 
     /// The quotas of exactly this entity.
-    pub fn quota(&self, entity: &QuotaEntity) -> Option<&BTreeMap<String, f64>> {
+    pub fn quota(&self, entity: &QuotaEntity) -> Option<&SortedMap<String, f64>> {
         self.quotas.get(entity).map(|values| &**values)
     }
 

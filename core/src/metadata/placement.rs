@@ -6,7 +6,8 @@
 use super::MetadataImage;
 use super::controller::drained;
 use crate::ids::BrokerId;
-use std::collections::{BTreeMap, VecDeque};
+use crate::sorted::SortedMap;
+use std::collections::VecDeque;
 
 /// The setting that says how many replicas a new partition has if its creator does not.
 pub(super) const USUAL_FACTOR: &str = "default.replication.factor";
@@ -39,7 +40,7 @@ impl Placement {
     pub(super) fn new(image: &MetadataImage, seed: u64) -> Self {
         let drained = drained(image);
         let in_turns = |is_active: bool| {
-            let mut racks: BTreeMap<Option<&str>, VecDeque<BrokerId>> = BTreeMap::new();
+            let mut racks: SortedMap<Option<&str>, VecDeque<BrokerId>> = SortedMap::new();
             for (id, registration) in image.brokers() {
                 if registration.is_active() == is_active && !drained.contains(&id) {
                     racks.entry(registration.rack.as_deref()).or_default().push_back(id);
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
     use crate::ids::BrokerEpoch;
     use crate::metadata::{BrokerRegistration, BrokerState, Record};
-    use std::collections::BTreeSet;
+    use crate::sorted::SortedSet;
 
     fn placement(racks: &[&str], seed: u64) -> Placement {
         let records: Vec<_> = racks
@@ -134,13 +135,13 @@ mod tests {
     #[test]
     fn replicas_are_spread_over_brokers_and_racks() {
         let placement = placement(&["a", "a", "b", "b", "c", "c"], 4);
-        let mut leaders = BTreeMap::<_, i32>::new();
-        let mut pairs = BTreeSet::new();
+        let mut leaders = SortedMap::<_, i32>::new();
+        let mut pairs = SortedSet::new();
         for index in 0..60 {
             let replicas = placement.replicas(index, 3).expect("there are six brokers");
             *leaders.entry(replicas[0]).or_default() += 1;
             pairs.insert((replicas[0], replicas[1]));
-            let racks: BTreeSet<_> = replicas.iter().map(|id| (id.0 - 1) / 2).collect();
+            let racks: SortedSet<_> = replicas.iter().map(|id| (id.0 - 1) / 2).collect();
             assert_eq!(racks.len(), 3, "{replicas:?}");
         }
         assert!(leaders.values().all(|count| *count == 10), "{leaders:?}");

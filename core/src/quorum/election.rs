@@ -8,9 +8,9 @@ use super::voters::{ReplicaKey, Voter, VoterSet};
 use super::{ControlRecord, LeaderChange, LogBatch, Quorum, Role, SOMEBODY, control_batch};
 use crate::ids::{BrokerId, DirectoryId, LeaderEpoch};
 use crate::machine::Outbox;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// What a voter without a leader has.
@@ -26,9 +26,9 @@ pub struct Unattached {
 #[derive(Clone, Debug)]
 pub struct Poll {
     /// Who said yes, itself included, with the disk that said so.
-    pub granted: BTreeMap<BrokerId, DirectoryId>,
+    pub granted: SortedMap<BrokerId, DirectoryId>,
     /// Who said no.
-    pub rejected: BTreeSet<BrokerId>,
+    pub rejected: SortedSet<BrokerId>,
     /// When it stops waiting for answers.
     pub ends_at: Instant,
     /// The leader that it gave up.
@@ -121,7 +121,7 @@ impl Quorum {
         let ends_at = now.mono + self.poll_duration();
         let own = self.is_voter().then_some((self.me.id, self.me.directory_id));
         let granted = own.into_iter().collect();
-        Poll { granted, rejected: BTreeSet::new(), ends_at, lost }
+        Poll { granted, rejected: SortedSet::new(), ends_at, lost }
     }
 
     fn ask_for_votes(&mut self, is_pre_vote: bool, out: &mut Outbox<Effect>) {

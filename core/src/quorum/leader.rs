@@ -11,9 +11,9 @@ use super::{Quorum, Role};
 use crate::batch::ValidBatch;
 use crate::ids::{BrokerId, Offset};
 use crate::machine::Outbox;
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Replicas that a leader remembers; the one that was silent longest goes first.
@@ -32,9 +32,9 @@ pub struct Leader {
     /// Since when it leads.
     pub since: Instant,
     /// How far the others are, observers too.
-    pub(super) replicas: BTreeMap<ReplicaKey, Progress>,
+    pub(super) replicas: SortedMap<ReplicaKey, Progress>,
     /// Fetches with nothing to send yet.
-    parked: BTreeMap<ReplicaKey, Parked>,
+    parked: SortedMap<ReplicaKey, Parked>,
     /// When it announces itself again to voters that were not heard.
     pub(super) announce_at: Instant,
 }
@@ -66,8 +66,8 @@ impl Leader {
             epoch_start,
             granting,
             since: now,
-            replicas: BTreeMap::new(),
-            parked: BTreeMap::new(),
+            replicas: SortedMap::new(),
+            parked: SortedMap::new(),
             announce_at: now,
         }
     }

@@ -56,12 +56,12 @@ pub use voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::random::first_number;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
 use log::LogState;
 use random::Random;
 use reconfiguration::Joining;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Messages held back while a vote is being stored. More are dropped: whoever misses one asks again.
@@ -127,9 +127,9 @@ pub struct Quorum {
     /// A voter to be, which has to catch up first.
     joining: Option<Joining>,
     /// Voters that listen elsewhere now, for a leader to write down.
-    moved: BTreeMap<BrokerId, Voter>,
+    moved: SortedMap<BrokerId, Voter>,
     /// Peers that are there, while no voter is known: some of them know who leads.
-    met: BTreeSet<BrokerId>,
+    met: SortedSet<BrokerId>,
 }
 
 impl Quorum {
@@ -161,8 +161,8 @@ impl Quorum {
             skips_vote_file: false,
             change: None,
             joining: None,
-            moved: BTreeMap::new(),
-            met: BTreeSet::new(),
+            moved: SortedMap::new(),
+            met: SortedSet::new(),
         };
         let is_told = quorum.log.voters.changed_at().is_none_or(|at| at < quorum.log.flushed);
         quorum.skips_vote_file = quorum.is_sole_voter() && is_told;

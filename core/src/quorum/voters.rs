@@ -4,8 +4,8 @@ use crate::guard;
 use crate::ids::{BrokerId, DirectoryId, Offset};
 use crate::metadata::Endpoint;
 use crate::planted;
+use crate::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// A replica of the metadata log. A new disk under an old id is another replica (CQ-09).
@@ -35,7 +35,7 @@ pub struct Voter {
 /// Whose votes and acknowledgements count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterSet {
-    voters: BTreeMap<BrokerId, Voter>,
+    voters: SortedMap<BrokerId, Voter>,
 }
 
 impl VoterSet {

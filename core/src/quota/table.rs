@@ -2,7 +2,7 @@
 
 use super::QuotaKind;
 use crate::metadata::QuotaEntity;
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use std::net::IpAddr;
 
 /// Who shares a measured rate: a limit on a user alone is shared by all clients of that user.
@@ -31,17 +31,17 @@ pub struct Limit {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
     /// By user and client id; the inner `None` is the default, the outer that the entity does not name the type.
-    users: BTreeMap<(Option<Name>, Option<Name>), Values>,
-    ips: BTreeMap<Name, Values>,
+    users: SortedMap<(Option<Name>, Option<Name>), Values>,
+    ips: SortedMap<Name, Values>,
 }
 
 /// A name or, if it is none, the default of its type.
 type Name = Option<String>;
-type Values = BTreeMap<QuotaKind, f64>;
+type Values = SortedMap<QuotaKind, f64>;
 
 impl QuotaTable {
     /// The table of the image's quotas.
-    pub fn new<'a>(quotas: impl IntoIterator<Item = (&'a QuotaEntity, &'a BTreeMap<String, f64>)>) -> Self {
+    pub fn new<'a>(quotas: impl IntoIterator<Item = (&'a QuotaEntity, &'a SortedMap<String, f64>)>) -> Self {
         let mut table = Self::default();
         for (entity, values) in quotas {
             let values =

@@ -4,8 +4,8 @@ use super::QuotaKind;
 use super::rate::{Rate, TokenBucket};
 use super::table::{Limit, QuotaTable, Sharer};
 use crate::config::QuotaWindow;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,8 @@ pub struct Quotas {
     table: Arc<QuotaTable>,
     window: QuotaWindow,
     controller_window: QuotaWindow,
-    young: BTreeMap<(QuotaKind, Sharer), Meter>,
-    old: BTreeMap<(QuotaKind, Sharer), Meter>,
+    young: SortedMap<(QuotaKind, Sharer), Meter>,
+    old: SortedMap<(QuotaKind, Sharer), Meter>,
     began: Instant,
 }
 
@@ -50,8 +50,8 @@ impl Quotas {
             table: Arc::default(),
             window,
             controller_window,
-            young: BTreeMap::new(),
-            old: BTreeMap::new(),
+            young: SortedMap::new(),
+            old: SortedMap::new(),
             began: Instant::ZERO,
         }
     }

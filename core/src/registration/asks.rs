@@ -2,8 +2,8 @@
 
 use crate::ids::TopicPartition;
 use crate::metadata::peer::{AlterPartition, ReplicaHealth};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The most changes in one request.
 const BATCH_MAX: usize = 1000;
@@ -19,7 +19,7 @@ struct Out {
 /// Changes of the ISR that leaders want: at most one for each partition waits, one batch is out.
 #[derive(Debug, Default)]
 pub(super) struct Alterations {
-    waiting: BTreeMap<TopicPartition, AlterPartition>,
+    waiting: SortedMap<TopicPartition, AlterPartition>,
     out: Option<(Out, Vec<AlterPartition>)>,
     /// Nothing is sent before.
     not_before: Option<Instant>,
@@ -93,8 +93,8 @@ impl Alterations {
 #[derive(Debug, Default)]
 pub(super) struct HealthReports {
     /// How each replica is, of which there was something to say.
-    known: BTreeMap<TopicPartition, ReplicaHealth>,
-    unconfirmed: BTreeSet<TopicPartition>,
+    known: SortedMap<TopicPartition, ReplicaHealth>,
+    unconfirmed: SortedSet<TopicPartition>,
     out: Option<(Out, Vec<ReplicaHealth>)>,
     /// Nothing is sent before.
     not_before: Option<Instant>,

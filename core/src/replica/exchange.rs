@@ -9,8 +9,8 @@ use crate::batch::{StampedBatch, ValidBatch};
 use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
+use crate::sorted::SortedSet;
 use crate::time::Timestamp;
-use std::collections::BTreeSet;
 
 /// When a produce request is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub enum Input {
         token: Token,
     },
     /// Compaction found no records of the transactions whose markers have these offsets.
-    Cleaned(BTreeSet<Offset>),
+    Cleaned(SortedSet<Offset>),
     /// The topic's configuration changed.
     Configure(Settings),
     /// Which replicas' brokers are fenced or about to stop now, as far as is committed.

@@ -18,8 +18,9 @@ use super::message::{
 use crate::guard;
 use crate::ids::{BrokerEpoch, LeaderEpoch, TopicPartition};
 use crate::machine::{Machine, Outbox};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The times that a fetcher keeps.
@@ -165,11 +166,11 @@ pub struct Fetcher {
     /// When to send again after a failure to.
     retry_at: Option<Instant>,
     failures: u32,
-    partitions: BTreeMap<TopicPartition, Entry>,
-    changed: BTreeSet<TopicPartition>,
+    partitions: SortedMap<TopicPartition, Entry>,
+    changed: SortedSet<TopicPartition>,
     /// What the open session knows and is to forget.
-    forgotten: BTreeSet<TopicPartition>,
-    paused: BTreeSet<(Instant, TopicPartition)>,
+    forgotten: SortedSet<TopicPartition>,
+    paused: SortedSet<(Instant, TopicPartition)>,
 }
 
 /// Below every session of a registration, and above those of the registrations before it: a late reply to a process that
@@ -190,10 +191,10 @@ impl Fetcher {
             unanswered: VecDeque::new(),
             retry_at: None,
             failures: 0,
-            partitions: BTreeMap::new(),
-            changed: BTreeSet::new(),
-            forgotten: BTreeSet::new(),
-            paused: BTreeSet::new(),
+            partitions: SortedMap::new(),
+            changed: SortedSet::new(),
+            forgotten: SortedSet::new(),
+            paused: SortedSet::new(),
         }
     }
 

@@ -14,8 +14,8 @@ use super::exchange::{IsrMember, IsrRefusal, Leadership};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use crate::planted;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// When a proposal without an answer is sent again.
@@ -86,7 +86,7 @@ pub(super) struct Isr {
     proposal: Option<Proposal>,
     /// Committed, and everybody who was proposed at this registration.
     maximal: Vec<BrokerId>,
-    pub(super) followers: BTreeMap<BrokerId, Progress>,
+    pub(super) followers: SortedMap<BrokerId, Progress>,
     /// Whom the controller would not let in (KIP-841): they may have caught up, and go on fetching until they are gone.
     pub(super) inactive: Vec<BrokerId>,
     led_since: Instant,
@@ -111,7 +111,7 @@ impl Isr {
             maximal: isr.clone(),
             members: isr,
             proposal: None,
-            followers: BTreeMap::new(),
+            followers: SortedMap::new(),
             inactive: Vec::new(),
             led_since: now,
             resume_at: None,

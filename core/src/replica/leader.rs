@@ -8,8 +8,9 @@ use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::machine::Outbox;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Whether the high watermark can be relied on in this epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +43,9 @@ pub struct LeaderState {
     broker: BrokerId,
     in_flight: VecDeque<InFlight>,
     /// acks=all, by the offset that the high watermark must reach.
-    uncommitted: BTreeMap<(Offset, Token), Produced>,
+    uncommitted: SortedMap<(Offset, Token), Produced>,
     /// Deletions, by the log start that every replica in sync must reach.
-    deletions: BTreeMap<(Offset, Token), ()>,
+    deletions: SortedMap<(Offset, Token), ()>,
     /// Everything before it was deleted by requests that were answered, here or, as far as a log start tells, by the
     /// leaders before.
     deleted_before: Offset,
@@ -67,8 +68,8 @@ impl LeaderState {
             isr: Isr::new(broker, leadership, now),
             broker,
             in_flight: VecDeque::new(),
-            uncommitted: BTreeMap::new(),
-            deletions: BTreeMap::new(),
+            uncommitted: SortedMap::new(),
+            deletions: SortedMap::new(),
             deleted_before: log_start,
         }
     }
@@ -203,11 +204,9 @@ impl LeaderState {
                 self.answer_committed(token, acks, answer, settings, out);
             }
         }
-        while let Some(first) = self.uncommitted.first_entry() {
-            if first.key().0 > high_watermark {
-                break;
-            }
-            let ((_, token), answer) = first.remove_entry();
+        while let Some(((_, token), answer)) =
+            self.uncommitted.pop_first_if(|(end, _)| *end <= high_watermark)
+        {
             self.answer_committed(token, Acks::All, answer, settings, out);
         }
     }
@@ -246,11 +245,9 @@ impl LeaderState {
         let log_start_of = |replica| self.isr.followers.get(replica).map_or(Offset(-1), |p| p.log_start);
         let starts = others.map(log_start_of);
         let low_watermark = starts.fold(log_start, Offset::min);
-        while let Some(first) = self.deletions.first_entry() {
-            if first.key().0 > low_watermark {
-                break;
-            }
-            let ((before, token), ()) = first.remove_entry();
+        while let Some(((before, token), ())) =
+            self.deletions.pop_first_if(|(before, _)| *before <= low_watermark)
+        {
             self.deleted_before = self.deleted_before.max(before);
             out.push(Effect::Reply { token, reply: Reply::RecordsDeleted(Ok(low_watermark)) });
         }

@@ -7,10 +7,11 @@
 use super::transactions::{Aborted, AbortedIndex};
 use crate::batch::{BatchHeader, Content, Marker, TransactionNumber};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 use crate::{guard, planted};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// How many batches of a producer can still be answered when they are sent again: as many as a client may have
 /// in flight (`max.in.flight.requests.per.connection`).
@@ -114,9 +115,9 @@ pub struct EndedTransaction {
 #[derive(Clone, Debug, Default)]
 pub struct ProducerBatches {
     /// The last offsets of the batches and markers that the state remembers.
-    last_offsets: BTreeSet<Offset>,
+    last_offsets: SortedSet<Offset>,
     /// For each producer whose remembered batches a cut could all take: the epoch and sequence of the oldest of them.
-    oldest_uncommitted: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+    oldest_uncommitted: SortedMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
 
 impl ProducerBatches {
@@ -134,10 +135,10 @@ impl ProducerBatches {
 /// The producers of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
-    producers: BTreeMap<ProducerId, Producer>,
+    producers: SortedMap<ProducerId, Producer>,
     /// The first offsets of all open transactions: each fetch asks for the least, however many producers there are.
-    open: BTreeSet<Offset>,
-    markers: BTreeMap<ProducerId, LastMarker>,
+    open: SortedSet<Offset>,
+    markers: SortedMap<ProducerId, LastMarker>,
     aborted: AbortedIndex,
 }
 
@@ -276,7 +277,7 @@ impl Producers {
 
         // A cut can take all the remembered batches of a producer. It takes no older one, which was acknowledged before the
         // newest was sent. The batch right before them then tells which sequence comes next.
-        let mut oldest_uncommitted = BTreeMap::new();
+        let mut oldest_uncommitted = SortedMap::new();
         for (id, producer) in &self.producers {
             if let Some(oldest) = producer.batches.front()
                 && oldest.last_offset >= committed
@@ -392,22 +393,22 @@ impl Producers {
     pub fn from_snapshot(bytes: &[u8]) -> Result<(Self, Offset), SnapshotError> {
         let [SNAPSHOT_VERSION, body @ ..] = bytes else { return Err(SnapshotError) };
         let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body).map_err(|_| SnapshotError)?;
-        let (markers, rest) = match postcard::take_from_bytes::<BTreeMap<_, _>>(rest) {
+        let (markers, rest) = match postcard::take_from_bytes::<SortedMap<_, _>>(rest) {
             Ok((markers, rest)) if !markers.is_empty() => (markers, rest),
-            _ => (BTreeMap::new(), rest),
+            _ => (SortedMap::new(), rest),
         };
         let lists_fit = snapshot.producers.iter().all(|(_, p)| p.batches.len() <= RETAINED_BATCHES_MAX);
         if !rest.is_empty() || !lists_fit {
             return Err(SnapshotError);
         }
-        let producers: BTreeMap<_, _> = snapshot.producers.into_iter().collect();
+        let producers: SortedMap<_, _> = snapshot.producers.into_iter().collect();
         let open = producers.values().filter_map(|producer| producer.open_transaction).collect();
         Ok((Self { producers, open, markers, aborted: AbortedIndex::default() }, snapshot.end))
     }
 
     /// Panics if a producer's batches contradict each other.
     pub fn assert_invariants(&self) {
-        let open: BTreeSet<_> =
+        let open: SortedSet<_> =
             self.producers.values().filter_map(|producer| producer.open_transaction).collect();
         assert_eq!(open, self.open, "the open transactions are those of the producers");
         for (id, producer) in &self.producers {

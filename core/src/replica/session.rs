@@ -22,8 +22,8 @@ use crate::fetch::{Answer, FetchPartition, FetchSet, Slot, TopicKey};
 use crate::guard;
 use crate::ids::{BrokerEpoch, Offset, TopicPartition};
 use crate::planted;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a session holds replies back.
@@ -67,9 +67,9 @@ pub struct ReplicaSession {
     sequence: u64,
     set: FetchSet,
     /// What the follower vouches for where that is less than its log end (`highwater.acks.durable`).
-    vouched: BTreeMap<TopicPartition, Offset>,
+    vouched: SortedMap<TopicPartition, Offset>,
     /// Partitions that have not taken the position that the follower told last.
-    fresh: BTreeSet<TopicPartition>,
+    fresh: SortedSet<TopicPartition>,
     waiting: Option<Waiting>,
     /// Earlier looks found offsets that wait to be told.
     are_offsets_left: bool,
@@ -92,8 +92,8 @@ impl ReplicaSession {
             session: 0,
             sequence: 0,
             set: FetchSet::default(),
-            vouched: BTreeMap::new(),
-            fresh: BTreeSet::new(),
+            vouched: SortedMap::new(),
+            fresh: SortedSet::new(),
             waiting: None,
             are_offsets_left: false,
             is_looking_again: false,

@@ -3,7 +3,8 @@
 use super::EndedTransaction;
 use crate::batch::BatchHeader;
 use crate::ids::{Offset, ProducerId};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::sorted::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 
 /// A read ends before the marker of one more aborted transaction, so that its list stays short.
 const ABORTED_PER_READ: usize = 500;
@@ -67,14 +68,14 @@ impl AbortedIndex {
         self.0.drain(..self.position(log_start));
     }
 
-    pub(super) fn remove(&mut self, markers: &BTreeSet<Offset>) {
+    pub(super) fn remove(&mut self, markers: &SortedSet<Offset>) {
         self.0.retain(|entry| !markers.contains(&entry.last_offset));
     }
 }
 
 /// Aborted transactions by producer, to ask about single batches.
 #[derive(Clone, Debug, Default)]
-pub struct AbortedBatches(BTreeMap<(ProducerId, Offset), Offset>);
+pub struct AbortedBatches(SortedMap<(ProducerId, Offset), Offset>);
 
 impl AbortedBatches {
     /// The batches of these transactions.
@@ -102,7 +103,7 @@ impl AbortedBatches {
 #[derive(Debug, Default)]
 pub(super) struct Ending {
     by_marker: VecDeque<EndedTransaction>,
-    first_offsets: BTreeSet<Offset>,
+    first_offsets: SortedSet<Offset>,
 }
 
 impl Ending {

@@ -3,7 +3,7 @@
 use super::{Acl, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
 use crate::config::{ConfigMap, parse_boolean};
 use crate::metadata::CowMap;
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ type ByName = CowMap<String, CowMap<Acl, ()>>;
 
 /// All rules of a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Acls(BTreeMap<(ResourceType, Pattern), ByName>);
+pub struct Acls(SortedMap<(ResourceType, Pattern), ByName>);
 
 impl Acls {
     /// Every rule, in the order of [`Acl`].

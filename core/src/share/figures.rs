@@ -1,11 +1,11 @@
 //! What operators want to know of a share partition: who has records and for how long, and what went wrong how often.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::partition::{SharePartition, count};
 use super::runs::{Fate, Runs};
 use super::store::StoredState;
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// How a share partition is at one moment. Records that are done are in no figure.
@@ -24,7 +24,7 @@ pub struct ShareFigures {
     /// How long nobody gets records here, because too many were given up.
     pub paused: Option<Duration>,
     /// How many records were delivered once, how many twice, and so on. Those that nobody has had are not here.
-    pub deliveries: BTreeMap<u16, usize>,
+    pub deliveries: SortedMap<u16, usize>,
 }
 
 impl ShareFigures {

@@ -1,6 +1,6 @@
 //! One partition as one share group sees it: settings, inputs, effects, and the machine that joins them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
@@ -14,6 +14,7 @@ use super::store::{Store, StoredState, WINDOW};
 use crate::ids::{Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::planted;
+use crate::sorted::SortedSet;
 use crate::time::{Instant, Now};
 
 /// How long to wait before a write that failed is tried again, and the same for dead letters.
@@ -189,9 +190,9 @@ pub struct SharePartition {
     pub(super) storing: Option<Store>,
     pub(super) store_again_at: Option<Instant>,
     /// Windows that have changed since the last write began.
-    pub(super) changed: BTreeSet<i64>,
+    pub(super) changed: SortedSet<i64>,
     /// Windows that the store has.
-    pub(super) kept: BTreeSet<i64>,
+    pub(super) kept: SortedSet<i64>,
     pub(super) is_start_untold: bool,
     /// Acknowledgements that wait for a revision, and until when.
     pub(super) waiting: VecDeque<(Revision, Instant, Token)>,
@@ -212,7 +213,7 @@ impl SharePartition {
             stored: state.revision,
             storing: None,
             store_again_at: None,
-            changed: BTreeSet::new(),
+            changed: SortedSet::new(),
             kept: state.windows.iter().map(|window| window.index).collect(),
             is_start_untold: false,
             waiting: VecDeque::new(),

@@ -2,10 +2,10 @@
 //!
 //! Reasons live in memory alone: a dead letter that the next leader writes says that its reason is unknown.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::ids::Offset;
+use crate::sorted::SortedMap;
 
 /// The longest text of a reason. A longer one loses its beginning: what went wrong stands at the end of an error output.
 pub const REASON_BYTES_MAX: usize = 4096;
@@ -76,7 +76,7 @@ impl Why {
 #[derive(Debug, Default)]
 pub(super) struct Reasons {
     /// By the first offset, with the last one. No two have an offset in common.
-    known: BTreeMap<Offset, (Offset, Why)>,
+    known: SortedMap<Offset, (Offset, Why)>,
     bytes: usize,
 }
 

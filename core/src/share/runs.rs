@@ -3,11 +3,10 @@
 //! Every offset from [`Runs::start`] up to [`Runs::end`] is in exactly one run. There is no second form for single
 //! offsets: a change of some offsets splits the runs at its borders, and equal neighbours become one run again.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Offset;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// A member of the group that holds records here, named by the shell for as long as its session lasts.
@@ -79,13 +78,13 @@ impl Revision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runs {
     start: Offset,
-    runs: BTreeMap<Offset, Run>,
+    runs: SortedMap<Offset, Run>,
 }
 
 impl Runs {
     /// Nothing seen yet, beginning at `start`.
     pub const fn from_start(start: Offset) -> Self {
-        Self { start, runs: BTreeMap::new() }
+        Self { start, runs: SortedMap::new() }
     }
 
     /// Everything below is done, or is no matter of this group.

@@ -3,13 +3,12 @@
 //! A member has one session with each broker that leads partitions of its own. Requests of a session are numbered, and
 //! name only what changes. With the session ends what the member [has](Holder): whoever drives this gives it back.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use highwater_protocol::ErrorCode;
 
 use super::runs::Holder;
 use crate::guard;
 use crate::ids::TopicPartition;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The epoch with which a session begins.
 const FIRST: i32 = 0;
@@ -22,7 +21,7 @@ pub type ShareSessionKey = (String, String);
 /// All share sessions of a broker.
 #[derive(Debug)]
 pub struct ShareSessions {
-    sessions: BTreeMap<ShareSessionKey, Session>,
+    sessions: SortedMap<ShareSessionKey, Session>,
     holder_last: Holder,
 }
 
@@ -34,9 +33,9 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     /// What it reads.
-    partitions: BTreeSet<TopicPartition>,
+    partitions: SortedSet<TopicPartition>,
     /// Where it may have records.
-    touched: BTreeSet<TopicPartition>,
+    touched: SortedSet<TopicPartition>,
 }
 
 /// What a request of a session is about.
@@ -58,12 +57,12 @@ pub struct EndedShareSession {
     /// The member here.
     pub holder: Holder,
     /// Where it may have records.
-    pub touched: BTreeSet<TopicPartition>,
+    pub touched: SortedSet<TopicPartition>,
 }
 
 impl Default for ShareSessions {
     fn default() -> Self {
-        Self { sessions: BTreeMap::new(), holder_last: Holder(0) }
+        Self { sessions: SortedMap::new(), holder_last: Holder(0) }
     }
 }
 
@@ -97,10 +96,10 @@ impl ShareSessions {
                 Some(session) => (session.holder, session.touched),
                 None => {
                     self.holder_last.0 += 1;
-                    (self.holder_last, BTreeSet::new())
+                    (self.holder_last, SortedSet::new())
                 }
             };
-            let session = Session { connection, holder, epoch: 0, partitions: BTreeSet::new(), touched };
+            let session = Session { connection, holder, epoch: 0, partitions: SortedSet::new(), touched };
             self.sessions.insert(key.clone(), session);
         }
         let session = self.step(&key, epoch)?;

@@ -4,14 +4,13 @@
 //! each record of the coordinator's log stands alone, and compaction keeps what is needed. Locks are not kept: what a
 //! member has is free for the next leader, with its number of deliveries.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::partition::{Effect, SharePartition};
 use super::runs::{Death, Fate, Revision, Run, Runs};
 use crate::ids::Offset;
 use crate::machine::Outbox;
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// How many offsets a window has.
@@ -133,7 +132,7 @@ impl SharePartition {
             .map(|index| self.window(index, start))
             .filter(|window| !window.runs.is_empty())
             .collect();
-        let removed: BTreeSet<i64> = self.kept.range(..first).copied().collect();
+        let removed: SortedSet<i64> = self.kept.range(..first).copied().collect();
         self.kept = self.kept.split_off(&first);
         self.kept.extend(windows.iter().map(|window| window.index));
         self.is_start_untold = false;

@@ -1,8 +1,7 @@
 //! The questions that a process has put to other nodes, by the number that their answers name.
 
-use std::collections::BTreeMap;
-
 use crate::random::first_number;
+use crate::sorted::SortedMap;
 
 /// Open questions, oldest first. `W` is what waits for an answer.
 ///
@@ -10,13 +9,13 @@ use crate::random::first_number;
 #[derive(Debug)]
 pub struct OpenQuestions<W> {
     number_last: u64,
-    waiting: BTreeMap<u64, W>,
+    waiting: SortedMap<u64, W>,
 }
 
 impl<W> OpenQuestions<W> {
     /// No questions. The first number follows from the seed of the process.
     pub const fn new(seed: u64) -> Self {
-        Self { number_last: first_number(seed), waiting: BTreeMap::new() }
+        Self { number_last: first_number(seed), waiting: SortedMap::new() }
     }
 
     /// Opens a question, and returns its number. `waiting` gets the number, too.
@@ -33,7 +32,7 @@ impl<W> OpenQuestions<W> {
 
     /// Closes all questions for which `is_over` holds.
     pub fn close_if(&mut self, mut is_over: impl FnMut(&mut W) -> bool) -> Vec<W> {
-        self.waiting.extract_if(.., |_, waiting| is_over(waiting)).map(|(_, waiting)| waiting).collect()
+        self.waiting.take_if(|_, waiting| is_over(waiting)).into_iter().map(|(_, waiting)| waiting).collect()
     }
 
     /// What waits for the answer of this number.

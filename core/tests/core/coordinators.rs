@@ -9,12 +9,12 @@ use highwater_core::coordinator::{
 };
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Token};
 use highwater_core::replica::Produced;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 /// Keeps words, under a type that the group coordinator does not have.
@@ -29,7 +29,7 @@ fn word(word: &str) -> Record {
 
 impl Coordinator for Words {
     /// Each word, with its producer while the transaction is open.
-    type Durable = BTreeMap<Bytes, Option<ProducerId>>;
+    type Durable = SortedMap<Bytes, Option<ProducerId>>;
     type Volatile = ();
     type Request = &'static str;
     type Reply = Result<usize, ErrorCode>;
@@ -186,7 +186,7 @@ fn each_kind_passes_over_the_records_of_the_other() {
     let groups = next.coordinators.get::<GroupCoordinator>().and_then(|shard| shard.durable());
     assert!(groups.is_some_and(|groups| groups.knows("g")));
     assert_eq!(
-        next.coordinators.get::<Words>().and_then(|shard| shard.durable()).map(BTreeMap::len),
+        next.coordinators.get::<Words>().and_then(|shard| shard.durable()).map(SortedMap::len),
         Some(2)
     );
 }
@@ -219,6 +219,6 @@ fn a_coordinator_hears_whose_records_are_committed_and_whose_are_aborted() {
     host.lead();
     assert_eq!(host.failures, [], "the groups do not take a marker's key for one of theirs");
     let left = [("committed", None), ("open", Some(ProducerId(3))), ("plain", None)];
-    let left = BTreeMap::from(left.map(|(text, open)| (word(text).key, open)));
+    let left = SortedMap::from(left.map(|(text, open)| (word(text).key, open)));
     assert_eq!(host.coordinators.get::<Words>().and_then(|shard| shard.durable()), Some(&left));
 }

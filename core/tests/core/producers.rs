@@ -8,9 +8,9 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
     Acks, Effect, Epochs, Input, Leadership, Producers, Recovered, Recovery, Replica, Reply, Settings,
 };
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::{Now, Timestamp};
 use proptest::prelude::*;
-use std::collections::BTreeSet;
 
 /// What a client does next, relative to what its last batch was.
 #[derive(Clone, Copy, Debug)]
@@ -220,7 +220,7 @@ proptest! {
     fn no_sequence_is_appended_twice(steps in steps()) {
         let mut world = World::new();
         steps.into_iter().for_each(|step| world.step(step));
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for header in world.log.iter().filter(|header| header.has_producer_id()) {
             for i in 0..header.record_count {
                 let sequence = header.base_sequence.plus(i);

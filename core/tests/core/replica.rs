@@ -17,8 +17,8 @@ use highwater_core::replica::{
     IsrMember, IsrRefusal, Leadership, LostRange, Recovery, Replica, Replicated, ReplicatedOutcome, Reply,
     Role, Settings,
 };
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now, Timestamp};
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +34,7 @@ struct Story {
 /// A command line: its words are `name=value` or just `name`.
 struct Command<'a> {
     verb: &'a str,
-    args: BTreeMap<&'a str, &'a str>,
+    args: SortedMap<&'a str, &'a str>,
 }
 
 impl<'a> Command<'a> {

@@ -7,8 +7,8 @@ use highwater_core::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, Acquired, Bury, Death, Effect, FailureReason,
     Holder, Input, Kind, Retries, ShareFigures, SharePartition, ShareSettings, Store, StoredState, Why,
 };
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ struct World {
     log_end: i64,
     stored: StoredState,
     storing: Option<Store>,
-    answers: BTreeMap<Token, Result<(), AcknowledgementError>>,
+    answers: SortedMap<Token, Result<(), AcknowledgementError>>,
     acquired: Vec<Acquired>,
     buried: Vec<Bury>,
     wakes: usize,
@@ -41,7 +41,7 @@ impl World {
             log_end: 0,
             stored: StoredState::default(),
             storing: None,
-            answers: BTreeMap::new(),
+            answers: SortedMap::new(),
             acquired: Vec::new(),
             buried: Vec::new(),
             wakes: 0,
@@ -431,17 +431,17 @@ fn operators_see_who_has_what_and_how_often_it_was_tried() {
         next_retry: Some(Duration::from_secs(3)),
         dying: 1,
         paused: None,
-        deliveries: BTreeMap::from([(1, 18)]),
+        deliveries: SortedMap::from([(1, 18)]),
     };
     assert_eq!(figures, seen, "a renewed lock is as old as before");
     let stored = world.stored.figures();
-    let kept = ShareFigures { dying: 1, deliveries: BTreeMap::from([(1, 18)]), ..ShareFigures::default() };
+    let kept = ShareFigures { dying: 1, deliveries: SortedMap::from([(1, 18)]), ..ShareFigures::default() };
     assert_eq!(stored, kept, "who has what is not kept");
     world.pass(Duration::from_secs(3));
     assert_eq!(world.acquire(B), [(2, 3, 2)]);
     let figures = world.partition.figures(world.now()).and(&seen);
     assert_eq!((figures.held, figures.pausing, figures.next_retry), (32, 2, Some(Duration::from_secs(3))));
-    assert_eq!(figures.deliveries, BTreeMap::from([(1, 34), (2, 2)]));
+    assert_eq!(figures.deliveries, SortedMap::from([(1, 34), (2, 2)]));
 }
 
 #[test]
@@ -480,10 +480,10 @@ fn every_record_ends_once() {
         let has_dead_letters = below(2) == 0;
         let mut world = World::new(ShareSettings { has_dead_letters, locks_max: 60, ..settings() });
         world.log_end = 300;
-        let mut held: BTreeMap<i64, Holder> = BTreeMap::new();
-        let mut asked: BTreeMap<Token, Vec<i64>> = BTreeMap::new();
-        let mut finished: BTreeSet<i64> = BTreeSet::new();
-        let mut delivered: BTreeMap<i64, u16> = BTreeMap::new();
+        let mut held: SortedMap<i64, Holder> = SortedMap::new();
+        let mut asked: SortedMap<Token, Vec<i64>> = SortedMap::new();
+        let mut finished: SortedSet<i64> = SortedSet::new();
+        let mut delivered: SortedMap<i64, u16> = SortedMap::new();
         for step in 0..3000 {
             let member = Holder(below(3));
             match below(10) {

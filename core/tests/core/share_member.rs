@@ -9,10 +9,10 @@ use highwater_core::ids::{BrokerId, PartitionIndex, Token, TopicId};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::random::SplitMix64;
 use highwater_core::share::FailureReason;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TOPIC: Uuid = Uuid([7; 16]);
@@ -58,7 +58,7 @@ struct Story {
     member: Member,
     outbox: Outbox<Effect>,
     partitions: Vec<Partition>,
-    sessions: BTreeMap<i32, Session>,
+    sessions: SortedMap<i32, Session>,
     /// Requests on their way.
     sent: Vec<Effect>,
     records: Vec<SharedRecord>,
@@ -81,7 +81,7 @@ impl Story {
             member: Member::new(settings),
             outbox: Outbox::new(),
             partitions: partitions.iter().map(partition).collect(),
-            sessions: BTreeMap::new(),
+            sessions: SortedMap::new(),
             sent: Vec::new(),
             records: Vec::new(),
             lost: Vec::new(),
@@ -195,7 +195,7 @@ impl Story {
             session.reads.retain(|read| read != forgotten);
         }
         let reads = session.reads.clone();
-        let mut data: BTreeMap<i32, ShareFetchResponsePartitionData> = BTreeMap::new();
+        let mut data: SortedMap<i32, ShareFetchResponsePartitionData> = SortedMap::new();
         for named in named.filter(|partition| !partition.acknowledgement_batches.is_empty()) {
             let index = named.partition_index;
             let acknowledge_error_code = self.take_words(broker, index, &named.acknowledgement_batches);

@@ -10,8 +10,8 @@ use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::share::{Revision, Store, StoredFate, StoredRun, Window};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
-use std::collections::BTreeMap;
 
 /// A shard whose log keeps everything at once.
 struct World {
@@ -34,7 +34,7 @@ impl World {
     fn ask(&mut self, request: ShareStateRequest) -> ShareStateReply {
         let replies = self.input(Input::Request { token: Token(1), request });
         let [reply] = <[_; 1]>::try_from(replies).expect("one answer");
-        let mut replayed = BTreeMap::new();
+        let mut replayed = SortedMap::new();
         for record in self.compacted() {
             assert_eq!(ShareStateCoordinator::replay(&mut replayed, Logged::plain(record)), Ok(()));
         }
@@ -187,7 +187,7 @@ fn a_group_that_is_moved_or_deleted_is_no_longer_its_leaders() {
     assert_eq!(world.claim(4).expect("a new group of that name").state(), None);
     let gone = ShareStateRequest::TopicsDeleted(vec![TopicId([7; 16])]);
     assert_eq!(world.ask(gone), ShareStateReply::Done(Ok(())));
-    assert_eq!(world.shard.durable().map(BTreeMap::len), Some(0));
+    assert_eq!(world.shard.durable().map(SortedMap::len), Some(0));
 }
 
 /// SH-06: whoever works on a topic misses nothing of a partition that it gets later.

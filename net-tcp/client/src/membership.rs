@@ -8,6 +8,7 @@ use super::{ClientError, Cluster, Connection, Dial, GroupOffsets};
 use highwater_core::client::consumer::{Assignment, Position, Subscriber, assign_ranges};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopicPartition,
     HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, LeaveGroupRequest,
@@ -180,7 +181,7 @@ impl<D: Dial> Membership<D> {
                 topics: subscription.topics,
             });
         }
-        let mut partitions = BTreeMap::new();
+        let mut partitions = SortedMap::new();
         for topic in subscribers.iter().flat_map(|subscriber| &subscriber.topics) {
             if !partitions.contains_key(topic) {
                 let count = self.cluster.topic(topic).await?.partitions.len();
@@ -224,7 +225,7 @@ impl<D: Dial> Membership<D> {
 
     /// The group's committed offsets of these partitions, as far as there are any.
     pub(super) async fn committed(&mut self, lanes: &[Lane]) -> Result<Vec<(Lane, Position)>, ClientError> {
-        let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        let mut by_topic: SortedMap<&str, Vec<i32>> = SortedMap::new();
         for lane in lanes {
             by_topic.entry(&lane.topic).or_default().push(lane.partition.0);
         }

@@ -10,6 +10,7 @@ use highwater_core::client::producer::{
     Settings,
 };
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Token};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant as CoreInstant;
 use highwater_protocol::messages::{
@@ -17,7 +18,6 @@ use highwater_protocol::messages::{
     TopicProduceData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -81,7 +81,7 @@ pub struct Producer<D> {
 struct Inner<D> {
     cluster: Cluster<D>,
     options: ProducerOptions,
-    partitioners: Mutex<BTreeMap<String, Partitioner>>,
+    partitioners: Mutex<SortedMap<String, Partitioner>>,
     room: Arc<Semaphore>,
     commands: mpsc::UnboundedSender<Command>,
 }
@@ -166,7 +166,7 @@ impl<D> Clone for Producer<D> {
 }
 
 impl<D> Inner<D> {
-    fn partitioners(&self) -> MutexGuard<'_, BTreeMap<String, Partitioner>> {
+    fn partitioners(&self) -> MutexGuard<'_, SortedMap<String, Partitioner>> {
         self.partitioners.lock()
     }
 }
@@ -285,10 +285,10 @@ struct Driver<D> {
     acks: Acks,
     started: Instant,
     token_next: u64,
-    fates: BTreeMap<Token, Fate>,
+    fates: SortedMap<Token, Fate>,
     flushes: Vec<oneshot::Sender<()>>,
     /// One queue per broker, so that one that is down holds up no other.
-    brokers: BTreeMap<BrokerId, mpsc::UnboundedSender<Shipment>>,
+    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Shipment>>,
     settled: Settlements,
     settlements: mpsc::UnboundedReceiver<Vec<Settled>>,
 }
@@ -308,9 +308,9 @@ impl<D: Dial> Driver<D> {
             acks: options.acks,
             started: Instant::now(),
             token_next: 0,
-            fates: BTreeMap::new(),
+            fates: SortedMap::new(),
             flushes: Vec::new(),
-            brokers: BTreeMap::new(),
+            brokers: SortedMap::new(),
             settled,
             settlements,
         }
@@ -412,8 +412,8 @@ impl<D: Dial> Driver<D> {
     /// Sends what may leave, one request per leader.
     fn ship(&mut self, closes: bool) {
         let flushes = closes || !self.flushes.is_empty();
-        let mut shipments: BTreeMap<BrokerId, Shipment> = BTreeMap::new();
-        let mut leaderless: BTreeMap<Arc<str>, Vec<Outgoing>> = BTreeMap::new();
+        let mut shipments: SortedMap<BrokerId, Shipment> = SortedMap::new();
+        let mut leaderless: SortedMap<Arc<str>, Vec<Outgoing>> = SortedMap::new();
         for outgoing in self.accumulator.take_ready(self.now(), flushes) {
             match self.cluster.known_leader(&outgoing.lane.topic, outgoing.lane.partition) {
                 Some((leader, topic_id)) => {
@@ -528,8 +528,8 @@ async fn answer<D: Dial>(
 }
 
 /// What became of each partition, by the topic's name or, where it has none, by its id.
-fn outcomes(answer: &ProduceResponse) -> BTreeMap<(&str, Uuid, PartitionIndex), SendResult> {
-    let mut outcomes = BTreeMap::new();
+fn outcomes(answer: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
+    let mut outcomes = SortedMap::new();
     for topic in &answer.responses {
         let id = if topic.name.is_empty() { topic.topic_id } else { Uuid::default() };
         for partition in &topic.partition_responses {
@@ -571,7 +571,7 @@ fn settle_all(settled: &Settlements, batches: impl IntoIterator<Item = Outgoing>
 }
 
 fn produce_request(batches: &[(Outgoing, Uuid)], acks: Acks, timeout: Duration) -> ProduceRequest {
-    let mut topics: BTreeMap<&str, TopicProduceData> = BTreeMap::new();
+    let mut topics: SortedMap<&str, TopicProduceData> = SortedMap::new();
     for (Outgoing { lane, bytes, .. }, topic_id) in batches {
         let topic = topics.entry(&lane.topic).or_insert_with(|| TopicProduceData {
             name: lane.topic.to_string(),

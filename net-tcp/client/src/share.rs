@@ -7,12 +7,13 @@ use super::{ClientError, Cluster, Connection, Dial};
 use highwater_core::client::share::{Delivery, Effect, FoundTopic, Input, Member, Settings};
 use highwater_core::ids::{BrokerId, Token, TopicId};
 use highwater_core::machine::{Machine, Outbox};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant as CoreInstant, Now, Timestamp};
 use highwater_protocol::Request;
 use highwater_protocol::messages::{
     ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -104,7 +105,7 @@ pub struct ShareConsumer {
     /// How many were returned.
     returned: u64,
     /// Those that the next poll accepts, by the numbers of their deliveries.
-    unsaid: BTreeMap<u64, Delivery>,
+    unsaid: SortedMap<u64, Delivery>,
 }
 
 #[derive(Debug)]
@@ -128,7 +129,7 @@ impl ShareConsumer {
         let (arrive, arrivals) = mpsc::unbounded_channel();
         let driver = Driver::new(cluster, &options, topics.into_iter().collect(), arrive);
         tokio::spawn(driver.run(queue));
-        let (waiting, unsaid) = (VecDeque::new(), BTreeMap::new());
+        let (waiting, unsaid) = (VecDeque::new(), SortedMap::new());
         Self { options, commands, arrivals, waiting, returned: 0, unsaid }
     }
 
@@ -269,11 +270,11 @@ struct Driver<D> {
     outbox: Outbox<Effect>,
     started: Instant,
     token_last: Token,
-    commits: BTreeMap<Token, oneshot::Sender<Vec<LostAcknowledgement>>>,
+    commits: SortedMap<Token, oneshot::Sender<Vec<LostAcknowledgement>>>,
     lost: Vec<LostAcknowledgement>,
     arrive: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
     /// One queue per broker. With it the connection ends, and what the member has there goes back.
-    brokers: BTreeMap<BrokerId, mpsc::UnboundedSender<Call>>,
+    brokers: SortedMap<BrokerId, mpsc::UnboundedSender<Call>>,
     coordinator: mpsc::UnboundedSender<ShareGroupHeartbeatRequest>,
     hear: mpsc::UnboundedSender<Heard>,
     heard: mpsc::UnboundedReceiver<Heard>,
@@ -307,10 +308,10 @@ impl<D: Dial> Driver<D> {
             outbox: Outbox::new(),
             started: Instant::now(),
             token_last: Token(0),
-            commits: BTreeMap::new(),
+            commits: SortedMap::new(),
             lost: Vec::new(),
             arrive,
-            brokers: BTreeMap::new(),
+            brokers: SortedMap::new(),
             coordinator,
             hear,
             heard,

@@ -5,8 +5,8 @@
 
 use super::{BrokerAddress, ClientError};
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ApiKey;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ struct Lack {
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    lacks: BTreeMap<Awaited, Lack>,
+    lacks: SortedMap<Awaited, Lack>,
     /// How many there were after the last clearing.
     kept: usize,
 }

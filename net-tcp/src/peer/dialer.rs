@@ -10,10 +10,10 @@ use super::queue::SendQueue;
 use super::roster::Attempt;
 use super::{Dialing, Shared};
 use highwater_client::Dial;
+use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
     Accepted, Class, HandshakeRefusal, HelloAnswer, LinkEvent, Notice, PeerAddress,
 };
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -82,9 +82,9 @@ struct Attempts {
     /// Whether another round may help: something other than a person's mistake stood in the way.
     may_help: bool,
     /// What the log has last of each address, so that one trouble is one line.
-    said: BTreeMap<PeerAddress, String>,
+    said: SortedMap<PeerAddress, String>,
     /// Where somebody else answered, who is left in peace until then, although other addresses are tried quickly.
-    refused: BTreeMap<PeerAddress, Instant>,
+    refused: SortedMap<PeerAddress, Instant>,
 }
 
 impl Attempts {

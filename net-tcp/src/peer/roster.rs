@@ -4,17 +4,17 @@ use super::link::LinkEnd;
 use super::queue::SendQueue;
 use super::{Dialing, QueueLimits};
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
     Accepted, Class, HandshakeRefusal, Hello, HelloAnswer, LocalPeer, Notice, PeerAddress, PeerIdentity,
     SendError,
 };
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
 #[derive(Default)]
 pub(super) struct Roster {
-    peers: BTreeMap<BrokerId, Peer>,
+    peers: SortedMap<BrokerId, Peer>,
     accepted: usize,
     is_stopped: bool,
 }

@@ -8,16 +8,16 @@ use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{Left, REDRIVES_GROUP, Undone};
+use highwater_core::sorted::SortedMap;
 use highwater_report::groups::lag::Lag;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// By group; only those that have committed something, and of which all is known.
-pub(crate) type GroupLags = BTreeMap<Arc<str>, Lag>;
+pub(crate) type GroupLags = SortedMap<Arc<str>, Lag>;
 
 /// What groups are not done with.
-type Positions = BTreeMap<String, Vec<(TopicPartition, Undone)>>;
+type Positions = SortedMap<String, Vec<(TopicPartition, Undone)>>;
 
 /// The lag of each group that this broker coordinates. One of which a part cannot be known in time is left out: the rest would be
 /// a wrong figure.

@@ -13,6 +13,7 @@ use highwater_core::coordinator::transaction::TransactionCoordinator;
 use highwater_core::metadata::{BrokerState, leader_imbalance};
 use highwater_core::quorum::ReplicaStatus;
 use highwater_core::share::ShareFigures;
+use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{CloseReason, Server};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -21,7 +22,6 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::info::Info;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -340,7 +340,7 @@ impl Page<'_> {
 
     /// A short look into every partition's cell; at 10,000 of them that takes some milliseconds.
     fn logs(&mut self, node: &Node) -> fmt::Result {
-        let mut by_topic: BTreeMap<Arc<str>, u64> = BTreeMap::new();
+        let mut by_topic: SortedMap<Arc<str>, u64> = SortedMap::new();
         for partition in node.registry().all() {
             let bytes = partition.size_bytes().unwrap_or(0);
             *by_topic.entry(partition.topic().clone()).or_default() += bytes;
@@ -354,7 +354,7 @@ impl Page<'_> {
     fn groups(&mut self, node: &Node) -> fmt::Result {
         let image = node.image();
         let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
-        let mut rebalances: BTreeMap<Arc<str>, u64> = BTreeMap::new();
+        let mut rebalances: SortedMap<Arc<str>, u64> = SortedMap::new();
         for partition in topic.unwrap_or_default() {
             partition.inspect_coordinator(|shard, _| {
                 let Some(groups) = shard.volatile() else { return };
@@ -560,7 +560,7 @@ fn line(
 }
 
 /// The highest figures with their names, and the sum of all others if there are more.
-fn highest(figures: BTreeMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
+fn highest(figures: SortedMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
     let mut figures: Vec<_> = figures.into_iter().collect();
     if figures.len() <= NAMED_MAX {
         return (figures, None);

@@ -5,10 +5,10 @@
 
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::topics::TopicRef;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A partition's place in the registry.
@@ -31,10 +31,10 @@ pub struct Registry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    names: BTreeMap<Arc<str>, TopicId>,
-    partitions: BTreeMap<TopicPartition, Entry>,
+    names: SortedMap<Arc<str>, TopicId>,
+    partitions: SortedMap<TopicPartition, Entry>,
     /// Those of them that are [`Entry::Corrupt`].
-    corrupt: BTreeSet<TopicPartition>,
+    corrupt: SortedSet<TopicPartition>,
 }
 
 impl Registry {

@@ -1,6 +1,7 @@
 //! Settings of topics, brokers and groups, changed over the wire (KIP-339).
 
 use clap::Args;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -10,7 +11,6 @@ use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::groups::settings::GROUP;
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 /// Kafka's resource type of a topic.
 pub const TOPIC: i8 = 2;
@@ -90,7 +90,7 @@ impl ChangeArgs {
 #[derive(Debug, Serialize)]
 pub struct Changes<'a> {
     dry_run: bool,
-    set: BTreeMap<&'a str, &'a str>,
+    set: SortedMap<&'a str, &'a str>,
     unset: &'a [String],
 }
 

@@ -6,11 +6,11 @@
 use crate::output::note;
 use highwater_client::{Awaited, BrokerAddress, ClientOptions, Connection, Dial, Wait};
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ApiKey;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use highwater_report::client::Client;
 use highwater_report::error::error_text;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -111,9 +111,9 @@ fn waits_since(cluster: &Client) -> Option<Instant> {
 #[derive(Debug, Default)]
 pub struct Outlook {
     /// Those that answer.
-    live: BTreeSet<BrokerAddress>,
+    live: SortedSet<BrokerAddress>,
     /// Every broker that any of them knows.
-    brokers: BTreeMap<BrokerId, BrokerAddress>,
+    brokers: SortedMap<BrokerId, BrokerAddress>,
     has_controller: bool,
 }
 
@@ -126,16 +126,16 @@ struct Word {
 impl Outlook {
     /// Asks all of them at once, and then those of whom they tell.
     pub async fn of(cluster: &Client) -> Self {
-        let mut outlook = Self { brokers: cluster.brokers(), ..Self::default() };
+        let mut outlook = Self { brokers: cluster.brokers().into_iter().collect(), ..Self::default() };
         let named = cluster.bootstrap().iter().cloned();
-        let asked: BTreeSet<BrokerAddress> = outlook.brokers.values().cloned().chain(named).collect();
+        let asked: SortedSet<BrokerAddress> = outlook.brokers.values().cloned().chain(named).collect();
         outlook.ask(cluster, asked.clone()).await;
-        let told: BTreeSet<_> = outlook.brokers.values().filter(|at| !asked.contains(at)).cloned().collect();
+        let told: SortedSet<_> = outlook.brokers.values().filter(|at| !asked.contains(at)).cloned().collect();
         outlook.ask(cluster, told).await;
         outlook
     }
 
-    async fn ask(&mut self, cluster: &Client, addresses: BTreeSet<BrokerAddress>) {
+    async fn ask(&mut self, cluster: &Client, addresses: SortedSet<BrokerAddress>) {
         // A login doubles the round trips.
         let patience = if cluster.dialer().login().is_some() { 2 * WORD_MAX } else { WORD_MAX };
         let mut asked = JoinSet::new();

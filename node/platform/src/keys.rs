@@ -6,9 +6,9 @@ use highwater_broker::node::Node;
 use highwater_broker::view::View;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings};
+use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{Listen, TcpListen};
 use highwater_security::{Jwks, Nodes, Renewable, Role, Socket};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Certified {
 #[derive(Debug, Default)]
 pub struct Keys {
     /// The listeners for clients that have TLS, by name.
-    pub listeners: BTreeMap<String, Arc<Certified>>,
+    pub listeners: SortedMap<String, Arc<Certified>>,
     /// TLS between nodes, and how strictly it is demanded.
     pub peers: Option<(PeerTls, Arc<Certified>)>,
     /// TLS of the admin port.

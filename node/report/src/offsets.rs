@@ -5,12 +5,12 @@ use crate::client::Client;
 use highwater_client::ClientError;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Behind the last record that consumers may see.
 pub const LATEST: Timestamp = Timestamp(-1);
@@ -68,7 +68,7 @@ pub async fn list(
     cluster: &Client,
     places: &[Place],
     timestamp: Timestamp,
-) -> Result<BTreeMap<Place, i64>, CliError> {
+) -> Result<SortedMap<Place, i64>, CliError> {
     list_readable(cluster, places, timestamp, Isolation::ReadUncommitted).await
 }
 
@@ -78,7 +78,7 @@ pub async fn list_readable(
     places: &[Place],
     timestamp: Timestamp,
     isolation: Isolation,
-) -> Result<BTreeMap<Place, i64>, CliError> {
+) -> Result<SortedMap<Place, i64>, CliError> {
     let found = cluster.retry(|| async {
         let found = list_once(cluster, places, timestamp, isolation).await;
         if found.is_err() {
@@ -96,7 +96,7 @@ async fn list_once(
     places: &[Place],
     timestamp: Timestamp,
     isolation: Isolation,
-) -> Result<BTreeMap<Place, i64>, ClientError> {
+) -> Result<SortedMap<Place, i64>, ClientError> {
     let places = places.iter().map(|place| (place, NO_AGE));
     let answers = ask(cluster, places, timestamp, isolation, NO_GROUP).await?;
     Ok(answers.into_iter().map(|(place, answer)| (place, answer.offset)).filter(|(_, at)| *at >= 0).collect())
@@ -105,7 +105,7 @@ async fn list_once(
 /// What the leader of each partition tells of the record at an offset, and of what a share group does there.
 pub async fn looks(
     cluster: &Client,
-    offsets: &BTreeMap<Place, i64>,
+    offsets: &SortedMap<Place, i64>,
     share_group: &str,
 ) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, CliError> {
     let asked = cluster.retry(|| async {
@@ -132,7 +132,7 @@ async fn ask(
     isolation: Isolation,
     share_group: &str,
 ) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, ClientError> {
-    let mut by_leader: BTreeMap<BrokerId, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
+    let mut by_leader: SortedMap<BrokerId, SortedMap<&str, Vec<ListOffsetsPartition>>> = SortedMap::new();
     for (place, age_at) in places {
         let (leader, leader_epoch) = cluster.leader(&place.topic, place.partition).await?;
         let partitions = by_leader.entry(leader).or_default().entry(&place.topic).or_default();
@@ -171,11 +171,11 @@ async fn ask(
 /// leader, whom nobody can ask.
 pub async fn ends(
     cluster: &Client,
-    places: &BTreeSet<&Place>,
-) -> Result<BTreeMap<Place, Option<i64>>, CliError> {
-    let names: BTreeSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    places: &SortedSet<&Place>,
+) -> Result<SortedMap<Place, Option<i64>>, CliError> {
+    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
     if names.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(SortedMap::new());
     }
     let topics = match cluster.refresh(Some(&Vec::from_iter(names))).await {
         Ok(answer) => answer.topics,

@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::offsets::{self, Place};
 use crate::{CliError, datetime};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use std::collections::BTreeMap;
 use std::str::FromStr;
 
 /// `--from`
@@ -55,10 +55,10 @@ impl FromStr for From {
 pub async fn begins(
     from: From,
     places: &[Place],
-    ends: &BTreeMap<Place, i64>,
+    ends: &SortedMap<Place, i64>,
     cluster: &Client,
     tell: &(dyn Fn(String) + Sync),
-) -> Result<BTreeMap<Place, i64>, CliError> {
+) -> Result<SortedMap<Place, i64>, CliError> {
     let starts = offsets::list(cluster, places, offsets::EARLIEST).await?;
     let end = |place: &Place| ends.get(place).copied().unwrap_or(0);
     let each = |begin: &dyn Fn(&Place, i64) -> i64| {
@@ -89,8 +89,8 @@ pub async fn begins(
 /// Tells of an offset that was deleted somewhere, or that no partition has yet.
 fn tell_outside(
     offset: i64,
-    starts: &BTreeMap<Place, i64>,
-    ends: &BTreeMap<Place, i64>,
+    starts: &SortedMap<Place, i64>,
+    ends: &SortedMap<Place, i64>,
     tell: &(dyn Fn(String) + Sync),
 ) {
     let end = |place: &Place| ends.get(place).copied().unwrap_or(0);

@@ -9,6 +9,7 @@ use highwater_cli_common::output::{table, text};
 use highwater_client::random_text;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, ScramCredentialDeletion,
     ScramCredentialUpsertion,
@@ -16,7 +17,6 @@ use highwater_protocol::messages::{
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 
@@ -87,7 +87,7 @@ fn bare(name: &str) -> &str {
     name.strip_prefix("User:").unwrap_or(name)
 }
 
-async fn users(cluster: &Client) -> Result<BTreeMap<String, Vec<Hash>>, CliError> {
+async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, CliError> {
     const WHAT: &str = "users cannot be listed";
     let answer = cluster
         .send_to_controller(&DescribeUserScramCredentialsRequest { users: None })

@@ -190,7 +190,7 @@ impl World {
                 }
             }
         }
-        let clients: std::collections::BTreeSet<_> = seen.into_values().collect();
+        let clients: highwater_core::sorted::SortedSet<_> = seen.into_values().collect();
         is_found.then_some(()).ok_or_else(|| {
             Error(format!("group {group} has no member {member} now; it has had these clients: {clients:?}"))
         })

@@ -1,7 +1,7 @@
 //! What must be left of a compacted topic (O36): of each key its newest write, unless that was a tombstone.
 
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// A record as a reader found it: key and value.
 pub type Found = (Bytes, Option<Bytes>);
@@ -9,15 +9,15 @@ pub type Found = (Bytes, Option<Bytes>);
 /// What was written to one partition, by key. Each key has one writer, which numbers all its writes.
 #[derive(Debug, Default)]
 pub struct KeptRecords {
-    keys: BTreeMap<Bytes, Writes>,
+    keys: SortedMap<Bytes, Writes>,
 }
 
 #[derive(Debug, Default)]
 struct Writes {
     /// Writes that delete the key, acknowledged or not.
-    tombstones: BTreeSet<u64>,
+    tombstones: SortedSet<u64>,
     /// Acknowledged writes, by offset.
-    acked: BTreeMap<i64, u64>,
+    acked: SortedMap<i64, u64>,
 }
 
 impl KeptRecords {
@@ -39,11 +39,11 @@ impl KeptRecords {
     /// Compares the whole partition, by offset, with what was written. `number` tells which write a value is of.
     pub fn judge(
         &self,
-        found: &BTreeMap<i64, Found>,
+        found: &SortedMap<i64, Found>,
         number: impl Fn(&Bytes) -> Option<u64>,
     ) -> Result<(), String> {
-        let mut newest: BTreeMap<&Bytes, Option<u64>> = BTreeMap::new();
-        let mut last: BTreeMap<&Bytes, u64> = BTreeMap::new();
+        let mut newest: SortedMap<&Bytes, Option<u64>> = SortedMap::new();
+        let mut last: SortedMap<&Bytes, u64> = SortedMap::new();
         for (offset, (key, value)) in found {
             let written = value.as_ref().map(|value| number(value).ok_or("a value that nobody wrote"));
             let written = written.transpose().map_err(|why| format!("offset {offset} has {why}"))?;
@@ -85,7 +85,7 @@ impl Writes {
 mod tests {
     use super::*;
 
-    fn found(records: &[(i64, Option<u64>)]) -> BTreeMap<i64, Found> {
+    fn found(records: &[(i64, Option<u64>)]) -> SortedMap<i64, Found> {
         let key = Bytes::from_static(b"k");
         let value = |number: u64| Bytes::from(number.to_string());
         records.iter().map(|(offset, number)| (*offset, (key.clone(), number.map(value)))).collect()

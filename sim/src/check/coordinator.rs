@@ -5,8 +5,8 @@ use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::coordinator::Logged;
 use highwater_core::coordinator::hosted::records_of;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::DescribedGroup;
-use std::collections::BTreeMap;
 
 /// O24: the durable state of the coordinators is what replaying their log gives. Nothing to say while one loads.
 pub fn state_is_the_logs_replay(partition: &Partition) -> Result<(), String> {
@@ -116,7 +116,7 @@ pub fn stable_group_has_all(group: &DescribedGroup, partitions: i32) -> Result<(
 /// may have been anybody's.
 pub fn commit_is_of_current_coordinator(
     commit: FreshCommit,
-    leaders: &BTreeMap<i32, i32>,
+    leaders: &SortedMap<i32, i32>,
 ) -> Result<(), String> {
     let FreshCommit { partition, broker, epoch_then } = commit;
     let newest = leaders.last_key_value().map_or(epoch_then, |(epoch, _)| *epoch);
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn an_answer_of_a_deposed_coordinator_is_noticed() {
-        let leaders = BTreeMap::from([(3, 1), (4, 2), (6, 3)]);
+        let leaders = SortedMap::from([(3, 1), (4, 2), (6, 3)]);
         let judge = |broker, epoch_then| {
             commit_is_of_current_coordinator(FreshCommit { partition: 0, broker, epoch_then }, &leaders)
         };

@@ -3,8 +3,8 @@
 use highwater_core::ids::{BrokerEpoch, BrokerId};
 use highwater_core::metadata::peer::{BrokerReply, BrokerReplyBody, BrokerRequest, BrokerRequestBody};
 use highwater_core::metadata::{BrokerState, MetadataImage, SessionLimits};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
-use std::collections::BTreeMap;
 
 /// A process that holds a lease under `epoch` is neither fenced nor replaced in the newest committed metadata.
 pub fn holder_is_not_fenced(image: &MetadataImage, id: BrokerId, epoch: BrokerEpoch) -> Result<(), String> {
@@ -24,7 +24,7 @@ pub fn holder_is_not_fenced(image: &MetadataImage, id: BrokerId, epoch: BrokerEp
 /// The heartbeats of one process, as seen on the network.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
-    sent: BTreeMap<([u8; 16], u64), Instant>,
+    sent: SortedMap<([u8; 16], u64), Instant>,
     /// When the newest one left that was answered with "not fenced".
     granted: Option<Instant>,
 }

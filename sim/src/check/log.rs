@@ -6,8 +6,8 @@ use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
 use highwater_core::batch::{self, BatchHeader, HEADER_BYTES};
 use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
-use std::collections::BTreeMap;
 
 /// One batch as it lies in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl LogDump {
     }
 
     /// The values by offset, from the log start on.
-    pub fn values(&self) -> BTreeMap<i64, Bytes> {
+    pub fn values(&self) -> SortedMap<i64, Bytes> {
         let records = self.batches.iter().flat_map(|batch| &batch.records);
         records.filter(|(offset, _)| *offset >= self.start).cloned().collect()
     }
@@ -201,7 +201,7 @@ pub fn producers_match_scan(topic: &str, replica: &Replica, log: &Log) -> Result
     }
     let scanned = scan(log).map_err(|error| format!("{topic}: {error}"))?;
     let start = log.log_start();
-    let live: BTreeMap<ProducerId, _> = replica.producers().iter().collect();
+    let live: SortedMap<ProducerId, _> = replica.producers().iter().collect();
     for (id, producer) in scanned.iter() {
         let Some(known) = live.get(&id) else {
             return Err(format!("{topic}: producer {id} wrote to the log and is forgotten"));

@@ -3,7 +3,7 @@
 use crate::history::History;
 use highwater_core::ids::{BrokerId, Offset, TopicId};
 use highwater_core::metadata::{BrokerState, ConfigResource, MetadataImage};
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// O37: two nodes that have applied the log up to the same offset hold the same metadata.
 pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)) -> Result<(), String> {
@@ -23,7 +23,7 @@ pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)
 pub fn brokers_are_sound(
     node: i32,
     image: &MetadataImage,
-    known: &mut BTreeMap<BrokerId, (Offset, i64)>,
+    known: &mut SortedMap<BrokerId, (Offset, i64)>,
 ) -> Result<(), String> {
     for (id, registration) in image.brokers() {
         let epoch = registration.epoch.0;
@@ -79,9 +79,9 @@ struct KnownTopic {
 /// Every topic that there ever was.
 #[derive(Debug, Default)]
 pub struct KnownTopics {
-    by_id: BTreeMap<TopicId, KnownTopic>,
+    by_id: SortedMap<TopicId, KnownTopic>,
     /// Images of these offsets were looked at; those of one offset are equal (O37).
-    judged: BTreeSet<Offset>,
+    judged: SortedSet<Offset>,
 }
 
 /// O12: a topic id is of one topic, and once that is deleted it is never there again: a topic made anew under its name

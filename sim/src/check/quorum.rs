@@ -5,7 +5,7 @@ use highwater_broker::node::Node;
 use highwater_broker::storage::log::Log;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset};
 use highwater_core::quorum::{ControlRecord, Quorum, ReplicaKey, Role, VoterSet, control_records};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// One replica as it is now.
 #[derive(Clone, Debug)]
@@ -52,13 +52,13 @@ impl QuorumView {
 /// What was seen of the quorum so far.
 #[derive(Debug, Default)]
 pub struct QuorumLedger {
-    leaders: BTreeMap<i32, ReplicaKey>,
+    leaders: SortedMap<i32, ReplicaKey>,
     /// By disk and epoch.
-    votes: BTreeMap<(ReplicaKey, i32), BrokerId>,
+    votes: SortedMap<(ReplicaKey, i32), BrokerId>,
     /// The newest epoch on each disk.
-    epochs: BTreeMap<ReplicaKey, i32>,
+    epochs: SortedMap<ReplicaKey, i32>,
     /// The largest high watermark that anybody knew, by the epoch that it was in then: nothing of it is of a later one.
-    committed: BTreeMap<i32, i64>,
+    committed: SortedMap<i32, i64>,
 }
 
 impl QuorumLedger {

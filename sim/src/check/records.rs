@@ -4,7 +4,7 @@ use super::log::LogDump;
 use crate::history::PartitionHistory;
 use bytes::Bytes;
 use highwater_core::ids::Sequence;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 fn text(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
@@ -84,8 +84,8 @@ pub fn seen_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<()
 
 /// O3: a sequence occurs once per producer and epoch, and an idempotent producer's value once.
 pub fn no_duplicates(topic: &str, log: &LogDump) -> Result<(), String> {
-    let mut sequences = BTreeSet::new();
-    let mut values = BTreeSet::new();
+    let mut sequences = SortedSet::new();
+    let mut values = SortedSet::new();
     for batch in &log.batches {
         let header = &batch.header;
         if !header.has_producer_id() {
@@ -111,7 +111,7 @@ pub fn no_duplicates(topic: &str, log: &LogDump) -> Result<(), String> {
 
 /// O4: an idempotent producer's records lie in the order sent. Values are `producer-number.padding`.
 pub fn sends_are_in_order(topic: &str, log: &LogDump) -> Result<(), String> {
-    let mut last: BTreeMap<String, u64> = BTreeMap::new();
+    let mut last: SortedMap<String, u64> = SortedMap::new();
     for batch in log.batches.iter().filter(|batch| batch.header.has_producer_id()) {
         for (offset, value) in &batch.records {
             let name = text(value);

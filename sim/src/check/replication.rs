@@ -6,7 +6,7 @@ use highwater_broker::partition::Partition;
 use highwater_core::ids::{BrokerId, PartitionEpoch};
 use highwater_core::metadata::PartitionState;
 use highwater_core::replica::{Replica, Role};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// One replica as it is now, without its records.
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ pub fn one_leader_per_epoch(
     topic: &str,
     key: PartitionKey,
     view: &ReplicaView,
-    known: &mut BTreeMap<(PartitionKey, i32), i32>,
+    known: &mut SortedMap<(PartitionKey, i32), i32>,
 ) -> Result<(), String> {
     let Some(epoch) = view.leads_in else { return Ok(()) };
     let leader = *known.entry((key, epoch)).or_insert(view.node);
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn two_leaders_of_one_epoch_are_noticed() {
         let key = (highwater_protocol::Uuid([1; 16]), 0);
-        let mut known = BTreeMap::new();
+        let mut known = SortedMap::new();
         let leads = |node| ReplicaView { leads_in: Some(3), ..view(node, 0, 0) };
         assert!(one_leader_per_epoch("t", key, &leads(1), &mut known).is_ok());
         assert!(one_leader_per_epoch("t", key, &leads(1), &mut known).is_ok());

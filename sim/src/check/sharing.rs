@@ -8,8 +8,8 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::share::{
     AcquireLimits, Effect, Holder, Input, SharePartition, ShareSettings, StoredState,
 };
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A record's place.
@@ -86,7 +86,7 @@ struct Shared {
     deliveries: Vec<(Exchange, i16)>,
     finished: Option<(Verdict, Instant)>,
     /// Who has said that it is finished, and was not told whether that counts, or not yet.
-    finishing: BTreeSet<Statement>,
+    finishing: SortedSet<Statement>,
     /// How often a member gave it back untried: such a delivery does not count.
     returns: i16,
 }
@@ -94,7 +94,7 @@ struct Shared {
 /// What a group's members had, and what became of it.
 #[derive(Debug)]
 pub struct Ledger {
-    records: BTreeMap<Place, Shared>,
+    records: SortedMap<Place, Shared>,
     /// How often a record is delivered at most.
     deliveries_max: i16,
 }
@@ -108,11 +108,11 @@ impl Default for Ledger {
 impl Ledger {
     /// The ledger of a group that delivers a record so often at most.
     pub const fn new(deliveries_max: i16) -> Self {
-        Self { records: BTreeMap::new(), deliveries_max }
+        Self { records: SortedMap::new(), deliveries_max }
     }
 
     /// The records that members have rejected. Without dead letters that is their end.
-    pub fn rejected(&self) -> BTreeSet<Place> {
+    pub fn rejected(&self) -> SortedSet<Place> {
         let is_rejected = |shared: &Shared| matches!(shared.finished, Some((Verdict::Rejected, _)));
         self.records.iter().filter(|(_, shared)| is_rejected(shared)).map(|(at, _)| *at).collect()
     }
@@ -202,7 +202,7 @@ impl Ledger {
         &self,
         partition: TopicPartition,
         offsets: impl IntoIterator<Item = Offset>,
-        letters: &BTreeSet<Place>,
+        letters: &SortedSet<Place>,
     ) -> Option<Offset> {
         let is_open = |offset: &Offset| {
             let shared = self.records.get(&(partition, *offset));
@@ -332,9 +332,9 @@ mod tests {
         // What the member says of it later, elsewhere, takes nothing back.
         ledger.finishes((AT.0, Offset(8)), (1, 2, start));
         ledger.refused((AT.0, Offset(8)), &said);
-        let (letters, both) = (BTreeSet::new(), [Offset(7), Offset(8)]);
+        let (letters, both) = (SortedSet::new(), [Offset(7), Offset(8)]);
         assert_eq!(ledger.unfinished(AT.0, both, &letters), Some(Offset(7)));
-        assert_eq!(ledger.unfinished(AT.0, both, &BTreeSet::from([AT])), None);
+        assert_eq!(ledger.unfinished(AT.0, both, &SortedSet::from([AT])), None);
         assert_eq!(ledger.unfinished(AT.0, [Offset(9)], &letters), Some(Offset(9)), "nobody ever had it");
     }
 }

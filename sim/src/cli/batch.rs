@@ -1,8 +1,8 @@
 //! Many runs of one scenario, several at a time; outcomes come in the order of their seeds.
 
+use highwater_core::sorted::SortedMap;
 use highwater_sim::direct::{Options, RunResult, Verdict, run};
 use highwater_sim::scenario::{Scenario, ScenarioError};
-use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -63,7 +63,7 @@ impl Batch<'_> {
                 scope.spawn(move || self.work(next, &sender));
             }
             drop(sender);
-            let mut early = BTreeMap::new();
+            let mut early = SortedMap::new();
             let mut turn = self.seeds.from;
             for (seed, ran) in receiver {
                 early.insert(seed, ran);

@@ -1,9 +1,9 @@
 //! What is printed of a batch: a line for each seed, progress of long ones, and the sum.
 
 use super::batch::Seeds;
+use highwater_core::sorted::SortedMap;
 use highwater_sim::direct::{FetchTotals, GuardCount, RunResult, Totals, Verdict, silence};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -27,11 +27,11 @@ pub(crate) struct Tally {
     is_json: bool,
     worst: Verdict,
     runs: u64,
-    failed: BTreeMap<&'static str, u64>,
+    failed: SortedMap<&'static str, u64>,
     totals: Totals,
     simulated: Duration,
     cpu: Duration,
-    guards: BTreeMap<&'static str, (u64, u64)>,
+    guards: SortedMap<&'static str, (u64, u64)>,
     told_at: Instant,
 }
 
@@ -46,11 +46,11 @@ impl Tally {
             is_json,
             worst: Verdict::Ok,
             runs: 0,
-            failed: BTreeMap::new(),
+            failed: SortedMap::new(),
             totals: Totals::default(),
             simulated: Duration::ZERO,
             cpu: Duration::ZERO,
-            guards: BTreeMap::new(),
+            guards: SortedMap::new(),
             told_at: Instant::now(),
         }
     }

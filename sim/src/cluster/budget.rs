@@ -14,7 +14,7 @@
 //! so that a second node's loss would be one too many (the disk of that second one need not have failed for it).
 
 use crate::machine::End;
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 
 /// Who lost what, and has not caught up everywhere since.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Budget {
     /// What was not flushed, or the whole disk.
     lossy: Option<i32>,
     /// Power, and nothing that was promised.
-    unclean: BTreeSet<i32>,
+    unclean: SortedSet<i32>,
     /// A machine that got an empty disk is no voter any more: one of them is enough for a run.
     is_wiped: bool,
     /// Whose new disk the metadata do not know yet.
@@ -34,7 +34,14 @@ pub(super) struct Budget {
 impl Budget {
     /// Nobody has lost anything. `is_durable` says whether acks wait for the disk.
     pub(super) const fn new(nodes: usize, is_durable: bool) -> Self {
-        Self { nodes, is_durable, lossy: None, unclean: BTreeSet::new(), is_wiped: false, unheard_disk: None }
+        Self {
+            nodes,
+            is_durable,
+            lossy: None,
+            unclean: SortedSet::new(),
+            is_wiped: false,
+            unheard_disk: None,
+        }
     }
 
     /// The end that a node may come to: a power cut only if that is not too much.

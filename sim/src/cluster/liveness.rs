@@ -12,9 +12,9 @@ use crate::workload::reading::{EARLIEST, LATEST, list_offset, read_from};
 use highwater_broker::node::Node;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::Role;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::DescribeGroupsRequest;
-use std::collections::BTreeMap;
 
 /// Ten times the largest time-out of a run, in steps of which nothing is expected.
 const STEPS_MAX: u64 = 600;
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     fn inequality(&self) -> Option<String> {
-        let mut ends: BTreeMap<PartitionKey, (i64, i32)> = BTreeMap::new();
+        let mut ends: SortedMap<PartitionKey, (i64, i32)> = SortedMap::new();
         let mut offsets = Vec::new();
         for machine in &self.machines {
             let Some(node) = machine.node() else { continue };
@@ -233,7 +233,7 @@ pub(crate) async fn read_everything(mut client: Client, topics: Vec<TopicInfo>) 
     }
 }
 
-fn judge(world: &World, topic: &TopicInfo, partition: i32, start: i64, found: &BTreeMap<i64, Found>) {
+fn judge(world: &World, topic: &TopicInfo, partition: i32, start: i64, found: &SortedMap<i64, Found>) {
     let mut history = world.history();
     if let Some(kept) = history.kept.remove(&topic.key(partition)) {
         history.totals.compacted += kept.acked().saturating_sub(found.len()) as u64;
@@ -264,8 +264,8 @@ async fn read_partition(
     client: &mut Client,
     topic: &TopicInfo,
     partition: i32,
-) -> Option<(i64, BTreeMap<i64, Found>)> {
-    let mut found = BTreeMap::new();
+) -> Option<(i64, SortedMap<i64, Found>)> {
+    let mut found = SortedMap::new();
     for _ in 0..STEPS_MAX {
         if client.world.is_stopping() {
             return Some((i64::MAX, found));

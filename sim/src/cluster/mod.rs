@@ -26,7 +26,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::Quorum;
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -226,7 +226,7 @@ impl Cluster {
         if self.machines.iter().any(|m| Some(m.id()) == unheard && truth::is_active(m, &image)) {
             self.budget.heard_of_disk();
         }
-        let damaged: BTreeSet<i32> = self.damaged_logs().map(|log| log.node).collect();
+        let damaged: SortedSet<i32> = self.damaged_logs().map(|log| log.node).collect();
         let is_whole = |machine: &&Machine| {
             let is_damaged = damaged.contains(&machine.id());
             let is_sound = !machine.disk().is_failing() && !machine.has_failed_log() && !is_damaged;

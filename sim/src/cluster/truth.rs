@@ -15,8 +15,8 @@ use highwater_core::coordinator::registry::SHARE_STATE_TOPIC;
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{BrokerState, METADATA_TOPIC, MetadataImage, PartitionState};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The internal topic that is compacted: batches of one log may be gone that another one still has.
@@ -29,27 +29,27 @@ const NOBODY: i32 = -1;
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
     /// The largest high watermark that any leader ever had.
-    committed: BTreeMap<PartitionKey, i64>,
+    committed: SortedMap<PartitionKey, i64>,
     /// Who led in each epoch.
-    leaders: BTreeMap<(PartitionKey, i32), i32>,
+    leaders: SortedMap<(PartitionKey, i32), i32>,
     /// The newest epoch of each broker, and where in the metadata log it was seen.
-    broker_epochs: BTreeMap<BrokerId, (Offset, i64)>,
+    broker_epochs: SortedMap<BrokerId, (Offset, i64)>,
     /// The image of each node at the last look. An image never changes, so it is judged once.
-    judged: BTreeMap<i32, Arc<MetadataImage>>,
+    judged: SortedMap<i32, Arc<MetadataImage>>,
     topics: KnownTopics,
     quorum: QuorumLedger,
     /// The leader epoch of the newest claim to each share partition, by the epoch of its coordinator.
-    claims: BTreeMap<(ShareKey, Option<LeaderEpoch>), LeaderEpoch>,
+    claims: SortedMap<(ShareKey, Option<LeaderEpoch>), LeaderEpoch>,
     /// Where the metadata log ended when each process began. It does not know how much of that is flushed.
-    inherited: BTreeMap<[u8; 8], i64>,
+    inherited: SortedMap<[u8; 8], i64>,
     /// Where the log of each coordinator ended when it was last compared with a reload, by leader epoch.
-    audited: BTreeMap<(PartitionKey, i32), i64>,
+    audited: SortedMap<(PartitionKey, i32), i64>,
     /// The newest metadata that any node had applied so far. Those who had may be down, and those who run behind.
     newest: Option<Arc<MetadataImage>>,
     /// Whose process ran when it last looked, by node.
-    incarnations: BTreeMap<i32, [u8; 8]>,
+    incarnations: SortedMap<i32, [u8; 8]>,
     /// The logs that were damaged when it last looked, and those that have not been in sync since they were.
-    damaged: BTreeSet<(i32, PartitionKey)>,
+    damaged: SortedSet<(i32, PartitionKey)>,
 }
 
 /// One partition: its name, and its replicas on nodes that run and whose disk still takes what they write.
@@ -182,7 +182,7 @@ impl Truth {
     /// Who leads the partitions of the coordinators, and whether those who acknowledged commits did (O8, O25).
     fn look_at_coordinators(&mut self, world: &World, machines: &[Machine]) {
         let mut history = world.history();
-        let mut keys = BTreeMap::new();
+        let mut keys = SortedMap::new();
         for (machine, node) in sound(machines) {
             for partition in node.registry().all().iter().filter(|p| &**p.topic() == COMPACTED) {
                 keys.insert(partition.id().partition.0, key(partition));
@@ -203,7 +203,7 @@ impl Truth {
         for commit in std::mem::take(&mut history.fresh_commits) {
             let Some(key) = keys.get(&commit.partition) else { continue };
             let of_key = self.leaders.range((*key, 0)..=(*key, i32::MAX));
-            let mut leaders: BTreeMap<i32, i32> =
+            let mut leaders: SortedMap<i32, i32> =
                 of_key.map(|((_, epoch), leader)| (*epoch, *leader)).collect();
             // Who was elected and gone before anybody looked is known from the metadata only.
             if let Some(state) = self.newest.as_deref().and_then(|image| state_of(image, *key)) {
@@ -253,7 +253,7 @@ impl Truth {
         world: &World,
         machines: &[Machine],
         image: &MetadataImage,
-        seen: &BTreeMap<PartitionKey, Seen>,
+        seen: &SortedMap<PartitionKey, Seen>,
         min_isr: usize,
     ) {
         let active: Vec<i32> = machines.iter().filter(|m| is_active(m, image)).map(Machine::id).collect();
@@ -278,7 +278,7 @@ impl Truth {
     /// Compares the records of all replicas, and holds the leaders against what clients were told (O1, O2, O3, O4, O6,
     /// O11, O13, O15, O16, O17, O24, O39, O45, O46).
     pub(crate) fn compare(&self, world: &World, machines: &[Machine]) {
-        let mut dumps: BTreeMap<PartitionKey, Vec<(ReplicaView, LogDump)>> = BTreeMap::new();
+        let mut dumps: SortedMap<PartitionKey, Vec<(ReplicaView, LogDump)>> = SortedMap::new();
         let mut metadata_logs: Vec<(ReplicaView, LogDump)> = Vec::new();
         for (machine, node) in sound(machines) {
             machine::check_node(world, node);
@@ -364,10 +364,10 @@ impl Truth {
     }
 }
 
-fn see(world: &World, machines: &[Machine]) -> BTreeMap<PartitionKey, Seen> {
+fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
     let history = world.history();
     let is_expendable = |key| history.partitions.get(&key).is_some_and(|known| known.is_expendable);
-    let mut seen: BTreeMap<PartitionKey, Seen> = BTreeMap::new();
+    let mut seen: SortedMap<PartitionKey, Seen> = SortedMap::new();
     for (machine, node) in sound(machines) {
         for partition in node.registry().all().iter().filter(|partition| &**partition.topic() != COMPACTED) {
             let Some(view) = ReplicaView::of(machine.id(), partition) else { continue };
@@ -419,9 +419,9 @@ pub(crate) fn state_of(image: &MetadataImage, key: PartitionKey) -> Option<&Part
 fn look_at_acks(
     world: &World,
     machines: &[Machine],
-    seen: &BTreeMap<PartitionKey, Seen>,
-    before: &BTreeMap<i32, [u8; 8]>,
-    damaged: &BTreeSet<(i32, PartitionKey)>,
+    seen: &SortedMap<PartitionKey, Seen>,
+    before: &SortedMap<i32, [u8; 8]>,
+    damaged: &SortedSet<(i32, PartitionKey)>,
     min_isr: usize,
 ) {
     let acks = std::mem::take(&mut world.history().fresh_acks);

@@ -1,7 +1,7 @@
 //! The names in a directory: what processes see, and what a power cut leaves.
 
 use super::state::Rng;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Node {
@@ -20,8 +20,8 @@ pub(super) enum NameChange {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dir {
-    pub(super) seen: BTreeMap<String, Node>,
-    pub(super) durable: BTreeMap<String, Node>,
+    pub(super) seen: SortedMap<String, Node>,
+    pub(super) durable: SortedMap<String, Node>,
     pub(super) unsynced: Vec<NameChange>,
 }
 
@@ -47,7 +47,7 @@ impl Dir {
     }
 }
 
-fn apply(names: &mut BTreeMap<String, Node>, change: &NameChange) {
+fn apply(names: &mut SortedMap<String, Node>, change: &NameChange) {
     match change {
         NameChange::Add(name, node) => {
             names.insert(name.clone(), *node);

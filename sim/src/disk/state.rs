@@ -6,8 +6,8 @@ use highwater_broker::storage::disk::{
     Completion, DirEntry, DirLock, Disk, DiskFile, EntryKind, OpId, OpenMode, Space, Submitted,
 };
 use highwater_core::random::SplitMix64;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::{Mutex, MutexGuard};
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -77,8 +77,8 @@ impl DiskFaults {
 /// What is on the machine's disk and in its page cache.
 #[derive(Clone, Debug)]
 struct Contents {
-    inodes: BTreeMap<u64, Inode>,
-    dirs: BTreeMap<u64, Dir>,
+    inodes: SortedMap<u64, Inode>,
+    dirs: SortedMap<u64, Dir>,
     next_inode: u64,
 }
 
@@ -106,7 +106,7 @@ struct State {
     boot: u64,
     pending: Vec<(OpId, io::Result<()>)>,
     next_op: u64,
-    locks: BTreeMap<String, u64>,
+    locks: SortedMap<String, u64>,
 }
 
 /// A place of a file where the device holds something else than was written.
@@ -128,13 +128,13 @@ pub struct SimDisk {
 impl SimDisk {
     /// An empty disk. Everything random about it follows from the seed.
     pub fn new(seed: u64) -> Self {
-        let dirs = BTreeMap::from([(ROOT, Dir::default())]);
+        let dirs = SortedMap::from([(ROOT, Dir::default())]);
         let state = State {
             rng: Rng(SplitMix64::new(seed)),
             faults: DiskFaults::default(),
             is_excuse: false,
             image_dir_last: ROOT,
-            contents: Contents { inodes: BTreeMap::new(), dirs, next_inode: ROOT + 1 },
+            contents: Contents { inodes: SortedMap::new(), dirs, next_inode: ROOT + 1 },
             frozen: None,
             freeze_at: None,
             freeze_with: None,
@@ -143,7 +143,7 @@ impl SimDisk {
             boot: 0,
             pending: Vec::new(),
             next_op: 0,
-            locks: BTreeMap::new(),
+            locks: SortedMap::new(),
         };
         Self { state: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
@@ -346,7 +346,7 @@ impl Contents {
     /// How much room those files take that have a name. The others are nobody's, or about to be.
     fn used(&self) -> usize {
         let names = self.dirs.values().flat_map(|dir| dir.seen.values());
-        let files: BTreeSet<u64> =
+        let files: SortedSet<u64> =
             names.filter_map(|node| if let Node::File(inode) = node { Some(*inode) } else { None }).collect();
         files.iter().map(|inode| self.inodes[inode].allocated()).sum()
     }

@@ -1,6 +1,6 @@
 //! One member, without IO: it names its next request, and hears the answer if there is one.
 
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 use std::sync::Arc;
 
 use highwater_core::coordinator::group::assigned::{ConsumerAnswer, Environment, HeartbeatContext};
@@ -21,7 +21,7 @@ struct Life {
     member_id: String,
     /// 0 while it must join.
     epoch: i32,
-    owned: BTreeSet<i32>,
+    owned: SortedSet<i32>,
     /// A classic member has joined with these members, whom only the leader is told.
     must_sync: Option<Vec<String>>,
     /// Each partition and epoch that it was told. A slow thread may commit any of them.
@@ -235,7 +235,7 @@ impl Migrant {
         Ok(code)
     }
 
-    fn read(&mut self, reply: GroupReply) -> (ErrorCode, Option<BTreeSet<i32>>) {
+    fn read(&mut self, reply: GroupReply) -> (ErrorCode, Option<SortedSet<i32>>) {
         match reply {
             GroupReply::ConsumerHeartbeat(ConsumerAnswer::Response(answer)) => {
                 self.life.epoch = self.life.epoch.max(answer.member_epoch);

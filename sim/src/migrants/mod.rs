@@ -3,7 +3,7 @@
 
 mod member;
 
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 pub(crate) use member::Migrant;
 
@@ -25,14 +25,14 @@ pub(crate) const CONFIG: [(&str, &str); 5] = [
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// The owner of each partition in each epoch.
-    owners: BTreeMap<(i32, i32), usize>,
+    owners: SortedMap<(i32, i32), usize>,
     /// The epoch and partitions of each member that believes that it is one.
-    claims: BTreeMap<usize, (i32, BTreeSet<i32>)>,
+    claims: SortedMap<usize, (i32, SortedSet<i32>)>,
 }
 
 impl Ledger {
     /// O22: a partition has one owner in an epoch.
-    fn assigned(&mut self, member: usize, epoch: i32, partitions: &BTreeSet<i32>) -> Result<(), String> {
+    fn assigned(&mut self, member: usize, epoch: i32, partitions: &SortedSet<i32>) -> Result<(), String> {
         self.claims.insert(member, (epoch, partitions.clone()));
         for partition in partitions {
             let owner = *self.owners.entry((*partition, epoch)).or_insert(member);
@@ -52,7 +52,7 @@ impl Ledger {
 
     /// L4: all members have one epoch, and each of at least so many partitions has one owner.
     pub(crate) fn is_settled(&self, partitions: i32) -> Result<(), String> {
-        let epochs: BTreeSet<_> = self.claims.values().map(|(epoch, _)| epoch).collect();
+        let epochs: SortedSet<_> = self.claims.values().map(|(epoch, _)| epoch).collect();
         let mut owned: Vec<i32> = self.claims.values().flat_map(|(_, owned)| owned).copied().collect();
         owned.sort_unstable();
         let is_covered = owned.iter().copied().eq(0..partitions.max(owned.len() as i32));

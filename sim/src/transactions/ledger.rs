@@ -8,7 +8,7 @@ use highwater_core::batch::{self, Content, TransactionNumber};
 use highwater_core::client::consumer::{Position, read_committed};
 use highwater_core::coordinator::Producer;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// What is known of one transaction.
 #[derive(Debug, Default)]
@@ -33,11 +33,11 @@ pub(crate) struct Ledger {
     pub(super) payers_ended: usize,
     fates: Vec<Fate>,
     payment_last: u32,
-    acknowledged: BTreeMap<(NamedPartition, Offset), Entry>,
+    acknowledged: SortedMap<(NamedPartition, Offset), Entry>,
     /// Where each payment was read, and where its receipt.
-    read: BTreeMap<(&'static str, u32), (i32, Offset)>,
+    read: SortedMap<(&'static str, u32), (i32, Offset)>,
     /// Every epoch that InitProducerId gave.
-    epochs: BTreeSet<Producer>,
+    epochs: SortedSet<Producer>,
 }
 
 impl Ledger {
@@ -118,7 +118,7 @@ _ => {} }
                 format!("{lane:?} is read up to {next}, and stable up to {}", read.last_stable_offset),
             );
         }
-        let got: BTreeMap<_, _> =
+        let got: SortedMap<_, _> =
             fetched.records.iter().map(|record| (record.offset, entry_of(record))).collect();
         let passed = self.acknowledged.range((lane, from)..(lane, next));
         let skipped = passed
@@ -164,8 +164,8 @@ fn entry_of(record: &batch::Record) -> Entry {
 
 /// O28: a marker lies between two transactions of a producer, and none comes twice. O29: its epoch never falls.
 fn markers_divide_transactions(read: &Read) -> Result<(), (&'static str, String)> {
-    let mut producers: BTreeMap<ProducerId, (ProducerEpoch, Option<u32>, Option<TransactionNumber>)> =
-        BTreeMap::new();
+    let mut producers: SortedMap<ProducerId, (ProducerEpoch, Option<u32>, Option<TransactionNumber>)> =
+        SortedMap::new();
     for (header, bytes) in batch::whole_batches(read.batches.clone()) {
         let (epoch, open, marker) = producers.entry(header.producer_id).or_default();
         let at = header.base_offset;

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use highwater_core::batch::{Marker, ValidBatch};
 use highwater_core::coordinator::Producer;
 use highwater_core::ids::{Offset, ProducerId};
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
-use std::collections::BTreeSet;
 use std::fmt;
 use writer::{Role, Writer};
 
@@ -51,7 +51,7 @@ pub(crate) struct Ask {
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     Init,
-    Add(BTreeSet<NamedPartition>),
+    Add(SortedSet<NamedPartition>),
     AddGroup,
     Write(NamedPartition, Entry, ValidBatch),
     /// Commits an offset of payments; perhaps in the name of a member that the group does not have.
@@ -115,7 +115,7 @@ impl Told {
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) batches: Bytes,
-    pub(crate) aborted: BTreeSet<(Offset, ProducerId)>,
+    pub(crate) aborted: SortedSet<(Offset, ProducerId)>,
     pub(crate) last_stable_offset: Offset,
     pub(crate) high_watermark: Offset,
 }

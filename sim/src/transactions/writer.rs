@@ -8,9 +8,10 @@ use crate::rng::Rng;
 use highwater_core::batch::{Builder, Codec, Marker};
 use highwater_core::coordinator::Producer;
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 pub(super) const NOBODY: Producer = Producer { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
 /// How many payments one transaction copies.
@@ -45,7 +46,7 @@ pub(crate) struct Writer {
     rng: Rng,
     now: Timestamp,
     producer: Producer,
-    sequences: BTreeMap<NamedPartition, i32>,
+    sequences: SortedMap<NamedPartition, i32>,
     plan: VecDeque<Planned>,
     transaction: u32,
     /// Whether the request on its way is a late one, and whether its epoch had ended when it left.
@@ -56,7 +57,7 @@ pub(crate) struct Writer {
     /// A request of an earlier epoch.
     stray: Option<Ask>,
     /// The last record of each lane that was meant to be committed.
-    kept: BTreeMap<NamedPartition, Entry>,
+    kept: SortedMap<NamedPartition, Entry>,
 }
 
 impl Writer {
@@ -70,14 +71,14 @@ impl Writer {
             rng,
             now: Timestamp(0),
             producer: NOBODY,
-            sequences: BTreeMap::new(),
+            sequences: SortedMap::new(),
             plan,
             transaction: 0,
             is_late: false,
             is_fenced: false,
             needs_epoch: true,
             stray: None,
-            kept: BTreeMap::new(),
+            kept: SortedMap::new(),
         }
     }
 

@@ -3,17 +3,17 @@
 use crate::check::sharing::Verdict;
 use crate::rng::Rng;
 use highwater_core::share::Kind;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{
     AcknowledgePartition, AcknowledgementBatch, AcknowledgementReason, ShareFetchRequestFetchPartition,
 };
-use std::collections::BTreeMap;
 
 /// The epoch of a request that ends its session, or its membership.
 pub(super) const LAST_EPOCH: i32 = -1;
 
 /// The records that a member has, by partition and offset.
-pub(super) type AcquiredRecords = BTreeMap<(i32, i64), Held>;
+pub(super) type AcquiredRecords = SortedMap<(i32, i64), Held>;
 
 /// What becomes of a record that a member has.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ pub(super) fn renews(held: &AcquiredRecords) -> bool {
 /// Records are named one by one, or in ranges with one kind for all or one for each.
 pub(super) fn by_partition(held: &AcquiredRecords, rng: &mut Rng) -> Vec<AcknowledgePartition> {
     let joins_permille = *rng.pick(&[0, 700, 1000]);
-    let mut partitions: BTreeMap<i32, Vec<AcknowledgementBatch>> = BTreeMap::new();
+    let mut partitions: SortedMap<i32, Vec<AcknowledgementBatch>> = SortedMap::new();
     for ((partition, offset), held) in held {
         let (batches, batch) = (partitions.entry(*partition).or_default(), held.batch(*offset));
         match batches.last_mut() {
@@ -93,7 +93,7 @@ pub(super) fn in_fetch(
     added: &[i32],
     rng: &mut Rng,
 ) -> Vec<ShareFetchRequestFetchPartition> {
-    let mut partitions: BTreeMap<_, _> = added.iter().map(|partition| (*partition, Vec::new())).collect();
+    let mut partitions: SortedMap<_, _> = added.iter().map(|partition| (*partition, Vec::new())).collect();
     partitions.extend(
         by_partition(held, rng).into_iter().map(|of| (of.partition_index, of.acknowledgement_batches)),
     );

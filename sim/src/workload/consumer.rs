@@ -5,11 +5,11 @@ use crate::check::records;
 use crate::client::{Client, To, TopicInfo};
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchHeader};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
 };
 use highwater_protocol::{ApiKey, ErrorCode};
-use std::collections::BTreeMap;
 
 /// A consumer of all partitions of a topic.
 #[derive(Debug)]
@@ -17,10 +17,10 @@ pub struct Consumer {
     client: Client,
     topic: TopicInfo,
     /// Where each partition is read next; a partition without a position asks for the earliest offset first.
-    positions: BTreeMap<i32, Position>,
+    positions: SortedMap<i32, Position>,
     has_session: bool,
     /// One with each broker.
-    sessions: BTreeMap<i32, Session>,
+    sessions: SortedMap<i32, Session>,
 }
 
 /// A fetch session, if its id is not 0.
@@ -29,7 +29,7 @@ struct Session {
     id: i32,
     epoch: i32,
     /// What it believes of each partition: position and leader epoch.
-    known: BTreeMap<i32, (i64, i32)>,
+    known: SortedMap<i32, (i64, i32)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,15 +43,15 @@ struct Position {
 struct Asked {
     losses: u64,
     crashes: u64,
-    known: BTreeMap<i32, Known>,
+    known: SortedMap<i32, Known>,
 }
 
 /// What clients had been told of a partition.
 #[derive(Clone, Debug, Default)]
 struct Known {
-    latest_in: BTreeMap<i32, i64>,
+    latest_in: SortedMap<i32, i64>,
     high_watermark: (i32, i64),
-    removed_in: BTreeMap<i32, i64>,
+    removed_in: SortedMap<i32, i64>,
     /// The leader epoch that the request names.
     leader_epoch: i32,
 }
@@ -59,7 +59,7 @@ struct Known {
 impl Consumer {
     /// A consumer of a topic.
     pub fn new(client: Client, topic: TopicInfo, has_session: bool) -> Self {
-        Self { client, topic, positions: BTreeMap::new(), has_session, sessions: BTreeMap::new() }
+        Self { client, topic, positions: SortedMap::new(), has_session, sessions: SortedMap::new() }
     }
 
     /// Reads until the run stops.
@@ -83,7 +83,7 @@ impl Consumer {
 
     fn asked(&self) -> Asked {
         let mut history = self.client.world.history();
-        let mut known = BTreeMap::new();
+        let mut known = SortedMap::new();
         for partition in 0..self.topic.partitions {
             let of = history.partition(self.topic.key(partition));
             let of_partition = Known {
@@ -155,7 +155,7 @@ impl Consumer {
     /// Fetches from one of the brokers that lead something.
     async fn fetch(&mut self) {
         let mut asked = self.asked();
-        let mut led: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+        let mut led: SortedMap<i32, Vec<i32>> = SortedMap::new();
         let partitions: Vec<i32> = self.positions.keys().copied().collect();
         for partition in partitions {
             let Some((leader, epoch)) = self.client.leader(self.topic.key(partition)).await else { return };

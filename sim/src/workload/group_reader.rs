@@ -10,8 +10,8 @@ use crate::check::{coordinator, records};
 use crate::client::{Client, To, TopicInfo};
 use crate::history::FreshCommit;
 use highwater_core::batch::Record;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
-use std::collections::BTreeMap;
 
 /// A commit that was sent.
 #[derive(Clone, Debug)]
@@ -25,14 +25,14 @@ struct Sent {
 #[derive(Debug)]
 pub struct GroupReader {
     member: Member,
-    positions: BTreeMap<i32, i64>,
+    positions: SortedMap<i32, i64>,
     last: Option<Sent>,
 }
 
 impl GroupReader {
     /// A member that has not joined.
     pub fn new(client: Client, group: String, topic: TopicInfo) -> Self {
-        Self { member: Member::new(client, group, topic), positions: BTreeMap::new(), last: None }
+        Self { member: Member::new(client, group, topic), positions: SortedMap::new(), last: None }
     }
 
     /// Joins, reads and joins again until the run stops.
@@ -92,7 +92,7 @@ impl GroupReader {
             let mut history = client.world.history();
             history.positions.entry((group.clone(), partition)).or_default().clone()
         };
-        let then: BTreeMap<i32, _> = assigned.iter().map(|p| (*p, known(client, *p))).collect();
+        let then: SortedMap<i32, _> = assigned.iter().map(|p| (*p, known(client, *p))).collect();
         let losses = client.world.history().losses;
         for (index, read) in group::committed(client, group, std::slice::from_ref(topic), assigned).await? {
             let now = known(client, index);

@@ -6,20 +6,20 @@ use super::sharing::place;
 use crate::check::sharing::Place;
 use crate::client::{Client, TopicInfo};
 use highwater_core::share::origin_of;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The letters read so far.
 #[derive(Debug)]
 pub(super) struct Letters {
     topic: &'static str,
-    positions: BTreeMap<i32, i64>,
+    positions: SortedMap<i32, i64>,
     /// The records that they are about.
-    pub(super) about: BTreeSet<Place>,
+    pub(super) about: SortedSet<Place>,
 }
 
 impl Letters {
     pub(super) const fn of(topic: &'static str) -> Self {
-        Self { topic, positions: BTreeMap::new(), about: BTreeSet::new() }
+        Self { topic, positions: SortedMap::new(), about: SortedSet::new() }
     }
 
     /// Reads the new letters. All are about records of `source`.

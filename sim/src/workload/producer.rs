@@ -6,12 +6,13 @@ use bytes::Bytes;
 use highwater_client::Connection;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 use highwater_protocol::{ApiKey, ErrorCode};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// As many as `max.in.flight.requests.per.connection` allows an idempotent producer.
@@ -61,7 +62,7 @@ pub struct Producer {
 struct Session {
     id: ProducerId,
     epoch: ProducerEpoch,
-    sequences: BTreeMap<i32, i32>,
+    sequences: SortedMap<i32, i32>,
     /// The power cuts that had taken something when the session began.
     losses: u64,
 }
@@ -134,7 +135,7 @@ impl Producer {
         self.session = Some(Session {
             id: ProducerId(answer.producer_id),
             epoch: ProducerEpoch(answer.producer_epoch),
-            sequences: BTreeMap::new(),
+            sequences: SortedMap::new(),
             losses,
         });
     }

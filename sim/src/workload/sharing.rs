@@ -10,6 +10,7 @@ use crate::history::PartitionKey;
 use highwater_core::batch;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::share::Kind;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
 use highwater_protocol::messages::{
     AcknowledgeTopic, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
@@ -19,7 +20,6 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ApiKey, ErrorCode};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 /// The group whose members share the work.
@@ -38,7 +38,7 @@ const DRAIN_STEPS_MAX: u32 = 600;
 #[derive(Debug, Default)]
 struct Session {
     epoch: i32,
-    told: BTreeSet<i32>,
+    told: SortedSet<i32>,
     held: AcquiredRecords,
 }
 
@@ -55,7 +55,7 @@ pub struct Sharer {
     is_draining: bool,
     epoch: i32,
     assigned: Vec<i32>,
-    sessions: BTreeMap<i32, Session>,
+    sessions: SortedMap<i32, Session>,
 }
 
 /// Has the group begin with the first record, and keep what it gives up.
@@ -107,7 +107,7 @@ impl Sharer {
             client.speak(ApiKey::ShareAcknowledge, 2, i16::MAX);
         }
         let member_id = format!("sharer-{number}");
-        let (assigned, sessions) = (Vec::new(), BTreeMap::new());
+        let (assigned, sessions) = (Vec::new(), SortedMap::new());
         Self { client, topic, number, member_id, may_renew, is_draining: false, epoch: 0, assigned, sessions }
     }
 
@@ -169,8 +169,8 @@ impl Sharer {
         Some(())
     }
 
-    async fn by_leader(&mut self) -> BTreeMap<i32, Vec<i32>> {
-        let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+    async fn by_leader(&mut self) -> SortedMap<i32, Vec<i32>> {
+        let mut by_leader: SortedMap<i32, Vec<i32>> = SortedMap::new();
         for partition in self.assigned.clone() {
             if let Some((leader, _)) = self.client.leader(self.topic.key(partition)).await {
                 by_leader.entry(leader).or_default().push(partition);
@@ -180,13 +180,13 @@ impl Sharer {
     }
 
     /// Begins a request: when it left, and who leads the partitions then.
-    fn sends(&self) -> (Instant, BTreeMap<PartitionKey, Reign>, u64) {
+    fn sends(&self) -> (Instant, SortedMap<PartitionKey, Reign>, u64) {
         let history = self.client.world.history();
         (self.client.world.now(), history.reigns.clone(), history.losses)
     }
 
     /// In which epochs a broker leads the partitions now, as it sees that itself.
-    fn epochs(&self, broker: i32) -> BTreeMap<i32, i32> {
+    fn epochs(&self, broker: i32) -> SortedMap<i32, i32> {
         let node = self.client.world.history().nodes.get(&broker).and_then(Weak::upgrade);
         let epoch = |index: &i32| {
             let partition = node.as_ref()?.registry().find(TopicRef::Id(self.topic.id), *index).ok()?;
@@ -198,7 +198,7 @@ impl Sharer {
 
     async fn fetch(&mut self, broker: i32, partitions: &[i32]) -> Option<()> {
         let session = self.sessions.entry(broker).or_default();
-        let wanted: BTreeSet<i32> = partitions.iter().copied().collect();
+        let wanted: SortedSet<i32> = partitions.iter().copied().collect();
         let held = std::mem::take(&mut session.held);
         let added: Vec<i32> = wanted.difference(&session.told).copied().collect();
         session.told.extend(held.keys().map(|(partition, _)| partition));
@@ -261,7 +261,7 @@ impl Sharer {
         let partition = data.partition_index;
         let batches = batch::whole_batches(data.records.clone());
         let records = batches.flat_map(|(_, batch)| batch::records(&batch).into_iter().flatten().flatten());
-        let values: BTreeMap<i64, _> = records.map(|r| (r.offset.0, r.value.unwrap_or_default())).collect();
+        let values: SortedMap<i64, _> = records.map(|r| (r.offset.0, r.value.unwrap_or_default())).collect();
         for run in &data.acquired_records {
             self.client.note(format_args!(
                 "has {partition} {} to {}, {}.",
@@ -332,7 +332,7 @@ impl Sharer {
             _ => drop(self.sessions.remove(&broker)),
         }
         let told = answer.iter().flat_map(|answer| &answer.responses).flat_map(|topic| &topic.partitions);
-        let codes: BTreeMap<i32, ErrorCode> =
+        let codes: SortedMap<i32, ErrorCode> =
             told.map(|data| (data.partition_index, data.error_code)).collect();
         self.hears(broker, held, (sent, losses), &codes);
         answer.map(drop)
@@ -357,7 +357,7 @@ impl Sharer {
         broker: i32,
         held: AcquiredRecords,
         (sent, losses): (Instant, u64),
-        codes: &BTreeMap<i32, ErrorCode>,
+        codes: &SortedMap<i32, ErrorCode>,
     ) {
         codes.values().for_each(|code| self.client.heed(*code));
         if held.is_empty() || self.client.world.history().losses != losses {
@@ -432,7 +432,7 @@ impl Sharer {
         told.is_some_and(|partitions| partitions.iter().all(|partition| partition.lag == 0))
     }
 
-    fn unfinished(&self, letters: &BTreeSet<Place>) -> Option<(i32, i64)> {
+    fn unfinished(&self, letters: &SortedSet<Place>) -> Option<(i32, i64)> {
         let mut history = self.client.world.history();
         // An operator may have added some.
         let of_topic = history.partitions.keys().filter(|(topic, _)| *topic == self.topic.id);

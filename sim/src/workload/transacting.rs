@@ -11,9 +11,9 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{Marker, ValidBatch};
 use highwater_core::coordinator::Producer;
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId};
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
 use madsim::runtime::NodeHandle;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ impl Carrier {
         }
     }
 
-    async fn add(&mut self, ask: &Ask, lanes: &BTreeSet<NamedPartition>) -> Answer {
+    async fn add(&mut self, ask: &Ask, lanes: &SortedSet<NamedPartition>) -> Answer {
         let topic = |name: &str| wire::AddPartitionsToTxnTopic {
             name: name.to_owned(),
             partitions: lanes.iter().filter(|lane| lane.0 == name).map(|lane| lane.1).collect(),

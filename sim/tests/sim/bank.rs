@@ -3,9 +3,9 @@
 #![cfg(sim)]
 
 use highwater_core::guard::Guard;
+use highwater_core::sorted::SortedSet;
 use highwater_sim::direct::{Fault, NetworkFaults, Options, PlannedFault, Profile, run, silence};
 use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
-use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Runs seeds with a guard removed until one of the expected oracles complains.
@@ -37,7 +37,7 @@ fn scenario(profile: Profile) -> Scenario {
 fn every_scenario_shows_its_bug_without_its_guard() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let files = std::fs::read_dir(dir).expect("the folder of scenarios").flatten().map(|entry| entry.path());
-    for file in files.filter(|file| file.extension().is_some_and(|e| e == "toml")).collect::<BTreeSet<_>>() {
+    for file in files.filter(|file| file.extension().is_some_and(|e| e == "toml")).collect::<SortedSet<_>>() {
         let mut scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         if let Some(guard) = scenario.removed.take().filter(|_| scenario.tier.contains(&Tier::Direct)) {
             let expect: Vec<_> = scenario.expect.iter().map(String::as_str).collect();
@@ -89,7 +89,7 @@ fn every_guard_rejects_or_has_a_reason() {
         Profile::OneWay,
         Profile::FailingLogs,
     ];
-    let mut silent: BTreeSet<_> =
+    let mut silent: SortedSet<_> =
         Guard::ALL.iter().map(|guard| guard.name()).filter(|name| silence(name).is_none()).collect();
     let workload = Workload { sharers: 2, leader_moves_permille: 100, ..Workload::default() };
     for seed in 1000..2200 {

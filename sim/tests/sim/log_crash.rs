@@ -13,10 +13,10 @@ use highwater_core::batch::{Builder, Codec, crc_holds, records, stamp};
 use highwater_core::ids::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_sim::disk::{DiskFaults, SimDisk};
 use proptest::prelude::*;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ fn life() -> impl Strategy<Value = Life> {
 }
 
 /// What the log held at some moment: offset to key and value.
-type Contents = BTreeMap<i64, (Vec<u8>, Vec<u8>)>;
+type Contents = SortedMap<i64, (Vec<u8>, Vec<u8>)>;
 
 /// What the log may turn out to be after a crash.
 #[derive(Clone, Debug, Default)]
@@ -265,7 +265,7 @@ fn is_prefix(found: &Contents, candidate: &Contents, start: i64, end: i64, is_co
         return wanted == found_above;
     }
     let is_subset = found_above.iter().all(|(offset, record)| wanted.get(offset) == Some(record));
-    let mut newest = BTreeMap::new();
+    let mut newest = SortedMap::new();
     for (offset, (key, _)) in &wanted {
         newest.insert(key.clone(), *offset);
     }

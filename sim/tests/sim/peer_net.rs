@@ -135,7 +135,7 @@ fn frames_are_lost_doubled_and_overtaken_as_often_as_was_asked_for() {
         })
     };
     let heard = run(3, story);
-    let different: std::collections::BTreeSet<&String> = heard.iter().collect();
+    let different: highwater_core::sorted::SortedSet<&String> = heard.iter().collect();
     assert!((750..850).contains(&different.len()), "{} of 1000 arrived", different.len());
     let doubled = heard.len() - different.len();
     assert!((120..200).contains(&doubled), "{doubled} of about 800 arrived twice");

@@ -3,6 +3,7 @@
 
 use highwater_client::TcpDial;
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
     Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
 };
@@ -11,7 +12,6 @@ use highwater_net_tcp::{SocketOptions, TcpListen};
 use madsim::net::NetSim;
 use madsim::rand::Rng;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -25,9 +25,9 @@ const PORT: u16 = 9192;
 struct Trace {
     lines: Vec<String>,
     /// The last number heard, by receiver, sender, its incarnation and class.
-    last: BTreeMap<(u8, PeerIdentity, Class), u64>,
-    heard: BTreeMap<(u8, BrokerId), u64>,
-    links: BTreeMap<(u8, BrokerId, String), u64>,
+    last: SortedMap<(u8, PeerIdentity, Class), u64>,
+    heard: SortedMap<(u8, BrokerId), u64>,
+    links: SortedMap<(u8, BrokerId, String), u64>,
 }
 
 struct Ear {

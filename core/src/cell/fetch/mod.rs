@@ -18,8 +18,8 @@ use crate::fetch::{Answer, Budget, FetchPartition, FetchWait, ReadLimit, Slot, W
 use crate::ids::{BrokerId, Offset};
 use crate::planted;
 use crate::replica::{FetchBounds, FetchFrom, Isolation};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 
 /// The partitions of a broker, as one fetch uses them.
 pub trait Readable {
@@ -165,7 +165,7 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         let most = i32::try_from(wanted.broker_bytes_max).unwrap_or(i32::MAX);
         let bytes_max = wanted.request_bytes_max.min(most).max(1);
         let wait = FetchWait::new(wanted.bytes_min.min(bytes_max), wanted.deadline);
-        let found = Found { wanted, session_id, is_full, wait, outcomes: BTreeMap::new(), was_read: false };
+        let found = Found { wanted, session_id, is_full, wait, outcomes: SortedMap::new(), was_read: false };
         Self { home, found, is_over: false }
     }
 
@@ -260,7 +260,7 @@ struct Found<R> {
     session_id: i32,
     is_full: bool,
     wait: FetchWait,
-    outcomes: BTreeMap<Slot, (FetchPartition, ReadResult<R>)>,
+    outcomes: SortedMap<Slot, (FetchPartition, ReadResult<R>)>,
     /// Whether it has read before: what is unknown from then on was there until now.
     was_read: bool,
 }

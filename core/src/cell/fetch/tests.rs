@@ -36,10 +36,10 @@ struct Broker {
     /// How often the list of sessions was asked for.
     locks: usize,
     session_id: i32,
-    ends: BTreeMap<i32, i64>,
+    ends: SortedMap<i32, i64>,
     /// Where lost records begin.
     gap: Option<Offset>,
-    watches: BTreeMap<i32, Place>,
+    watches: SortedMap<i32, Place>,
     reads: Vec<i32>,
     preferred: Option<BrokerId>,
     /// Another thread appends to this partition of this session during the next read.
@@ -93,9 +93,9 @@ impl Broker {
             sessions: Sessions::new(SessionsLimits::default(), 1),
             locks: 0,
             session_id: 0,
-            ends: BTreeMap::from([(0, 0), (1, 0)]),
+            ends: SortedMap::from([(0, 0), (1, 0)]),
             gap: None,
-            watches: BTreeMap::new(),
+            watches: SortedMap::new(),
             reads: Vec::new(),
             preferred: None,
             meanwhile: None,
@@ -261,7 +261,8 @@ fn an_unknown_partition_ends_the_wait_if_it_is_alone_or_was_there_before() {
 
 #[test]
 fn a_client_is_sent_to_a_nearer_replica_at_once_and_without_records() {
-    let mut broker = Broker { preferred: Some(BrokerId(2)), ends: BTreeMap::from([(0, 5)]), ..Broker::new() };
+    let mut broker =
+        Broker { preferred: Some(BrokerId(2)), ends: SortedMap::from([(0, 5)]), ..Broker::new() };
     let mut fetch = broker.begin(0, &[0], &[], 9);
     assert_eq!(broker.advance(&mut fetch), Some(Ok(vec![(0, Ok(0))])));
     assert!(broker.watches.is_empty());
@@ -269,7 +270,7 @@ fn a_client_is_sent_to_a_nearer_replica_at_once_and_without_records() {
 
 #[test]
 fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
-    let mut broker = Broker { ends: BTreeMap::from([(0, 9)]), gap: Some(Offset(2)), ..Broker::new() };
+    let mut broker = Broker { ends: SortedMap::from([(0, 9)]), gap: Some(Offset(2)), ..Broker::new() };
     let mut fetch = broker.begin(NO_SESSION, &[0], &[], 5);
     let step = fetch.advance(&mut broker, ());
     assert_eq!(step.watch[0].beyond, Offset(9), "a watch below the high watermark fires at once");

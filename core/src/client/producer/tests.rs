@@ -216,7 +216,7 @@ fn the_broker_names_the_record_at_fault_and_the_reason_of_a_long_wait() {
     let sent = accumulator.take_ready(at(0), true);
     let refusal = ProduceRefusal {
         message: Some("a record is not valid".into()),
-        records: BTreeMap::from([(1, "it needs a key".into())]),
+        records: SortedMap::from([(1, "it needs a key".into())]),
         ..ErrorCode::InvalidRecord.into()
     };
     let told = accumulator.settle(at(1), &lane(0), sent[0].id, SendResult::Refused(refusal));

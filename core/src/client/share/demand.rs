@@ -4,12 +4,12 @@
 //! asked for cannot be had from another meanwhile. So while a broker has records it is asked for most of them, and those that
 //! had none are looked at now and then, without waiting.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Settings;
 use super::session::Session;
 use crate::ids::BrokerId;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long a broker without records is left alone while others have some, and how long those may keep the others waiting.
@@ -28,7 +28,7 @@ pub(super) fn share_out(
     now: Instant,
     wanted: u64,
     settings: &Settings,
-    sessions: &BTreeMap<BrokerId, Session>,
+    sessions: &SortedMap<BrokerId, Session>,
 ) -> Vec<Ask> {
     let mut left = wanted.saturating_sub(sessions.values().map(Session::asked).sum());
     if left == 0 {

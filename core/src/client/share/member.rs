@@ -1,6 +1,5 @@
 //! The member: heartbeats, who leads its partitions, and what answers mean.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::client::producer::Lane;
 use crate::ids::{BrokerId, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::share::FailureReason;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 
 /// The epoch with which a member joins.
@@ -60,21 +60,21 @@ pub struct Member {
     stage: Stage,
     epoch: i32,
     heartbeat: Routine,
-    assigned: BTreeSet<TopicPartition>,
-    names: BTreeMap<TopicId, Arc<str>>,
-    leaders: BTreeMap<TopicPartition, BrokerId>,
+    assigned: SortedSet<TopicPartition>,
+    names: SortedMap<TopicId, Arc<str>>,
+    leaders: SortedMap<TopicPartition, BrokerId>,
     /// Nobody is known to lead some partition of this member.
     is_leader_missing: bool,
     look: Routine,
     look_pause: Duration,
     /// Leaders may be others than is known.
     is_stale: bool,
-    sessions: BTreeMap<BrokerId, Session>,
+    sessions: SortedMap<BrokerId, Session>,
     /// How many records the application takes, and how many it was given, counted from the beginning.
     wanted: u64,
     delivered: u64,
     /// Who waits for how many answers of which brokers.
-    commits: Vec<(Token, BTreeMap<BrokerId, usize>)>,
+    commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
     wake_at: Option<Instant>,
 }
 
@@ -87,14 +87,14 @@ impl Member {
             stage: Stage::Open,
             epoch: JOINS,
             heartbeat: Routine::default(),
-            assigned: BTreeSet::new(),
-            names: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            assigned: SortedSet::new(),
+            names: SortedMap::new(),
+            leaders: SortedMap::new(),
             is_leader_missing: false,
             look: Routine::default(),
             look_pause,
             is_stale: false,
-            sessions: BTreeMap::new(),
+            sessions: SortedMap::new(),
             wanted: 0,
             delivered: 0,
             commits: Vec::new(),
@@ -185,7 +185,7 @@ impl Member {
 
     /// Tells each session which partitions it reads.
     fn place(&mut self) {
-        let mut reads: BTreeMap<BrokerId, BTreeSet<TopicPartition>> = BTreeMap::new();
+        let mut reads: SortedMap<BrokerId, SortedSet<TopicPartition>> = SortedMap::new();
         self.is_leader_missing = false;
         for at in &self.assigned {
             match self.leaders.get(at) {
@@ -219,7 +219,7 @@ impl Member {
     }
 
     fn commit(&mut self, now: Instant, token: Token, out: &mut Outbox<Effect>) {
-        let mut waits = BTreeMap::new();
+        let mut waits = SortedMap::new();
         for (broker, session) in &mut self.sessions {
             let answers = session.commit(now);
             if answers > 0 {

@@ -14,7 +14,6 @@ mod member;
 mod read;
 mod session;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +28,7 @@ use super::producer::Lane;
 use crate::batch::Header;
 use crate::ids::{BrokerId, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::share::FailureReason;
+use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
 pub use member::Member;
@@ -123,7 +123,7 @@ pub struct FoundTopic {
     /// Its id.
     pub id: TopicId,
     /// Who leads its partitions, as far as somebody does.
-    pub leaders: BTreeMap<PartitionIndex, BrokerId>,
+    pub leaders: SortedMap<PartitionIndex, BrokerId>,
 }
 
 /// What a member hears. An answer is `None` if there was none.

@@ -1,11 +1,10 @@
 //! The records of a ShareFetch's answer, and the offsets for which there are none.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::messages::ShareFetchResponsePartitionData;
 
 use crate::batch::{self, BatchError, Record};
 use crate::ids::Offset;
+use crate::sorted::SortedMap;
 
 /// What an answer has of one partition.
 #[derive(Debug, Default)]
@@ -20,7 +19,7 @@ pub(super) struct Acquired {
 
 /// Reads what was acquired. The batches may have more: records of others.
 pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
-    let mut records = BTreeMap::new();
+    let mut records = SortedMap::new();
     let mut end = Offset(-1);
     for (header, batch) in batch::whole_batches(data.records.clone()) {
         let read = records_of(&batch, header.attributes.is_control(), header.crc);
@@ -34,7 +33,8 @@ pub(super) fn acquired(data: &ShareFetchResponsePartitionData) -> Acquired {
         if next < Offset::ZERO || next > last || last.0 == i64::MAX {
             continue; // no log has them
         }
-        for (offset, record) in records.extract_if(next..=last, |_, _| true) {
+        while let Some((&offset, _)) = records.range(next..=last).next() {
+            let record = records.remove(&offset).expect("it was just found");
             if next < offset {
                 acquired.gaps.push((next, offset.plus(-1)));
             }

@@ -1,6 +1,5 @@
 //! A member's session with one broker: what it has there, what it has to say, and the requests for both.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use super::{AcknowledgeType, Delivery, Settings, SharedRecord, demand, read};
 use crate::client::producer::Lane;
 use crate::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
 use crate::share::FailureReason;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The epoch with which a session begins.
@@ -62,7 +62,7 @@ impl Word {
     }
 }
 
-type Words = BTreeMap<Place, Word>;
+type Words = SortedMap<Place, Word>;
 
 /// A request that is not answered yet.
 #[derive(Debug, Default)]
@@ -98,11 +98,11 @@ pub(super) struct Session {
     /// The epoch of the next request.
     epoch: i32,
     /// What the member reads here.
-    reads: BTreeSet<TopicPartition>,
+    reads: SortedSet<TopicPartition>,
     /// What the broker knows of that.
-    told: BTreeSet<TopicPartition>,
+    told: SortedSet<TopicPartition>,
     under_way: Option<UnderWay>,
-    held: BTreeMap<Place, Held>,
+    held: SortedMap<Place, Held>,
     words: Words,
     /// When the words leave, if no fetch takes them along before.
     speak_at: Instant,
@@ -118,14 +118,14 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(broker: BrokerId, reads: BTreeSet<TopicPartition>) -> Self {
+    pub(super) fn new(broker: BrokerId, reads: SortedSet<TopicPartition>) -> Self {
         Self {
             broker,
             epoch: FIRST,
             reads,
-            told: BTreeSet::new(),
+            told: SortedSet::new(),
             under_way: None,
-            held: BTreeMap::new(),
+            held: SortedMap::new(),
             words: Words::new(),
             speak_at: Instant::ZERO,
             lock: Duration::ZERO,
@@ -138,7 +138,7 @@ impl Session {
     }
 
     /// Other partitions are the member's here.
-    pub(super) fn read(&mut self, reads: BTreeSet<TopicPartition>) {
+    pub(super) fn read(&mut self, reads: SortedSet<TopicPartition>) {
         self.reads = reads;
     }
 
@@ -366,7 +366,7 @@ impl Session {
         now: Instant,
         answer: ShareFetchResponse,
         deliveries: &mut u64,
-        names: &BTreeMap<TopicId, Arc<str>>,
+        names: &SortedMap<TopicId, Arc<str>>,
     ) -> Fetched {
         let under_way = self.under_way.take().unwrap_or_default();
         self.lock = Duration::from_millis(u64::try_from(answer.acquisition_lock_timeout_ms).unwrap_or(0));
@@ -503,8 +503,8 @@ fn lost_in(words: &Words, at: TopicPartition, error: ErrorCode) -> Vec<Lost> {
 }
 
 /// What is to be said, each partition by itself, and of neighbours with the same answer in one.
-fn by_partition(words: &Words) -> BTreeMap<TopicPartition, Vec<AcknowledgementBatch>> {
-    let mut found: BTreeMap<TopicPartition, Vec<AcknowledgementBatch>> = BTreeMap::new();
+fn by_partition(words: &Words) -> SortedMap<TopicPartition, Vec<AcknowledgementBatch>> {
+    let mut found: SortedMap<TopicPartition, Vec<AcknowledgementBatch>> = SortedMap::new();
     for ((at, first), Word { last, kind, reason }) in words {
         let batches = found.entry(*at).or_default();
         let reason = reason.as_ref().map(told).unwrap_or_default();

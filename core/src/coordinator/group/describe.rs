@@ -1,7 +1,5 @@
 //! DescribeGroups, ListGroups, DeleteGroups: groups as operators see them.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -16,6 +14,7 @@ use super::share::ShareGroup;
 use super::{Group, GroupEvent, GroupPlanner, GroupReply, Groups, records};
 use crate::ids::Token;
 use crate::metadata::MetadataImage;
+use crate::sorted::SortedSet;
 
 /// From this version a group that is not there is an error; before, it is dead (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
@@ -85,9 +84,9 @@ impl GroupPlanner<'_> {
 
     /// Plans a ListGroups: the groups of this partition that pass both filters (KIP-518, KIP-848).
     pub(super) fn list(&mut self, groups: &Groups, token: Token, request: &ListGroupsRequest) {
-        let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<BTreeSet<_>>();
+        let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect::<SortedSet<_>>();
         let (states, types) = (lower(&request.states_filter), lower(&request.types_filter));
-        let passes = |filter: &BTreeSet<String>, name: &str| {
+        let passes = |filter: &SortedSet<String>, name: &str| {
             filter.is_empty() || filter.contains(&name.to_lowercase())
         };
         let passes = |state: &str, kind: &str| passes(&states, state) && passes(&types, kind);

@@ -2,11 +2,10 @@
 //!
 //! A new type of group is a variant of [`Group`] and an implementation of [`GroupType`].
 
-use std::collections::BTreeMap;
-
 use super::assigned::AssignedGroup;
 use super::classic::ClassicGroup;
 use super::share::ShareGroup;
+use crate::sorted::SortedMap;
 
 /// A group of any type.
 #[derive(Debug)]
@@ -78,7 +77,7 @@ impl GroupType for ShareGroup {
 
 /// The groups by their id.
 #[derive(Debug, Default)]
-pub(super) struct Groups(BTreeMap<String, Group>);
+pub(super) struct Groups(SortedMap<String, Group>);
 
 impl Groups {
     /// The group with this id, whatever its type.

@@ -1,7 +1,5 @@
 //! The durable state: groups and their offsets, as the log has them.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
 
 use super::assigned::{self, AssignedDurable};
@@ -10,23 +8,24 @@ use super::records::{GroupRecord, parse};
 use super::share::ShareGroupDurable;
 use crate::coordinator::{Logged, Record, ReplayError};
 use crate::ids::PartitionIndex;
+use crate::sorted::SortedMap;
 
 /// The committed offsets of one group, by topic and partition.
-pub type TopicOffsets = BTreeMap<String, BTreeMap<PartitionIndex, OffsetCommitValue>>;
+pub type TopicOffsets = SortedMap<String, SortedMap<PartitionIndex, OffsetCommitValue>>;
 
 /// What replaying a partition of `__consumer_offsets` gives.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupDurable {
     /// The last complete generation of each group.
-    pub groups: BTreeMap<String, GroupMetadataValue>,
+    pub groups: SortedMap<String, GroupMetadataValue>,
     /// The committed offsets of each group that has some, whether or not it has members ("simple" groups).
-    pub offsets: BTreeMap<String, TopicOffsets>,
+    pub offsets: SortedMap<String, TopicOffsets>,
     /// The offsets of open transactions.
     pub pending: PendingOffsets,
     /// The share groups.
-    pub shares: BTreeMap<String, ShareGroupDurable>,
+    pub shares: SortedMap<String, ShareGroupDurable>,
     /// The consumer and streams groups.
-    pub assigned: BTreeMap<String, AssignedDurable>,
+    pub assigned: SortedMap<String, AssignedDurable>,
 }
 
 impl GroupDurable {

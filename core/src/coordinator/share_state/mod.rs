@@ -10,7 +10,6 @@ pub mod peer;
 pub mod questions;
 mod records;
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -21,6 +20,7 @@ use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
 use crate::share::{Revision, Store, StoredState, Window};
+use crate::sorted::SortedMap;
 use crate::time::Now;
 use crate::{guard, planted};
 
@@ -77,7 +77,7 @@ impl Kept {
 }
 
 /// Whether the group has begun with the partition's topic, and has not forgotten it since.
-fn works_on_topic(durable: &BTreeMap<ShareKey, Kept>, key: &ShareKey) -> bool {
+fn works_on_topic(durable: &SortedMap<ShareKey, Kept>, key: &ShareKey) -> bool {
     let at = |partition| ShareKey {
         group_id: key.group_id.clone(),
         partition: TopicPartition { partition, ..key.partition },
@@ -91,7 +91,7 @@ pub fn progress<'a>(
     durable: impl Iterator<Item = (&'a ShareKey, &'a Kept)>,
     image: &MetadataImage,
 ) -> Vec<(ShareKey, Kept)> {
-    let mut topics: BTreeMap<(&str, TopicId), BTreeMap<PartitionIndex, &Kept>> = BTreeMap::new();
+    let mut topics: SortedMap<(&str, TopicId), SortedMap<PartitionIndex, &Kept>> = SortedMap::new();
     for (ShareKey { group_id, partition }, kept) in durable {
         let of_topic = topics.entry((group_id, partition.topic_id)).or_default();
         of_topic.insert(partition.partition, kept);
@@ -226,7 +226,7 @@ pub enum ShareStateReply {
 
 impl ShareStateCoordinator {
     fn claim(
-        durable: &BTreeMap<ShareKey, Kept>,
+        durable: &SortedMap<ShareKey, Kept>,
         token: Token,
         (key, leader_epoch, partitions): (ShareKey, LeaderEpoch, i32),
         plan: &mut Plan<Self>,
@@ -254,7 +254,7 @@ impl ShareStateCoordinator {
 
     /// A group begins with a topic: notes the partitions that are there now, so that later ones are known as such.
     fn expect_others(
-        durable: &BTreeMap<ShareKey, Kept>,
+        durable: &SortedMap<ShareKey, Kept>,
         first: &ShareKey,
         partitions: i32,
         plan: &mut Plan<Self>,
@@ -268,7 +268,7 @@ impl ShareStateCoordinator {
     }
 
     fn write(
-        durable: &BTreeMap<ShareKey, Kept>,
+        durable: &SortedMap<ShareKey, Kept>,
         token: Token,
         (key, owner, store): (ShareKey, Owner, Store),
         plan: &mut Plan<Self>,
@@ -291,7 +291,7 @@ impl ShareStateCoordinator {
         plan.reply_committed(token, ShareStateReply::Written(Ok(store.revision)));
     }
 
-    fn read(durable: &BTreeMap<ShareKey, Kept>, keys: Vec<ShareKey>) -> Vec<(ShareKey, Kept)> {
+    fn read(durable: &SortedMap<ShareKey, Kept>, keys: Vec<ShareKey>) -> Vec<(ShareKey, Kept)> {
         let found = keys.into_iter().filter_map(|key| {
             let kept = durable.get(&key).filter(|kept| kept.at.is_some())?.clone();
             Some((key, kept))
@@ -299,7 +299,7 @@ impl ShareStateCoordinator {
         found.collect()
     }
 
-    fn reset(durable: &BTreeMap<ShareKey, Kept>, (key, start): (ShareKey, Offset), plan: &mut Plan<Self>) {
+    fn reset(durable: &SortedMap<ShareKey, Kept>, (key, start): (ShareKey, Offset), plan: &mut Plan<Self>) {
         let known = durable.get(&key).cloned().unwrap_or_default();
         records::windows(&key, &known).for_each(|record| plan.append(record));
         let at = Some((known.revision().next(), start));
@@ -321,7 +321,7 @@ impl ShareStateCoordinator {
 }
 
 impl Coordinator for ShareStateCoordinator {
-    type Durable = BTreeMap<ShareKey, Kept>;
+    type Durable = SortedMap<ShareKey, Kept>;
     type Volatile = ();
     type Request = ShareStateRequest;
     type Reply = ShareStateReply;

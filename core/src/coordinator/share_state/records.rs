@@ -7,7 +7,6 @@
 //!
 //! Each value stands alone, so that plain compaction keeps what is needed.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use super::{Kept, Owner, ShareKey};
 use crate::coordinator::{Record, ReplayError};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::share::{Revision, Store, Window};
+use crate::sorted::SortedMap;
 
 const HEAD: i16 = 1;
 const WINDOW: i16 = 2;
@@ -77,7 +77,7 @@ pub(super) fn write(key: &ShareKey, kept: &Kept, store: &Store) -> Vec<Record> {
 }
 
 /// Applies a record. After compaction a window may stand before its head, which is written more often.
-pub(super) fn replay(durable: &mut BTreeMap<ShareKey, Kept>, record: &Record) -> Result<(), ReplayError> {
+pub(super) fn replay(durable: &mut SortedMap<ShareKey, Kept>, record: &Record) -> Result<(), ReplayError> {
     let kind = record.key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
     let key = record.key.get(2..).unwrap_or_default();
     match kind.ok_or(ReplayError::Malformed("a key without a type"))? {
@@ -91,7 +91,7 @@ pub(super) fn replay(durable: &mut BTreeMap<ShareKey, Kept>, record: &Record) ->
 }
 
 fn replay_head(
-    durable: &mut BTreeMap<ShareKey, Kept>,
+    durable: &mut SortedMap<ShareKey, Kept>,
     key: ShareKey,
     value: Option<&Bytes>,
 ) -> Result<(), ReplayError> {
@@ -109,7 +109,7 @@ fn replay_head(
 }
 
 fn replay_window(
-    durable: &mut BTreeMap<ShareKey, Kept>,
+    durable: &mut SortedMap<ShareKey, Kept>,
     key: ShareKey,
     index: i64,
     value: Option<&Bytes>,

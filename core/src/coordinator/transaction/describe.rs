@@ -1,6 +1,5 @@
 //! DescribeTransactions and ListTransactions: transactions as operators see them (KIP-664).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_protocol::ErrorCode;
@@ -12,6 +11,7 @@ use highwater_protocol::messages::{
 use super::{Status, Transaction, TransactionDurable, TransactionVolatile};
 use crate::ids::TopicPartition;
 use crate::pattern::{Pattern, PatternLimits};
+use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 
 /// States that Kafka has and we do not. A filter may name them.
@@ -54,7 +54,7 @@ pub(super) fn describe(
 pub struct ListFilter {
     states: Vec<Status>,
     /// Empty for all.
-    producer_ids: Arc<BTreeSet<i64>>,
+    producer_ids: Arc<SortedSet<i64>>,
     older_than_ms: i64,
 }
 

@@ -16,13 +16,14 @@ pub mod questions;
 mod state;
 mod turn;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
 use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::ids::{ProducerEpoch, Token, TopicPartition};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use turn::TransactionPlanner;
 
@@ -66,12 +67,12 @@ pub struct TransactionCoordinator {
 /// The transactions whose markers are on their way.
 #[derive(Debug, Default)]
 pub struct TransactionVolatile {
-    ending: BTreeMap<String, Ending>,
+    ending: SortedMap<String, Ending>,
 }
 
 #[derive(Debug)]
 struct Ending {
-    unmarked: BTreeSet<TopicPartition>,
+    unmarked: SortedSet<TopicPartition>,
     /// How often the markers were sent.
     rounds: u32,
     /// Requests that wait for the end, oldest first.

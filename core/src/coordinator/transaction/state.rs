@@ -1,13 +1,12 @@
 //! The durable state: one record for each transactional id, in Kafka's format with tagged fields of our own.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use highwater_protocol::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 use highwater_protocol::{Message, Uuid};
 
 use crate::batch::Marker;
 use crate::coordinator::{Producer, Record, ReplayError};
 use crate::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 
 pub(super) const KEY_VERSION: i16 = 0;
@@ -84,7 +83,7 @@ pub struct Transaction {
     pub(super) timeout_ms: i32,
     pub(super) number: Sequence,
     /// The partitions, by the id and name of their topic.
-    pub(super) topics: BTreeMap<TopicId, (String, BTreeSet<PartitionIndex>)>,
+    pub(super) topics: SortedMap<TopicId, (String, SortedSet<PartitionIndex>)>,
     pub(super) metadata_offset: Offset,
     /// The producer id that takes over after the markers, because this one has no epoch left.
     pub(super) next_id: Option<ProducerId>,
@@ -103,7 +102,7 @@ impl Transaction {
             updated: Timestamp::NONE,
             timeout_ms: 0,
             number: Sequence(0),
-            topics: BTreeMap::new(),
+            topics: SortedMap::new(),
             metadata_offset: Offset::ZERO,
             next_id: None,
             previous_id: None,
@@ -205,9 +204,9 @@ impl Transaction {
 /// What replaying a partition of `__transaction_state` gives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionDurable {
-    pub(super) transactions: BTreeMap<String, Transaction>,
+    pub(super) transactions: SortedMap<String, Transaction>,
     /// Some clients take a new id for each transaction, so the open ones are few among many.
-    open: BTreeSet<String>,
+    open: SortedSet<String>,
 }
 
 impl TransactionDurable {

@@ -163,7 +163,7 @@ impl Reply<'_> {
 
     /// What is set for single listeners. Kafka's tools delete only what they find here.
     fn of_listeners(&self, is_default: bool) -> Vec<DescribeConfigsResourceResult> {
-        let mut found = std::collections::BTreeMap::new();
+        let mut found = crate::sorted::SortedMap::new();
         let sources = self.layers().sources().into_iter();
         for (map, source) in
             sources.filter(|(_, source)| !is_default || *source == ConfigSource::DynamicDefaultBroker)

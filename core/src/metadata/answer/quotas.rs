@@ -2,12 +2,12 @@
 
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::QuotaEntity;
+use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
     DescribeClientQuotasResponseEntryData, EntityData, ValueData,
 };
-use std::collections::BTreeSet;
 
 /// Answers a DescribeClientQuotas request.
 pub fn answer_client_quotas(
@@ -44,7 +44,7 @@ const SPECIFIED: i8 = 2;
 
 fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
     let invalid = |message: String| Err((ErrorCode::InvalidRequest, message));
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     for component in components {
         let kind = component.entity_type.as_str();
         if !seen.insert(kind) {

@@ -6,6 +6,7 @@ use crate::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, at};
 use crate::metadata::topic_name;
+use crate::sorted::SortedSet;
 use highwater_protocol::messages::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, MetadataRequest,
@@ -13,7 +14,6 @@ use highwater_protocol::messages::{
     MetadataResponseTopic,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeSet;
 
 /// A Metadata answer, and what should be done before it is given.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,11 +33,11 @@ pub fn answer_metadata(
     version: i16,
 ) -> MetadataAnswer {
     let reply = Reply { image, asker, version, with_operations: request.include_topic_authorized_operations };
-    let mut missing = BTreeSet::new();
+    let mut missing = SortedSet::new();
     let topics = match &request.topics {
         // Version 0 cannot say null, and means all by none.
         Some(topics) if !(version == 0 && topics.is_empty()) => {
-            let mut seen = BTreeSet::new();
+            let mut seen = SortedSet::new();
             let each_once = topics.iter().filter(|wanted| seen.insert((&wanted.name, wanted.topic_id)));
             each_once.map(|wanted| reply.wanted_topic(wanted, &mut missing)).collect()
         }
@@ -103,7 +103,7 @@ impl Reply<'_> {
     fn wanted_topic(
         &self,
         wanted: &MetadataRequestTopic,
-        missing: &mut BTreeSet<String>,
+        missing: &mut SortedSet<String>,
     ) -> MetadataResponseTopic {
         let by_id = !wanted.topic_id.is_zero();
         let is_too_old = by_id && self.version < 12;
@@ -206,7 +206,7 @@ pub fn answer_topic_partitions(
             }
         }
     } else {
-        let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let names: SortedSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         for name in names.range(from..) {
             if !page.add(name, image.topic(name).map(|topic| &**topic)) {
                 break;

@@ -4,12 +4,12 @@ use super::{ApiError, Controller, Plan};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SECURITY};
 use crate::metadata::records::Record;
 use crate::security::{Acl, AclFilter, SecurityRecord};
+use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AclCreationResult, CreateAclsRequest, CreateAclsResponse, DeleteAclsFilterResult, DeleteAclsMatchingAcl,
     DeleteAclsRequest, DeleteAclsResponse,
 };
-use std::collections::BTreeSet;
 
 /// The most rules that the filters of one request may find.
 const DELETED_MAX: usize = 10_000;
@@ -29,7 +29,7 @@ impl Controller {
 
     /// Plans new rules. One that is there already is no error.
     pub fn plan_create_acls(&self, request: CreateAclsRequest) -> Plan<CreateAclsResponse> {
-        let mut created = BTreeSet::new();
+        let mut created = SortedSet::new();
         let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
             let acl = Acl::of(creation).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
             match self.check_takes_security().and(acl).map(|acl| created.insert(acl)) {
@@ -47,7 +47,7 @@ impl Controller {
 
     /// Plans the removal of the rules that filters find.
     pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
-        let (mut deleted, mut room) = (BTreeSet::new(), DELETED_MAX);
+        let (mut deleted, mut room) = (SortedSet::new(), DELETED_MAX);
         let mut delete = |filter| {
             let filter = AclFilter::of_deletion(filter)?;
             let found = Vec::from_iter(self.latest.security().acls.iter().filter(|acl| filter.matches(acl)));

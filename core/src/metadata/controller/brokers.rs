@@ -13,7 +13,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::peer::{BrokerRefusal, RegisterBroker};
 use crate::metadata::records::{BrokerRegistration, BrokerState, ConfigResource, PartitionState, Record, at};
 use crate::registration::remembered_by;
-use std::collections::BTreeSet;
+use crate::sorted::SortedSet;
 
 /// How many producer ids a broker takes at a time, as in Kafka (KIP-730).
 const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -61,7 +61,7 @@ impl Registration {
 
     fn is_sound(&self) -> bool {
         let endpoints = &self.announced.endpoints;
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         self.id.0 >= 0
             && endpoints.len() <= ENDPOINTS_MAX
             && endpoints.iter().all(|endpoint| {

@@ -7,7 +7,7 @@ use crate::guard;
 use crate::ids::{BrokerId, PartitionIndex, TopicPartition};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
-use std::collections::BTreeSet;
+use crate::sorted::SortedSet;
 
 /// The setting of a broker that is being drained: it leads only where nobody else can, and gets no new replicas.
 pub(super) const DRAINED: &str = "highwater.broker.drained";
@@ -20,7 +20,7 @@ pub(super) struct BrokersAfter<'a> {
     /// Active from now on.
     pub(super) come: Option<BrokerId>,
     /// Being drained.
-    pub(super) drained: BTreeSet<BrokerId>,
+    pub(super) drained: SortedSet<BrokerId>,
 }
 
 impl<'a> BrokersAfter<'a> {
@@ -51,7 +51,7 @@ impl<'a> BrokersAfter<'a> {
 }
 
 /// The brokers that are being drained.
-pub(in crate::metadata) fn drained(image: &MetadataImage) -> BTreeSet<BrokerId> {
+pub(in crate::metadata) fn drained(image: &MetadataImage) -> SortedSet<BrokerId> {
     let is_drained = |id: &BrokerId| {
         let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))

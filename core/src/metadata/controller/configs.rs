@@ -11,13 +11,13 @@ use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
 use crate::security::sasl::Mechanism;
 use crate::security::{is_for_listeners, jaas};
+use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponse,
 };
-use std::collections::BTreeSet;
 
 /// The longest value of a setting, as Kafka's.
 const VALUE_BYTES_MAX: usize = 32767;
@@ -108,7 +108,7 @@ impl Controller {
 
     /// What new settings mean for leaders and eligible leaders, in the same batch as the settings.
     fn consequences(&self, context: PlanContext<'_>, settings: &[Record]) -> Vec<Record> {
-        let mut topics = BTreeSet::new();
+        let mut topics = SortedSet::new();
         let mut are_all_topics = false;
         let mut drained = Vec::new();
         for record in settings {

@@ -16,7 +16,7 @@ use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId};
 use crate::metadata::peer::{BrokerRefusal, ReplicaHealth};
 use crate::metadata::records::Record;
-use std::collections::BTreeMap;
+use crate::sorted::SortedMap;
 
 impl Controller {
     /// Plans what follows from logs that failed on a broker, and from replicas that were made anew. What is known
@@ -34,7 +34,7 @@ impl Controller {
         if !self.latest.takes_replica_health() {
             return Plan { records: Vec::new(), response: Err(BrokerRefusal::UnsupportedVersion) };
         }
-        let mut news: BTreeMap<_, ReplicaHealth> = BTreeMap::new();
+        let mut news: SortedMap<_, ReplicaHealth> = SortedMap::new();
         for item in items {
             let newest = news.entry(item.partition).or_insert(*item);
             if newest.change < item.change {

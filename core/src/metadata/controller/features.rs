@@ -3,11 +3,11 @@
 use super::{ApiError, Controller, Plan};
 use crate::metadata::features::FORMAT_FEATURE;
 use crate::metadata::records::Record;
+use crate::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use std::collections::BTreeMap;
 
 /// Numbers of the upgrade types, as Kafka's.
 mod upgrade_type {
@@ -19,7 +19,7 @@ mod upgrade_type {
 impl Controller {
     /// Plans new levels of features: all of a request, or none.
     pub fn plan_update_features(&self, request: &UpdateFeaturesRequest) -> Plan<UpdateFeaturesResponse> {
-        let mut levels = BTreeMap::new();
+        let mut levels = SortedMap::new();
         for update in &request.feature_updates {
             let planned = self.check_update(update).and_then(|level| {
                 match levels.insert(update.feature.as_str(), level) {

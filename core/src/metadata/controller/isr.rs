@@ -13,7 +13,7 @@ use crate::metadata::peer::{
     AlterPartition, AlterPartitionRefusal, AlteredPartition, BrokerRefusal, IsrMember,
 };
 use crate::metadata::records::{PartitionState, Record};
-use std::collections::BTreeSet;
+use crate::sorted::SortedSet;
 
 /// What became of each item.
 pub type AlteredPartitions = Vec<Result<AlteredPartition, AlterPartitionRefusal>>;
@@ -30,7 +30,7 @@ impl Controller {
         if let Err(why) = self.check_epoch(sender, broker_epoch) {
             return Plan { records: Vec::new(), response: Err(why) };
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(items.len());
         for item in items {
@@ -122,7 +122,7 @@ fn check_members(
     item: &AlterPartition,
     before: &PartitionState,
 ) -> Result<(), AlterPartitionRefusal> {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let are_replicas =
         item.isr.iter().all(|member| before.replicas.contains(&member.id) && seen.insert(member.id));
     if are_replicas && seen.contains(&sender) { Ok(()) } else { Err(AlterPartitionRefusal::InvalidRequest) }

@@ -7,11 +7,11 @@ use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, Record, at};
+use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The most leaders that are moved back at a time, as in Kafka.
 const REBALANCED_PER_TURN_MAX: usize = 1000;
@@ -26,8 +26,8 @@ pub struct Imbalance {
 }
 
 /// The imbalance of each broker.
-pub fn leader_imbalance(image: &MetadataImage) -> BTreeMap<BrokerId, Imbalance> {
-    let mut brokers: BTreeMap<BrokerId, Imbalance> = BTreeMap::new();
+pub fn leader_imbalance(image: &MetadataImage) -> SortedMap<BrokerId, Imbalance> {
+    let mut brokers: SortedMap<BrokerId, Imbalance> = SortedMap::new();
     for state in image.topics().flat_map(|topic| topic.partitions.values()) {
         let Some(preferred) = state.preferred_leader() else { continue };
         let imbalance = brokers.entry(preferred).or_default();
@@ -53,7 +53,7 @@ impl Controller {
                 return Plan { records: Vec::new(), response };
             }
         };
-        let mut asked: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        let mut asked: SortedMap<&str, SortedSet<i32>> = SortedMap::new();
         match &request.topic_partitions {
             Some(topics) => {
                 for topic in topics {
@@ -130,7 +130,7 @@ impl Controller {
     /// many partitions move.
     pub fn plan_rebalance_leaders(&self, context: PlanContext<'_>) -> Plan<usize> {
         let brokers = BrokersAfter::new(&self.latest);
-        let lacking: BTreeSet<BrokerId> = leader_imbalance(&self.latest)
+        let lacking: SortedSet<BrokerId> = leader_imbalance(&self.latest)
             .into_iter()
             .filter(|(id, imbalance)| {
                 brokers.is_active(*id) && !brokers.drained.contains(id) && imbalance.elsewhere > 0

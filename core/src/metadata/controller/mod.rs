@@ -190,7 +190,7 @@ impl Controller {
 }
 
 /// The items that occur more than once.
-fn duplicates<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> std::collections::BTreeSet<&'a T> {
-    let mut seen = std::collections::BTreeSet::new();
+fn duplicates<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> crate::sorted::SortedSet<&'a T> {
+    let mut seen = crate::sorted::SortedSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
 }

@@ -5,11 +5,11 @@ use super::{ApiError, Controller, Plan, duplicates};
 use crate::metadata::image::Topic;
 use crate::metadata::placement::Placement;
 use crate::metadata::records::{PartitionState, Record, at};
+use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
-use std::collections::BTreeSet;
 
 /// The most partitions of a topic that one request may ask for.
 const PARTITIONS_PER_TOPIC_MAX: i32 = 100_000;
@@ -21,7 +21,7 @@ impl Controller {
         request: &CreatePartitionsRequest,
     ) -> Plan<CreatePartitionsResponse> {
         let repeated = duplicates(request.topics.iter().map(|topic| &topic.name));
-        let mut answered = BTreeSet::new();
+        let mut answered = SortedSet::new();
         let mut records = Vec::new();
         let mut results = Vec::new();
         for topic in &request.topics {

@@ -3,12 +3,12 @@
 use super::{ApiError, Controller, Plan};
 use crate::metadata::records::{QuotaEntity, Record};
 use crate::quota::QuotaKind;
+use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, AlterClientQuotasResponse,
     AlterClientQuotasResponseEntryData, EntityData, OpData,
 };
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 impl Controller {
@@ -19,7 +19,7 @@ impl Controller {
     ) -> Plan<AlterClientQuotasResponse> {
         let mut records = Vec::new();
         let mut entries = Vec::new();
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for entry in &request.entries {
             let mut answer =
                 AlterClientQuotasResponseEntryData { entity: entry.entity.clone(), ..Default::default() };
@@ -49,7 +49,7 @@ impl Controller {
         entity: &QuotaEntity,
         entry: &AlterClientQuotasRequestEntryData,
     ) -> Result<Vec<Record>, ApiError> {
-        let mut after = BTreeMap::new();
+        let mut after = SortedMap::new();
         for op in &entry.ops {
             // Whatever is not there can be removed, as in Kafka.
             let value = if op.remove { None } else { Some(check_value(entity, op)?) };
@@ -74,7 +74,7 @@ fn check_entity(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
     if parts.is_empty() {
         return Err(invalid("The request does not say whose quota it changes."));
     }
-    let mut entity = BTreeMap::new();
+    let mut entity = SortedMap::new();
     for part in parts {
         if !matches!(part.entity_type.as_str(), "user" | "client-id" | "ip") {
             return Err(invalid(format!(

@@ -9,6 +9,7 @@ use super::{ApiError, Controller, Plan, PlanContext};
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, Record, at};
+use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -16,7 +17,6 @@ use highwater_protocol::messages::{
     OngoingTopicReassignment, ReassignablePartition, ReassignablePartitionResponse,
     ReassignableTopicResponse,
 };
-use std::collections::BTreeSet;
 
 impl Controller {
     /// Plans reassignments that are begun, changed and cancelled, each partition by itself.
@@ -25,7 +25,7 @@ impl Controller {
         context: PlanContext<'_>,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Plan<AlterPartitionReassignmentsResponse> {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for asked in &request.topics {
@@ -106,7 +106,7 @@ impl Controller {
         if target.is_empty() {
             return invalid("A partition needs at least one replica.".to_owned());
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for id in target {
             if self.latest.broker(BrokerId(*id)).is_none() {
                 return invalid(format!(
@@ -184,7 +184,7 @@ pub fn answer_reassignments(
         Some(asked) => asked
             .iter()
             .filter_map(|asked| {
-                let indexes: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
+                let indexes: SortedSet<i32> = asked.partition_indexes.iter().copied().collect();
                 ongoing(image.topic(&asked.name)?, &|index| indexes.contains(&index))
             })
             .collect(),

@@ -8,8 +8,8 @@
 use crate::ids::{BrokerEpoch, BrokerId, Offset};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::BrokerState;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long silence is borne.
@@ -59,12 +59,12 @@ struct Session {
 pub struct Sessions {
     limits: SessionLimits,
     is_active: bool,
-    brokers: BTreeMap<BrokerId, Session>,
+    brokers: SortedMap<BrokerId, Session>,
     /// Whose connections were reset, and since when new ones are refused. Known to every node.
-    refused: BTreeMap<BrokerId, Instant>,
-    reset: BTreeMap<BrokerId, Instant>,
+    refused: SortedMap<BrokerId, Instant>,
+    reset: SortedMap<BrokerId, Instant>,
     /// The registration of each broker to which these two refer.
-    epochs: BTreeMap<BrokerId, BrokerEpoch>,
+    epochs: SortedMap<BrokerId, BrokerEpoch>,
 }
 
 impl Sessions {

@@ -8,12 +8,12 @@ use crate::ids::{BrokerId, TopicId};
 use crate::metadata::placement::{Placement, USUAL_FACTOR, usual_factor};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
+use crate::sorted::SortedSet;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse, DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeSet;
 
 /// The most partitions that one request may make: a mistyped number must not fill memory and disk.
 const PARTITIONS_PER_REQUEST_MAX: usize = 100_000;
@@ -30,7 +30,7 @@ impl Controller {
         assert!(topic_ids.len() >= request.topics.len(), "one id for each topic");
         let repeated = duplicates(request.topics.iter().map(|topic| &topic.name));
         let mut planned = Planned::default();
-        let mut answered = BTreeSet::new();
+        let mut answered = SortedSet::new();
         let mut results = Vec::new();
         for (topic, id) in request.topics.iter().zip(topic_ids) {
             let result = if repeated.contains(&topic.name) {
@@ -105,7 +105,7 @@ impl Controller {
         let topics: Vec<DeleteTopicState> = request.topics.iter().cloned().chain(by_name).collect();
         let may_delete = self.broker_config(context).delete_topic;
         let mentions = Mentions::of(&topics);
-        let mut refused = BTreeSet::new();
+        let mut refused = SortedSet::new();
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for topic in &topics {
@@ -216,7 +216,7 @@ impl Controller {
         Ok(result)
     }
 
-    fn check_new_name(&self, name: &str, also_new: &BTreeSet<String>) -> Result<(), ApiError> {
+    fn check_new_name(&self, name: &str, also_new: &SortedSet<String>) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         if name == METADATA_TOPIC {
             let message = format!("The name {METADATA_TOPIC} is reserved for the metadata of the cluster.");
@@ -443,7 +443,7 @@ fn new_topic_result(
 #[derive(Default)]
 struct Planned {
     records: Vec<Record>,
-    collisions: BTreeSet<String>,
+    collisions: SortedSet<String>,
     partitions: usize,
     /// The cluster's own numbers of partitions and replicas.
     usual: Option<(i32, i16)>,
@@ -462,9 +462,9 @@ impl Planned {
 
 /// What a DeleteTopics request names, and what it names more than once: that is deleted by none of the mentions.
 struct Mentions<'a> {
-    names: BTreeSet<&'a str>,
-    ids: BTreeSet<Uuid>,
-    repeated: BTreeSet<Mention<'a>>,
+    names: SortedSet<&'a str>,
+    ids: SortedSet<Uuid>,
+    repeated: SortedSet<Mention<'a>>,
 }
 
 type Mention<'a> = (Option<&'a str>, Uuid);

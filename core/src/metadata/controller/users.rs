@@ -5,12 +5,12 @@ use crate::metadata::records::Record;
 use crate::security::sasl::Mechanism;
 use crate::security::scram::{Credential, Hash, ITERATIONS};
 use crate::security::{Secret, SecurityRecord};
+use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
     ScramCredentialUpsertion,
 };
-use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 255;
 const SALT_BYTES_MAX: usize = 512;
@@ -25,7 +25,7 @@ impl Controller {
         request: &AlterUserScramCredentialsRequest,
         random: Secret,
     ) -> Plan<AlterUserScramCredentialsResponse> {
-        let mut users: BTreeMap<&str, Vec<Change<'_>>> = BTreeMap::new();
+        let mut users: SortedMap<&str, Vec<Change<'_>>> = SortedMap::new();
         for deletion in &request.deletions {
             users.entry(&deletion.name).or_default().push((deletion.mechanism, None));
         }
@@ -52,7 +52,7 @@ impl Controller {
     fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, ApiError> {
         self.check_takes_security()?;
         check_name(user)?;
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let plan = |(code, upsertion): Change<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {
                 ApiError::new(

@@ -4,7 +4,7 @@
 //! can see: every request is answered once, a generation gives a member one assignment only (O22), and a
 //! commit that was acknowledged is read by whoever asks later (O20). A failing case prints its steps as a script.
 
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::time::Duration;
 
 use highwater_core::coordinator::ShardConfig;
@@ -76,16 +76,16 @@ enum Asked {
 struct World {
     cell: Cell,
     steps: String,
-    told: BTreeMap<(usize, usize), Told>,
-    asked: BTreeMap<Token, Asked>,
+    told: SortedMap<(usize, usize), Told>,
+    asked: SortedMap<Token, Asked>,
     token_last: u64,
     uuid_last: u8,
     offset_last: i64,
     /// The highest acknowledged offset of each group, unless someone may have deleted it since.
-    acknowledged: BTreeMap<usize, i64>,
+    acknowledged: SortedMap<usize, i64>,
     /// How many requests to delete offsets were sent.
     deletions: u32,
-    assigned: BTreeMap<(usize, i32, String), String>,
+    assigned: SortedMap<(usize, i32, String), String>,
 }
 
 impl World {
@@ -100,14 +100,14 @@ impl World {
         Self {
             cell,
             steps: format!("config delay={delay_ms} members-max={members_max}\n"),
-            told: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            told: SortedMap::new(),
+            asked: SortedMap::new(),
             token_last: 0,
             uuid_last: 0,
             offset_last: 0,
-            acknowledged: BTreeMap::new(),
+            acknowledged: SortedMap::new(),
             deletions: 0,
-            assigned: BTreeMap::new(),
+            assigned: SortedMap::new(),
         }
     }
 

@@ -7,7 +7,7 @@
 //! a later line. Other lines: `config name=value`, `advance ms`, `jump-wall ms`, `fail-over`, `resign`, `lead`,
 //! `hold|release commits|appends|load`, `fail-append ERROR`, `compact [tombstones]`.
 
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::text::{self, Words};
 
 struct Story {
     cell: Cell,
-    labels: BTreeMap<Token, String>,
+    labels: SortedMap<Token, String>,
     token_last: u64,
     uuid_last: u8,
 }
@@ -47,7 +47,7 @@ impl Story {
         let shard = ShardConfig { append_bytes_max: config.append_bytes_max, ..ShardConfig::default() };
         let mut cell = Cell::new(config, shard);
         cell.lead();
-        Self { cell, labels: BTreeMap::new(), token_last: 0, uuid_last: 0 }
+        Self { cell, labels: SortedMap::new(), token_last: 0, uuid_last: 0 }
     }
 
     fn tell(&mut self, line: &str) {

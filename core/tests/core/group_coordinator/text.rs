@@ -4,9 +4,9 @@ use super::share_text;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_core::coordinator::Record;
 use highwater_core::coordinator::group::{DeletedTopic, GroupReply, GroupRequest, JoinContext};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Message, Uuid};
-use std::collections::BTreeMap;
 
 const UUID_HEAD: &str = "-00000000-0000-0000-0000-0000000000";
 
@@ -14,12 +14,12 @@ const UUID_HEAD: &str = "-00000000-0000-0000-0000-0000000000";
 #[derive(Debug)]
 pub(crate) struct Words<'a> {
     bare: Vec<&'a str>,
-    named: BTreeMap<&'a str, &'a str>,
+    named: SortedMap<&'a str, &'a str>,
 }
 
 impl<'a> Words<'a> {
     pub(crate) fn new(words: impl Iterator<Item = &'a str>) -> Self {
-        let mut parsed = Self { bare: Vec::new(), named: BTreeMap::new() };
+        let mut parsed = Self { bare: Vec::new(), named: SortedMap::new() };
         for word in words {
             match word.split_once('=') {
                 Some((name, value)) => drop(parsed.named.insert(name, value)),

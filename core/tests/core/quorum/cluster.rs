@@ -14,8 +14,8 @@ use highwater_core::quorum::{
     control_records,
 };
 use highwater_core::replica::Epochs;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now, Timestamp};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Messages on their way; more are lost.
@@ -144,22 +144,22 @@ pub(crate) struct Packet {
 /// What must hold over all nodes and all time.
 #[derive(Debug, Default)]
 struct Truth {
-    leaders: BTreeMap<LeaderEpoch, ReplicaKey>,
-    votes: BTreeMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
+    leaders: SortedMap<LeaderEpoch, ReplicaKey>,
+    votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
     /// By end and epoch of a batch: the hash of the log up to it.
-    prefixes: BTreeMap<(Offset, LeaderEpoch), u32>,
+    prefixes: SortedMap<(Offset, LeaderEpoch), u32>,
     /// By the end of each committed batch.
-    committed: BTreeMap<Offset, u32>,
+    committed: SortedMap<Offset, u32>,
 }
 
 /// All of it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub(crate) nodes: BTreeMap<BrokerId, Node>,
+    pub(crate) nodes: SortedMap<BrokerId, Node>,
     pub(crate) network: Vec<Packet>,
     pub(crate) now: Instant,
     /// Cut links, as (from, to).
-    pub(crate) cut: std::collections::BTreeSet<(BrokerId, BrokerId)>,
+    pub(crate) cut: highwater_core::sorted::SortedSet<(BrokerId, BrokerId)>,
     truth: Truth,
     restarts: u64,
     seed: u64,
@@ -191,10 +191,10 @@ impl Cluster {
 
     pub(crate) fn with(bootstrap: VoterSet, nodes: i32, seed: u64) -> Self {
         let mut cluster = Self {
-            nodes: BTreeMap::new(),
+            nodes: SortedMap::new(),
             network: Vec::new(),
             now: Instant::from_nanos(1_000_000_000),
-            cut: std::collections::BTreeSet::new(),
+            cut: highwater_core::sorted::SortedSet::new(),
             truth: Truth::default(),
             restarts: 0,
             seed,

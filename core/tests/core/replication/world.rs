@@ -18,8 +18,8 @@ use highwater_core::replica::{
     Acks, Effect, FetchOutcome, FetchPosition, FollowerFetch, Input, IsrAccepted, IsrMember, IsrRefusal,
     Leadership, Producers, Recovery, Replica, Replicated, ReplicatedOutcome, Reply, Role, Settings,
 };
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const BROKERS: usize = 3;
@@ -140,7 +140,7 @@ struct Controller {
     partition_epoch: PartitionEpoch,
     isr: Vec<usize>,
     elr: Vec<usize>,
-    fenced: BTreeSet<usize>,
+    fenced: SortedSet<usize>,
     epochs: Vec<BrokerEpoch>,
 }
 
@@ -180,15 +180,15 @@ pub(crate) struct World {
     tokens: u64,
     sequences: i32,
     /// Batches whose producers wait, by token.
-    asked: BTreeMap<Token, Bytes>,
+    asked: SortedMap<Token, Bytes>,
     /// What was promised: offset to record bytes.
-    acked: BTreeMap<Offset, Bytes>,
+    acked: SortedMap<Offset, Bytes>,
     /// The end of all that was promised or readable anywhere.
     committed: Offset,
     /// What has lost records and has not caught up since: one at a time, as min.insync.replicas allows.
     lossy: Option<usize>,
     /// High watermarks of leaders by epoch: they never go back.
-    high_watermarks: BTreeMap<LeaderEpoch, Offset>,
+    high_watermarks: SortedMap<LeaderEpoch, Offset>,
 }
 
 fn brokers(those: &[usize]) -> Vec<BrokerId> {
@@ -215,7 +215,7 @@ impl World {
             partition_epoch: PartitionEpoch(0),
             isr: (0..BROKERS).collect(),
             elr: Vec::new(),
-            fenced: BTreeSet::new(),
+            fenced: SortedSet::new(),
             epochs: vec![BrokerEpoch(1); BROKERS],
         };
         let brokers = (0..BROKERS).map(|n| Broker::start(n, BrokerEpoch(1), Disk::default())).collect();
@@ -229,11 +229,11 @@ impl World {
             now_ms: 1000,
             tokens: 0,
             sequences: 0,
-            asked: BTreeMap::new(),
-            acked: BTreeMap::new(),
+            asked: SortedMap::new(),
+            acked: SortedMap::new(),
             committed: Offset::ZERO,
             lossy: None,
-            high_watermarks: BTreeMap::new(),
+            high_watermarks: SortedMap::new(),
         }
     }
 

@@ -109,7 +109,8 @@ impl Both {
             return;
         }
         let busy = |node: &&crate::quorum::cluster::Node| node.voting.is_some() || node.flushing.is_some();
-        if let Some(id) = self.quorum.nodes.values().find(busy).map(|node| node.key.id) {
+        let first_busy = self.quorum.nodes.values().find(busy).map(|node| node.key.id);
+        if let Some(id) = first_busy {
             self.quorum.finish_vote(id);
             self.quorum.finish_flush(id);
             return;

@@ -7,8 +7,9 @@ use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::{BrokerState, MetadataImage, is_internal};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -30,8 +31,8 @@ pub(super) struct Snapshot {
     pub(super) controller: Option<BrokerId>,
     pub(super) voters: Vec<BrokerId>,
     /// By broker; those that did not answer are not here.
-    pub(super) brokers: BTreeMap<BrokerId, Activity>,
-    pub(super) flows: BTreeMap<TopicId, Flow>,
+    pub(super) brokers: SortedMap<BrokerId, Activity>,
+    pub(super) flows: SortedMap<TopicId, Flow>,
     pub(super) history: VecDeque<Point>,
     totals: VecDeque<Totals>,
 }
@@ -79,9 +80,9 @@ impl Point {
 struct Totals {
     at: Instant,
     /// The sum of a topic's high watermarks.
-    topics: Arc<BTreeMap<TopicId, i64>>,
+    topics: Arc<SortedMap<TopicId, i64>>,
     /// Bytes produced and fetched.
-    brokers: Arc<BTreeMap<BrokerId, (i64, i64)>>,
+    brokers: Arc<SortedMap<BrokerId, (i64, i64)>>,
 }
 
 /// Takes the next look, while the node runs.
@@ -97,8 +98,8 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> O
         stale: node.controller().stale(),
         controller: node.controller().active_controller(),
         voters: node.controller().voters().iter().map(|(id, _)| id).collect(),
-        brokers: BTreeMap::new(),
-        flows: BTreeMap::new(),
+        brokers: SortedMap::new(),
+        flows: SortedMap::new(),
         history: VecDeque::new(),
         totals: VecDeque::new(),
     };
@@ -107,9 +108,9 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> O
 }
 
 /// What each broker says: this one directly, the others over the network, all at once.
-async fn answers(node: &Arc<Node>, viewer: &Viewer) -> BTreeMap<BrokerId, DescribeLogDirsResult> {
+async fn answers(node: &Arc<Node>, viewer: &Viewer) -> SortedMap<BrokerId, DescribeLogDirsResult> {
     let image = node.image();
-    let mut answers = BTreeMap::new();
+    let mut answers = SortedMap::new();
     if node.roles().broker {
         answers.insert(node.id(), highwater_broker::api::log_dir(node, None, true));
     }
@@ -136,7 +137,7 @@ impl Snapshot {
         self.stale.map(|silence| silence.as_secs_f64())
     }
 
-    fn take(&mut self, answers: BTreeMap<BrokerId, DescribeLogDirsResult>, last: Option<&Self>) {
+    fn take(&mut self, answers: SortedMap<BrokerId, DescribeLogDirsResult>, last: Option<&Self>) {
         let image = self.image.clone();
         for topic in image.topics() {
             let before = last.and_then(|last| last.flows.get(&topic.id)).map(|flow| &flow.partitions);
@@ -145,7 +146,7 @@ impl Snapshot {
             let partitions = (0..topic.partition_count()).map(|index| known(index).unwrap_or_default());
             self.flows.insert(topic.id, Flow { partitions: partitions.collect(), ..Flow::default() });
         }
-        let mut bytes = BTreeMap::new();
+        let mut bytes = SortedMap::new();
         for (id, answer) in answers {
             let activity = answer.activity.first();
             bytes.insert(id, activity.map_or((0, 0), |a| (a.produced_bytes, a.fetched_bytes)));
@@ -176,7 +177,7 @@ impl Snapshot {
     }
 
     /// Compares with some looks ago.
-    fn rate(&mut self, bytes: BTreeMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
+    fn rate(&mut self, bytes: SortedMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
         let now = Instant::now();
         let sum = |flow: &Flow| flow.partitions.iter().map(|(end, _)| end).sum();
         let topics = self.flows.iter().map(|(id, flow)| (*id, sum(flow))).collect();

@@ -7,10 +7,11 @@ use super::shared::{Seen, next};
 use super::topics::Window;
 use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
+use highwater_core::sorted::SortedMap;
 use highwater_report::groups::describe::{Group, describe};
 use highwater_report::groups::list::{ListedGroup, listing};
 use serde::Serialize;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 /// How many looks the charts go back: ten minutes.
@@ -23,7 +24,7 @@ const CHARTED_MAX: usize = 200;
 pub(super) struct Groups {
     pub(super) groups: Vec<ListedGroup>,
     /// By group: time in milliseconds, records, seconds.
-    history: BTreeMap<String, VecDeque<[f64; 3]>>,
+    history: SortedMap<String, VecDeque<[f64; 3]>>,
     /// Who gets worse.
     pub(super) trends: Trends,
     /// Why they are not as new as they should be.

@@ -2,9 +2,10 @@
 //! needs nobody; one that has just begun to fall behind does.
 
 use super::groups::Groups;
+use highwater_core::sorted::SortedMap;
 use highwater_report::groups::list::ListedGroup;
 use serde::Serialize;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Groups are compared with what they were so long ago.
 const SPAN_MS: i64 = 60_000;
@@ -25,7 +26,7 @@ struct Sample {
 
 /// How far groups with members were behind in the last minute.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Trends(BTreeMap<String, VecDeque<Sample>>);
+pub(super) struct Trends(SortedMap<String, VecDeque<Sample>>);
 
 /// The groups that are behind.
 #[derive(Debug, Default, Serialize)]

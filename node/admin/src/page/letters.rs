@@ -7,6 +7,7 @@ use super::records::{self, Asked, preview};
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contained;
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Story};
@@ -14,7 +15,6 @@ use highwater_report::letters::redrive::Redrive;
 use highwater_report::letters::sent::Sent;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Whose letters are wanted; empty for all groups.
@@ -32,7 +32,7 @@ pub(super) struct Letters {
     group: String,
     cluster: Seen<Snapshot>,
     /// The end of the topic, and which letters were sent back, when the last look was made.
-    seen: Option<(i64, BTreeMap<PartitionIndex, Sent>)>,
+    seen: Option<(i64, SortedMap<PartitionIndex, Sent>)>,
     /// Read on with each look.
     memory: Option<Memory>,
 }
@@ -59,7 +59,7 @@ impl Letters {
         Self { viewer: viewer.clone(), asked, group: of.group, cluster, seen: None, memory: None }
     }
 
-    async fn sent(&mut self) -> Result<BTreeMap<PartitionIndex, Sent>, String> {
+    async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, String> {
         let text = |error: highwater_report::CliError| error.to_string();
         let memory = match &mut self.memory {
             Some(memory) => {
@@ -74,7 +74,7 @@ impl Letters {
         Ok(memory.sent())
     }
 
-    async fn look(&self, sent: &BTreeMap<PartitionIndex, Sent>) -> Result<Look, String> {
+    async fn look(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<Look, String> {
         // A record may be older than others that were given up before it.
         let given_up = |record: &_| {
             let letter = Letter::read(record)?;
@@ -90,7 +90,7 @@ impl Letters {
     }
 }
 
-fn row(letter: Letter, sent: &BTreeMap<PartitionIndex, Sent>) -> LetterRow {
+fn row(letter: Letter, sent: &SortedMap<PartitionIndex, Sent>) -> LetterRow {
     let story = letter.story(sent);
     let timestamp = letter.record_time();
     let Letter { mut record, headers, .. } = letter;
@@ -107,7 +107,7 @@ impl View for Letters {
             let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
             let Some(topic) = cluster.image.topic(&self.asked.topic) else {
                 self.memory = None;
-                if self.seen.replace((0, BTreeMap::new())).is_none() {
+                if self.seen.replace((0, SortedMap::new())).is_none() {
                     let note = format!(
                         "Topic {} does not exist yet: the first letter creates it.",
                         self.asked.topic

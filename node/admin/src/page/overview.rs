@@ -8,8 +8,8 @@ use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerState, MetadataImage};
+use highwater_core::sorted::SortedSet;
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 #[derive(Debug)]
 pub(super) struct Overview {
@@ -80,7 +80,7 @@ impl View for Overview {
 
 fn look(node: BrokerId, cluster: &Snapshot, groups: Option<&Groups>) -> Look {
     let (image, sums) = (&cluster.image, &cluster.sums);
-    let ids: BTreeSet<BrokerId> =
+    let ids: SortedSet<BrokerId> =
         image.brokers().map(|(id, _)| id).chain(cluster.voters.iter().copied()).collect();
     let is_current = cluster.stale.is_none();
     let nodes = ids.into_iter().map(|id| {

@@ -9,6 +9,7 @@ use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Producer, Prod
 use highwater_core::batch::Header;
 use highwater_core::client::producer::{Lane, NewRecord};
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_report::CliError;
@@ -18,7 +19,6 @@ use highwater_report::record::RecordJson;
 use highwater_report::start::{self, From};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -155,7 +155,7 @@ fn positions(consumer: &Consumer<Route>) -> String {
     positions.collect::<Vec<_>>().join(",")
 }
 
-type Offsets = BTreeMap<Lane, Offset>;
+type Offsets = SortedMap<Lane, Offset>;
 
 /// Where to begin and to end, and whether only the newest of what lies between is wanted.
 async fn begins(
@@ -172,7 +172,7 @@ async fn begins(
         return Err(format!("topic {} has no such partition", asked.topic));
     }
     let ends = offsets::list(client, &places, offsets::LATEST).await.map_err(text)?;
-    let lanes = |offsets: &BTreeMap<Place, i64>| -> Offsets {
+    let lanes = |offsets: &SortedMap<Place, i64>| -> Offsets {
         offsets.iter().map(|(place, offset)| (lane(&place.topic, place.partition), Offset(*offset))).collect()
     };
     if let Some(at) = &asked.at {
@@ -234,7 +234,7 @@ fn beginning(bytes: &[u8]) -> &[u8] {
 /// One record with all of its bytes.
 pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i64) -> Result<Value, String> {
     let lane = lane(topic, PartitionIndex(partition));
-    let mut consumer = consumer(viewer.client()?, &BTreeMap::from([(lane, Offset(offset))]));
+    let mut consumer = consumer(viewer.client()?, &SortedMap::from([(lane, Offset(offset))]));
     let gone = || format!("{topic}-{partition} has no record at offset {offset} any more");
     let read = async {
         loop {
@@ -318,7 +318,7 @@ pub(super) struct Sent {
     key: Option<String>,
     value: Option<String>,
     #[serde(default)]
-    headers: BTreeMap<String, String>,
+    headers: SortedMap<String, String>,
 }
 
 /// Sends one record, and tells where it is.

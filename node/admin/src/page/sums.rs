@@ -3,7 +3,7 @@
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{MetadataImage, is_internal};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Sums {
@@ -12,7 +12,7 @@ pub(super) struct Sums {
     pub(super) partitions: usize,
     pub(super) under_replicated: usize,
     pub(super) offline: usize,
-    pub(super) replicas: BTreeMap<BrokerId, Replicas>,
+    pub(super) replicas: SortedMap<BrokerId, Replicas>,
 }
 
 /// What a node has of the partitions.

@@ -8,10 +8,10 @@ use super::sought::Sought;
 use super::viewer::Viewer;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic, is_internal};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::groups::lag::Lag;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most rows of one answer.
@@ -87,7 +87,7 @@ struct TopicRow {
     under_replicated: usize,
     offline: usize,
     /// Only those that the topic itself sets.
-    settings: BTreeMap<String, String>,
+    settings: SortedMap<String, String>,
     groups: Vec<ReadingGroup>,
 }
 
@@ -163,14 +163,14 @@ fn trouble(topic: &Topic) -> (usize, usize) {
     })
 }
 
-fn settings(image: &MetadataImage, topic: &Topic) -> BTreeMap<String, String> {
+fn settings(image: &MetadataImage, topic: &Topic) -> SortedMap<String, String> {
     let set = image.config(&ConfigResource::Topic(topic.id)).iter();
     set.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 /// Who reads each topic, the latest first.
-fn readers(groups: &Groups) -> BTreeMap<&str, Vec<ReadingGroup>> {
-    let mut readers: BTreeMap<&str, Vec<ReadingGroup>> = BTreeMap::new();
+fn readers(groups: &Groups) -> SortedMap<&str, Vec<ReadingGroup>> {
+    let mut readers: SortedMap<&str, Vec<ReadingGroup>> = SortedMap::new();
     for group in &groups.groups {
         for topic in &group.topics {
             let reading = ReadingGroup { group: group.group.clone(), lag: topic.lag };
@@ -199,7 +199,7 @@ pub(super) struct PartitionsLook {
     nodes: Vec<i32>,
     records_per_second: f64,
     bytes: i64,
-    settings: BTreeMap<String, String>,
+    settings: SortedMap<String, String>,
     groups: Vec<ReadingGroup>,
     total: usize,
     from: usize,
@@ -234,7 +234,7 @@ impl View for Partitions {
         let none = Flow::default();
         let flow = cluster.flows.get(&topic.id).unwrap_or(&none);
         let of_topic = topic.partitions.values().flat_map(|state| &state.replicas).copied();
-        let nodes: BTreeSet<BrokerId> = image.brokers().map(|(id, _)| id).chain(of_topic).collect();
+        let nodes: SortedSet<BrokerId> = image.brokers().map(|(id, _)| id).chain(of_topic).collect();
         let rows = topic.partitions.iter().collect();
         let readers = groups.as_deref().map(readers).unwrap_or_default();
         Ok(PartitionsLook {

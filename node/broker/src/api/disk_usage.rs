@@ -2,13 +2,13 @@
 
 use crate::node::Node;
 use crate::partition::Partition;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     BrokerActivity, DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult,
     DescribeLogDirsTopic,
 };
 use highwater_protocol::topics::TopicRef;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -26,7 +26,7 @@ pub fn log_dir(
             .filter_map(|(topic, index)| node.registry().find(topic, index).ok())
             .collect(),
     };
-    let mut topics: BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    let mut topics: SortedMap<Arc<str>, Vec<DescribeLogDirsPartition>> = SortedMap::new();
     for partition in partitions {
         let Ok(size) = partition.size_bytes() else { continue };
         let high_watermark = if include_activity { led_to(&partition) } else { None };

@@ -4,13 +4,13 @@
 use super::Call;
 use crate::api::doors::Operation::{Alter, Describe};
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterReplicaLogDir, AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
 use highwater_protocol::topics::TopicRef;
-use std::collections::BTreeMap;
 
 /// Serves a request: the sizes of the partitions asked for, or of all.
 pub(super) fn describe(call: Call<'_>, request: DescribeLogDirsRequest) {
@@ -42,7 +42,7 @@ pub(super) fn alter(call: Call<'_>, request: &AlterReplicaLogDirsRequest) {
             Err(code) => code,
         }
     };
-    let mut results: BTreeMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
+    let mut results: SortedMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             let verdicts = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {

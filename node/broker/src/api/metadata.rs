@@ -5,13 +5,13 @@ use crate::api::doors::Access;
 use crate::api::doors::Operation::{Create, Describe};
 use highwater_core::metadata::{MetadataAnswer, answer_metadata, answer_topic_partitions, is_internal};
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest as TopicRequest,
     DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponseTopic, MetadataRequest,
     MetadataResponseTopic,
 };
-use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
@@ -54,7 +54,7 @@ fn hide(
 ) {
     broker.narrow(&mut response.cluster_authorized_operations, Resource::CLUSTER);
     // The answer has these in the same order.
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let mut named =
         request.topics.iter().flatten().filter(|wanted| seen.insert((&wanted.name, wanted.topic_id)));
     response.topics.retain_mut(|topic| {

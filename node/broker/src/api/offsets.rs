@@ -9,6 +9,7 @@ use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
 use highwater_core::security::Resource;
 use highwater_core::share::Undone;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     EpochEndOffset, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
@@ -16,7 +17,6 @@ use highwater_protocol::messages::{
     OffsetForLeaderTopicResult, SharePartitionFigures,
 };
 use highwater_protocol::topics::TopicRef;
-use std::collections::BTreeSet;
 
 /// Answers ListOffsets.
 pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
@@ -27,8 +27,8 @@ pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
     let mut batches = BATCHES_ASKED_MAX;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let mut seen = BTreeSet::new();
-        let doubled: BTreeSet<i32> =
+        let mut seen = SortedSet::new();
+        let doubled: SortedSet<i32> =
             topic.partitions.iter().map(|p| p.partition_index).filter(|p| !seen.insert(*p)).collect();
         let answer = |asked: &ListOffsetsPartition| {
             let listed = if doubled.contains(&asked.partition_index) {

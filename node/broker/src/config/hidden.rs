@@ -4,13 +4,13 @@
 use super::Origin;
 use super::environment::{self, Source};
 use highwater_core::config::broker_synonyms;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// Two names of the data directory, the stronger one first.
 const DATA_DIRS: [&str; 2] = ["log.dirs", "log.dir"];
 
 /// A warning for each setting that is hidden by one of a source that is no stronger than its own.
-pub(super) fn hidden(settings: &BTreeMap<String, (String, Origin)>) -> Vec<String> {
+pub(super) fn hidden(settings: &SortedMap<String, (String, Origin)>) -> Vec<String> {
     let hidden = settings.iter().filter_map(|(name, (value, origin))| {
         let by = stronger(name).into_iter().find_map(|other| Some((other, settings.get(other)?)));
         let (other, (_, by)) = by.filter(|(_, (other, by))| other != value && rank(by) <= rank(origin))?;

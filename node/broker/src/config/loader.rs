@@ -6,7 +6,7 @@ use super::{ConfigError, Origin, foreign, toml_file};
 use crate::config::text::{self, Legacy};
 use highwater_core::config::{BROKER, TOPIC, properties, topic_synonyms};
 use highwater_core::security::is_for_listeners;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::path::Path;
 
 /// Where Kafka's scripts and images take the name of the JAAS file from.
@@ -22,13 +22,13 @@ const UNKNOWN_TOLD_MAX: usize = 5;
 /// Collects settings, the weakest source first.
 #[derive(Clone, Debug, Default)]
 pub struct Loader {
-    pub(super) settings: BTreeMap<String, (String, Origin)>,
+    pub(super) settings: SortedMap<String, (String, Origin)>,
     pub(super) warnings: Vec<String>,
     pub(super) errors: Vec<String>,
     /// Values that are legal, and that nobody can have meant.
     pub(super) doubts: Vec<String>,
     /// By listener: why clients are not told the address that is written down for it.
-    pub(super) untold: BTreeMap<String, String>,
+    pub(super) untold: SortedMap<String, String>,
 }
 
 impl Loader {

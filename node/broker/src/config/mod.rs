@@ -33,7 +33,7 @@ use highwater_core::config::{
 };
 use highwater_core::ids::BrokerId;
 use highwater_core::security::is_for_listeners;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -115,7 +115,7 @@ pub struct NodeConfig {
     /// Everything that was set: the static layer of [`highwater_core::config::Layers`].
     pub fixed: ConfigMap,
     /// Where each of them was written.
-    pub origins: BTreeMap<String, Origin>,
+    pub origins: SortedMap<String, Origin>,
     /// For the log, once at start.
     pub warnings: Vec<String>,
 }
@@ -201,10 +201,10 @@ impl Loader {
     }
 
     /// Each setting for itself, with where it was written.
-    fn check_each(&mut self) -> (ConfigMap, BTreeMap<String, Origin>) {
+    fn check_each(&mut self) -> (ConfigMap, SortedMap<String, Origin>) {
         let settings = std::mem::take(&mut self.settings);
         let mut fixed = ConfigMap::new();
-        let mut origins = BTreeMap::new();
+        let mut origins = SortedMap::new();
         let mut idle: Vec<(String, Origin)> = Vec::new();
         for (name, (value, origin)) in settings {
             let definition = BROKER.definition(&name).expect("only known names are set");
@@ -265,7 +265,7 @@ fn without_effect(idle: &[(String, Origin)]) -> Option<String> {
 }
 
 /// The text that holds before anything is checked: what was set, else the default.
-fn effective_text<'a>(settings: &'a BTreeMap<String, (String, Origin)>, name: &str) -> &'a str {
+fn effective_text<'a>(settings: &'a SortedMap<String, (String, Origin)>, name: &str) -> &'a str {
     let default = || BROKER.definition(name).expect("a setting of the table").default.unwrap_or_default();
     settings.get(name).map_or_else(default, |(text, _)| text)
 }

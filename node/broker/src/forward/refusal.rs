@@ -1,10 +1,10 @@
 //! One and the same refusal for everything that an administrative request names, in the fields that its client reads. A closed
 //! connection would have clients ask again at once, and show no reason.
 
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, RequestBody, ResponseBody};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 /// What is said, and of everything.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl RequestRefusal {
 
     fn users(&self, request: AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsResponse {
         let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
-        let users = BTreeSet::from_iter(deleted.chain(request.upsertions.into_iter().map(|set| set.name)));
+        let users = SortedSet::from_iter(deleted.chain(request.upsertions.into_iter().map(|set| set.name)));
         let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
             user,
             error_code: self.code,

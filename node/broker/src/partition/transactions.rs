@@ -11,10 +11,10 @@ use highwater_core::coordinator::transaction::{Route, TxnMessage};
 use highwater_core::coordinator::{Producer, Question};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Acks, Input, ProduceError, Produced};
+use highwater_core::sorted::SortedSet;
 use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::OffsetCommitResponse;
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 /// The version of the frames that is written and read.
@@ -62,7 +62,7 @@ impl Partition {
     }
 
     /// Compaction is about to replace segments, and with them perhaps these markers.
-    pub(crate) fn forget_aborted(&self, markers: BTreeSet<Offset>) -> Result<(), CellBroken> {
+    pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellBroken> {
         self.step(|state, now| {
             state.cell.input(now, Input::Cleaned(markers));
             state.outdate_snapshot();

@@ -19,13 +19,13 @@ pub use alone::alone;
 pub use network::{over, over_with};
 
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::transport::{
     Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
     SendError,
 };
 use highwater_net_tcp::peer::PeerCounters;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -83,9 +83,9 @@ struct Dispatch {
     handlers: RwLock<Handlers>,
     unhandled: AtomicU64,
     /// Where each peer says that it listens.
-    callers: Mutex<BTreeMap<BrokerId, PeerAddress>>,
+    callers: Mutex<SortedMap<BrokerId, PeerAddress>>,
     /// The other clusters whose nodes answered where peers should be.
-    strangers: Mutex<BTreeMap<BrokerId, String>>,
+    strangers: Mutex<SortedMap<BrokerId, String>>,
 }
 
 #[derive(Default)]
@@ -101,7 +101,7 @@ pub struct Peers {
     counters: Arc<PeerCounters>,
     dispatch: Arc<Dispatch>,
     /// Where the configuration says that peers are.
-    placed: Mutex<BTreeMap<BrokerId, PeerAddress>>,
+    placed: Mutex<SortedMap<BrokerId, PeerAddress>>,
 }
 
 impl fmt::Debug for Peers {
@@ -222,7 +222,7 @@ impl PeerHandler for Dispatch {
 }
 
 impl Dispatch {
-    fn strangers(&self) -> MutexGuard<'_, BTreeMap<BrokerId, String>> {
+    fn strangers(&self) -> MutexGuard<'_, SortedMap<BrokerId, String>> {
         self.strangers.lock()
     }
 

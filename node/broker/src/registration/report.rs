@@ -3,7 +3,7 @@
 use crate::runtime::counters::Counters;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{Committed, MetadataImage, PartitionState, Record};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// More elections in one batch than this are told as a sum.
@@ -13,7 +13,7 @@ const LINES_MAX: usize = 20;
 /// fallen behind commits many at once, so each change is held against the one before it, not against the image.
 pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters: &Counters) {
     let (mut elected, mut leaderless, mut told) = (0usize, 0usize, 0usize);
-    let mut newest: BTreeMap<TopicPartition, &PartitionState> = BTreeMap::new();
+    let mut newest: SortedMap<TopicPartition, &PartitionState> = SortedMap::new();
     for record in &committed.records {
         let Record::PartitionChange { partition, state: after } = record else { continue };
         let last = newest.insert(*partition, after);

@@ -6,7 +6,7 @@ use crate::requests::listing::Listing;
 use highwater_core::config::TopicConfig;
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Replicas, Topic};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::sync::Arc;
 
 /// The replicas while they follow an image.
@@ -121,7 +121,7 @@ impl OpenedSum {
 struct RolesSum {
     leads: usize,
     waits: usize,
-    follows: BTreeMap<BrokerId, usize>,
+    follows: SortedMap<BrokerId, usize>,
 }
 
 impl RolesSum {

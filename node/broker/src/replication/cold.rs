@@ -12,7 +12,7 @@ use bytes::Bytes;
 use highwater_core::fetch::Slot;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::PartitionAnswer;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::io;
 
 /// Where a follower stands: what is read is good for this place only.
@@ -21,9 +21,9 @@ type Position = (LeaderEpoch, Offset);
 /// What is, or was, read for one session.
 #[derive(Debug, Default)]
 pub(super) struct ColdReads {
-    under_way: BTreeMap<TopicPartition, usize>,
+    under_way: SortedMap<TopicPartition, usize>,
     /// What was read and for which position, until the session takes it.
-    ready: BTreeMap<TopicPartition, (Position, io::Result<Bytes>)>,
+    ready: SortedMap<TopicPartition, (Position, io::Result<Bytes>)>,
     /// Under way and ready.
     bytes: usize,
     /// Partitions that wait for others to be done.

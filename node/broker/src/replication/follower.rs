@@ -13,10 +13,11 @@ use highwater_core::replica::{
     Fetcher, FetcherConfig, FetcherInput, PartitionAnswer, PartitionChange, REPLICATION_VERSION,
     ReplicaFetch, ReplicaFetchReply,
 };
+use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -214,15 +215,16 @@ impl FetcherCell {
         }
         let now = hub.clock.mono();
         let (Err(until), Some(view)) = (following.admit(now, 0), hub.view()) else { return };
-        let changed: BTreeSet<_> = changes.iter().map(PartitionChange::partition).collect();
-        let mut followed = BTreeSet::new();
+        let changed: SortedSet<_> = changes.iter().map(PartitionChange::partition).collect();
+        let mut followed = SortedSet::new();
         if let Ok(mut inner) = self.cell.lock()
             && inner.throttled_until <= now
         {
             inner.throttled_until = until;
             followed.extend(inner.cell.fetcher().followed());
         }
-        for partition in &followed | &changed {
+        followed.extend(&changed);
+        for partition in followed {
             if throttle::is_follower_listed(&view, partition)
                 && !throttle::is_in_sync(&view, partition, view.id())
             {

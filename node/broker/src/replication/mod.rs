@@ -32,10 +32,10 @@ use highwater_core::config::BrokerConfig;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRefusal, AlteredPartition};
 use highwater_core::replica::PartitionChange;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity};
 use leader::SessionCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -64,8 +64,8 @@ pub struct Replication {
     peers: Arc<Peers>,
     runtime: Handle,
     view: Weak<View>,
-    fetchers: Mutex<BTreeMap<BrokerId, Arc<FetcherCell>>>,
-    sessions: Mutex<BTreeMap<BrokerId, Arc<SessionCell>>>,
+    fetchers: Mutex<SortedMap<BrokerId, Arc<FetcherCell>>>,
+    sessions: Mutex<SortedMap<BrokerId, Arc<SessionCell>>>,
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     isr: isr::Proposals,
     throttles: ReplicationThrottles,

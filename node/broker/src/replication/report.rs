@@ -6,8 +6,8 @@
 use crate::requests::listing::Listing;
 use crate::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -30,7 +30,7 @@ pub(super) enum News {
 /// What was noted and not told yet.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    gathered: Mutex<BTreeMap<News, Listing>>,
+    gathered: Mutex<SortedMap<News, Listing>>,
     bell: Notify,
 }
 

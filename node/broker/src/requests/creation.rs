@@ -15,6 +15,7 @@ use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
 use highwater_core::coordinator::registry::CoordinatorTopic;
 use highwater_core::security::NODE;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
@@ -23,7 +24,6 @@ use highwater_protocol::messages::{
     FindCoordinatorRequest,
 };
 use highwater_protocol::{ErrorCode, Request, decode_response};
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub struct Creations {
 #[derive(Debug, Default)]
 struct State {
     /// Who waits for which topic.
-    under_way: BTreeMap<String, Vec<Waiting>>,
+    under_way: SortedMap<String, Vec<Waiting>>,
     /// Since when nothing was heard of those under way.
     silent_since: Instant,
 }

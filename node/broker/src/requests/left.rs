@@ -12,8 +12,8 @@ use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::AbortedBatches;
 use highwater_core::share::{Left, Undone};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ pub fn ask_left(
     then: impl FnOnce(Vec<Option<Left>>) + Send + 'static,
 ) {
     let image = view.image();
-    let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
+    let mut by_leader: SortedMap<BrokerId, Vec<usize>> = SortedMap::new();
     for (place, (at, _)) in asked.iter().enumerate() {
         if let Some(leader) = image.partition(*at).and_then(|state| state.leader) {
             by_leader.entry(leader).or_default().push(place);
@@ -133,7 +133,7 @@ fn heard(asked: &[(TopicPartition, Undone)], answer: Result<ShareAnswer, ErrorCo
     match answer {
         Ok(ShareAnswer::Left(left)) => left,
         Ok(ShareAnswer::Ends(ends)) => {
-            let ends: BTreeMap<TopicPartition, Offset> = ends.into_iter().collect();
+            let ends: SortedMap<TopicPartition, Offset> = ends.into_iter().collect();
             let left = |(at, undone): &(TopicPartition, Undone)| {
                 let end = *ends.get(at)?;
                 Some(Left { end, records: undone.offsets(Offset::ZERO, end), written: None })

@@ -1,7 +1,7 @@
 //! Slows down a client that keeps failing to log in.
 
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ const DOUBLINGS_MAX: u32 = 4;
 /// Recent failures by address and claimed user, so that others behind the same address do not wait.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    newer: BTreeMap<(IpAddr, String), u32>,
-    older: BTreeMap<(IpAddr, String), u32>,
+    newer: SortedMap<(IpAddr, String), u32>,
+    older: SortedMap<(IpAddr, String), u32>,
     turned_at: Instant,
 }
 

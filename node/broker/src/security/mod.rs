@@ -14,8 +14,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::notices::Notices;
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::{Authorizer, ListenerSettings};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -31,7 +31,7 @@ pub struct NodeSecurity {
     counters: Arc<Counters>,
     authorizer: Option<Arc<Authorizer>>,
     is_informed: AtomicBool,
-    bearers: Mutex<BTreeMap<String, Arc<dyn BearerValidator>>>,
+    bearers: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
     attempts: Mutex<Attempts>,
     refusals: Mutex<Notices<String>>,
 }

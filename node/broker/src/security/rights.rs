@@ -3,9 +3,9 @@
 use super::NodeSecurity;
 use highwater_core::planted;
 use highwater_core::security::{Acls, Authorizer, Operation, Resource, ResourceType, Subject};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ struct Cache {
     /// The ACLs from which the cached decisions follow. They are compared with the current ones by address: the weak pointer
     /// keeps the allocation, so that newer ACLs cannot get the same address.
     acls: Weak<Acls>,
-    decisions: BTreeMap<(ResourceType, Operation), BTreeMap<Box<str>, bool>>,
+    decisions: SortedMap<(ResourceType, Operation), SortedMap<Box<str>, bool>>,
     bytes: usize,
 }
 

@@ -46,7 +46,7 @@ pub fn heard(told: &SharePartitionFigures) -> ShareFigures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
+    use highwater_core::sorted::SortedMap;
 
     #[test]
     fn what_is_told_is_heard() {
@@ -57,7 +57,7 @@ mod tests {
             next_retry: Some(Duration::ZERO),
             dying: 1,
             paused: None,
-            deliveries: BTreeMap::from([(1, 4), (3, 2)]),
+            deliveries: SortedMap::from([(1, 4), (3, 2)]),
         };
         for figures in [figures, ShareFigures::default()] {
             assert_eq!(heard(&told(&figures)), figures);

@@ -23,11 +23,11 @@ use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::Uuid;
 use highwater_protocol::topics::TopicRef;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub struct Shares {
 #[derive(Debug, Default)]
 struct Inner {
     sessions: ShareSessions,
-    cells: BTreeMap<ShareKey, Arc<ShareCell>>,
+    cells: SortedMap<ShareKey, Arc<ShareCell>>,
 }
 
 impl Inner {
@@ -93,9 +93,9 @@ impl Shares {
     }
 
     /// What each group does with the partitions that this broker leads.
-    pub fn figures(&self) -> BTreeMap<String, highwater_core::share::ShareFigures> {
+    pub fn figures(&self) -> SortedMap<String, highwater_core::share::ShareFigures> {
         let cells: Vec<_> = self.inner.lock().cells.values().cloned().collect();
-        let mut figures = BTreeMap::<String, highwater_core::share::ShareFigures>::new();
+        let mut figures = SortedMap::<String, highwater_core::share::ShareFigures>::new();
         for cell in cells {
             if let Some(of_cell) = cell.figures() {
                 let sum = figures.entry(cell.key().group_id.clone()).or_default();
@@ -226,7 +226,7 @@ impl Shares {
     }
 
     /// Groups have other settings.
-    pub(crate) fn configure(&self, groups: &BTreeSet<String>) {
+    pub(crate) fn configure(&self, groups: &SortedSet<String>) {
         for group_id in groups {
             let cells: Vec<_> = {
                 let inner = self.inner.lock();

@@ -10,8 +10,8 @@
 use crate::runtime::background::{Bell, Worker};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
 use crate::storage::log::{FlushJob, FlushNote, RecoveryPoints, StartNote};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,8 +64,8 @@ struct Waiting(Vec<Arc<dyn Flush>>);
 /// What the disk owes, and to whom.
 #[derive(Default)]
 struct Owed {
-    appends: BTreeMap<OpId, Arc<dyn Flush>>,
-    syncs: BTreeMap<OpId, UnderWay>,
+    appends: SortedMap<OpId, Arc<dyn Flush>>,
+    syncs: SortedMap<OpId, UnderWay>,
 }
 
 /// A job of which one sync is owed: those behind it wait.

@@ -2,9 +2,9 @@
 
 use highwater_core::ids::TopicPartition;
 use highwater_core::replica::LostRange;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 /// Running totals, and the records that are lost.
@@ -16,7 +16,7 @@ pub struct Integrity {
     pub scrubbed_bytes: AtomicU64,
     /// When all finished segments had last been read again, in milliseconds; 0 for never.
     scrubbed_at: AtomicI64,
-    lost: Mutex<BTreeMap<TopicPartition, Vec<LostRange>>>,
+    lost: Mutex<SortedMap<TopicPartition, Vec<LostRange>>>,
 }
 
 impl Integrity {

@@ -17,11 +17,11 @@ use highwater_client::{ClientOptions, Connection, TcpDial};
 use highwater_core::batch::{self, Builder, Codec};
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
 use highwater_core::metadata::Endpoint;
+use highwater_core::sorted::SortedMap;
 use highwater_core::transport::PeerAddress;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_protocol::{ErrorCode, Request, Uuid, messages as wire};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -211,7 +211,7 @@ impl Client {
 
     /// No deadline ends a fetch here: only a wake-up does.
     async fn consume(mut self) {
-        let (mut fetch_offset, mut sequences) = (0, BTreeMap::new());
+        let (mut fetch_offset, mut sequences) = (0, SortedMap::new());
         while fetch_offset < PRODUCERS * i64::from(ROUNDS) {
             let partition =
                 wire::FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };

@@ -7,12 +7,12 @@ use super::{Shape, transactions};
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_core::batch::{BatchHeader, Builder, Codec};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionProduceData, ProduceRequest,
     ProduceResponse, TopicProduceData,
 };
 use highwater_report::CliError;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -147,7 +147,7 @@ fn fetch_request(
 }
 
 /// An offset for each partition.
-type Offsets = BTreeMap<i32, i64>;
+type Offsets = SortedMap<i32, i64>;
 
 /// The base offsets that the batches got.
 fn appended(answer: ProduceResponse) -> Result<Offsets, CliError> {

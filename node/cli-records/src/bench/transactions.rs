@@ -10,10 +10,10 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ProducerOptions, SendError, TransactionOptions, TransactionalProducer};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_report::CliError;
 use highwater_report::client::Route;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Of the transactions that `read-committed` reads, one in so many is aborted.
@@ -27,7 +27,7 @@ struct Writer<'a> {
     shape: Shape,
     value: Bytes,
     /// For each partition, the offsets of the first and the last record written.
-    written: BTreeMap<i32, (i64, i64)>,
+    written: SortedMap<i32, (i64, i64)>,
 }
 
 impl<'a> Writer<'a> {
@@ -42,7 +42,7 @@ impl<'a> Writer<'a> {
             target,
             shape,
             value: value(shape.record_bytes, 0).into(),
-            written: BTreeMap::new(),
+            written: SortedMap::new(),
         })
     }
 
@@ -55,7 +55,7 @@ impl<'a> Writer<'a> {
             value: Some(self.value.clone()),
             headers: Vec::new(),
         };
-        let mut last = BTreeMap::new();
+        let mut last = SortedMap::new();
         for index in (0..self.shape.partitions).cycle().take(self.shape.batch_records) {
             last.insert(
                 index,

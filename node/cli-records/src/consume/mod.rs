@@ -13,12 +13,12 @@ use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, M
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
 use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
 use highwater_report::start::{self, From};
-use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -169,7 +169,7 @@ fn join(args: &ConsumeArgs, group: &str, cluster: Client) -> Consumer<Route> {
 async fn assign(
     args: &ConsumeArgs,
     places: &[Place],
-    ends: &BTreeMap<Place, i64>,
+    ends: &SortedMap<Place, i64>,
     cluster: Client,
 ) -> Result<Consumer<Route>, CliError> {
     let from = match (args.tail, args.from) {
@@ -199,7 +199,7 @@ fn lane(place: &Place) -> Lane {
 struct Reading<'a> {
     consumer: Consumer<Route>,
     /// Where to stop in each partition; `None` with `--follow`.
-    ends: Option<BTreeMap<Lane, Offset>>,
+    ends: Option<SortedMap<Lane, Offset>>,
     left: u64,
     printer: Printer<'a>,
     interrupted: Arc<AtomicBool>,
@@ -258,9 +258,9 @@ impl Reading<'_> {
     }
 
     fn print(&mut self, records: Vec<ConsumedRecord>) -> Result<(), CliError> {
-        let mut unread: BTreeMap<Lane, Offset> = BTreeMap::new();
+        let mut unread: SortedMap<Lane, Offset> = SortedMap::new();
         for record in records {
-            let is_behind = |ends: &BTreeMap<Lane, Offset>| {
+            let is_behind = |ends: &SortedMap<Lane, Offset>| {
                 ends.get(&record.lane).is_some_and(|end| record.offset >= *end)
             };
             if self.left == 0 || self.ends.as_ref().is_some_and(is_behind) {

@@ -3,9 +3,9 @@
 use highwater_cli_common::output::count;
 use highwater_client::{InFlight, SendError};
 use highwater_core::client::producer::FailureCause;
+use highwater_core::sorted::SortedMap;
 use highwater_report::error::send_error_text;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
@@ -27,7 +27,7 @@ pub(super) struct Tally {
     /// The first record that cannot be sent; the others are mostly the same.
     unfit: Option<String>,
     break_off: Option<BreakOff>,
-    partitions: BTreeMap<i32, PartitionTally>,
+    partitions: SortedMap<i32, PartitionTally>,
     /// Tells the reader of the input when a record was not delivered.
     stop: watch::Sender<bool>,
 }
@@ -103,7 +103,7 @@ impl Tally {
             failed: 0,
             unfit: None,
             break_off: None,
-            partitions: BTreeMap::new(),
+            partitions: SortedMap::new(),
             stop,
         };
         (tally, stopped)

@@ -4,17 +4,17 @@ use super::committed;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::Place;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
 };
-use std::collections::BTreeMap;
 
 /// Commits offsets with their metadata, as Kafka's own tool does: as no member, in no generation.
 pub async fn commit(
     cluster: &Client,
     group: &str,
-    positions: &BTreeMap<Place, (i64, String)>,
+    positions: &SortedMap<Place, (i64, String)>,
 ) -> Result<(), CliError> {
     let what = format!("the offsets of group {group} were not moved");
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();

@@ -4,12 +4,12 @@ use crate::CliError;
 use crate::client::Client;
 use crate::offsets::Place;
 use highwater_client::ClientError;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, OffsetFetchRequest,
     OffsetFetchRequestGroup, OffsetFetchResponse,
 };
 use highwater_protocol::{ErrorCode, Request, Uuid};
-use std::collections::BTreeMap;
 
 /// The state of a group that is not there.
 pub const DEAD: &str = "Dead";
@@ -58,13 +58,13 @@ pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, C
 }
 
 /// All offsets that the group has committed.
-pub async fn offsets(cluster: &Client, group: &str) -> Result<BTreeMap<Place, i64>, CliError> {
+pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
     let positions = positions(cluster, group).await?;
     Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
 }
 
 /// The same with the metadata that stand beside them.
-pub async fn positions(cluster: &Client, group: &str) -> Result<BTreeMap<Place, (i64, String)>, CliError> {
+pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place, (i64, String)>, CliError> {
     let what = format!("the offsets of group {group} cannot be read");
     let of_group = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest {
@@ -82,11 +82,11 @@ pub async fn positions(cluster: &Client, group: &str) -> Result<BTreeMap<Place, 
     let answer = answer.map_err(|error| CliError::call(&what, &error))?;
     if let Some(code) = codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) {
         return match code {
-            ErrorCode::GroupIdNotFound => Ok(BTreeMap::new()),
+            ErrorCode::GroupIdNotFound => Ok(SortedMap::new()),
             code => Err(CliError::refused(what, code, None)),
         };
     }
-    let mut positions = BTreeMap::new();
+    let mut positions = SortedMap::new();
     for topic in &answer.topics {
         for p in &topic.partitions {
             let metadata = p.metadata.clone().unwrap_or_default();

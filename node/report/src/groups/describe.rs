@@ -11,13 +11,13 @@ use crate::client::Client;
 use crate::offsets::{self, Place};
 use crate::transactions::holds::{HeldBy, ahead_of};
 use bytes::Bytes;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Message;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, DescribedGroup, DescribedGroupMember, DescribedRebalance,
 };
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A group in full.
 #[derive(Clone, Debug, Serialize)]
@@ -115,7 +115,7 @@ pub struct Partition {
 
 impl Group {
     /// The names of the members, by their ids.
-    pub fn member_names(&self) -> BTreeMap<&str, &str> {
+    pub fn member_names(&self) -> SortedMap<&str, &str> {
         self.members.iter().map(|member| (member.member.as_str(), member.name.as_str())).collect()
     }
 
@@ -144,9 +144,9 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     }
     let targets = owners(&described, |member| &member.target_assignment);
     let owners = owners(&described, |member| &member.member_assignment);
-    let all: BTreeSet<&Place> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
+    let all: SortedSet<&Place> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
-    let mut lags = lag::lags(cluster, &BTreeMap::from([(name.to_owned(), offsets.clone())])).await?;
+    let mut lags = lag::lags(cluster, &SortedMap::from([(name.to_owned(), offsets.clone())])).await?;
     let lags = lags.remove(name).unwrap_or_default();
     let partitions: Vec<_> = (all.into_iter())
         .map(|place| {
@@ -222,8 +222,8 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
 }
 
 /// Which member reads which partition.
-fn owners(group: &DescribedGroup, of: fn(&DescribedGroupMember) -> &Bytes) -> BTreeMap<Place, String> {
-    let mut owners = BTreeMap::new();
+fn owners(group: &DescribedGroup, of: fn(&DescribedGroupMember) -> &Bytes) -> SortedMap<Place, String> {
+    let mut owners = SortedMap::new();
     for member in &group.members {
         for topic in assignment(of(member)).unwrap_or_default().assigned_partitions {
             for partition in topic.partitions {

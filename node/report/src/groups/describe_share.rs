@@ -11,11 +11,11 @@ use crate::letters::topics;
 use crate::offsets::{self, Place};
 use crate::transactions::holds::ahead_of;
 use highwater_core::share::ShareFigures;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
     ShareGroupDescribeResponseDescribedGroup, ShareGroupDescribeResponseMember,
 };
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// What only share groups have.
 #[derive(Clone, Debug, Serialize)]
@@ -36,7 +36,7 @@ pub async fn describe(
 ) -> Result<Group, CliError> {
     let name = &described.group_id;
     let progress = share::progress(cluster, name).await?;
-    let mut owners: BTreeMap<Place, Vec<&str>> = BTreeMap::new();
+    let mut owners: SortedMap<Place, Vec<&str>> = SortedMap::new();
     for member in &described.members {
         for topic in &member.assignment.topic_partitions {
             for partition in &topic.partitions {
@@ -44,7 +44,7 @@ pub async fn describe(
             }
         }
     }
-    let all: BTreeSet<&Place> = progress.keys().chain(owners.keys()).collect();
+    let all: SortedSet<&Place> = progress.keys().chain(owners.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
     let looks = share::looks(cluster, name, &progress, &ends).await?;
     let dead_letters = topics::of_group(cluster, name).await?;

@@ -3,13 +3,13 @@
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{self, Place};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::ListOffsetsPartitionResponse;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
 /// The committed offsets of one group.
-pub type Committed = BTreeMap<Place, i64>;
+pub type Committed = SortedMap<Place, i64>;
 
 /// How far a group is behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -48,14 +48,14 @@ impl Lag {
 /// where a group is behind.
 pub async fn lags(
     cluster: &Client,
-    groups: &BTreeMap<String, Committed>,
-) -> Result<BTreeMap<String, BTreeMap<Place, Lag>>, CliError> {
-    let places: BTreeSet<_> = groups.values().flat_map(BTreeMap::keys).collect();
+    groups: &SortedMap<String, Committed>,
+) -> Result<SortedMap<String, SortedMap<Place, Lag>>, CliError> {
+    let places: SortedSet<_> = groups.values().flat_map(SortedMap::keys).collect();
     let ends = offsets::ends(cluster, &places).await?;
     let mut asked = JoinSet::new();
-    let mut lags = BTreeMap::new();
+    let mut lags = SortedMap::new();
     for (group, committed) in groups {
-        let (mut known, mut late) = (BTreeMap::new(), Committed::new());
+        let (mut known, mut late) = (SortedMap::new(), Committed::new());
         for (place, offset) in committed {
             match ends.get(place) {
                 Some(Some(end)) if offset < end => drop(late.insert(place.clone(), *offset)),

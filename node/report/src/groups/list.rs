@@ -8,9 +8,9 @@ use crate::client::Client;
 use crate::offsets::Place;
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::ListGroupsRequest;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use tokio::task::JoinSet;
 
@@ -118,7 +118,7 @@ async fn add_lag(
             (read, name)
         });
     }
-    let (mut committed, mut lags) = (BTreeMap::new(), BTreeMap::new());
+    let (mut committed, mut lags) = (SortedMap::new(), SortedMap::new());
     while let Some(answer) = asked.join_next().await {
         match answer.map_err(CliError::new)? {
             (Ok(Read::Committed(offsets)), name) => drop(committed.insert(name, offsets)),
@@ -129,7 +129,7 @@ async fn add_lag(
     }
     lags.extend(lag::lags(cluster, &committed).await?);
     for group in groups {
-        let mut topics: BTreeMap<&str, Lag> = BTreeMap::new();
+        let mut topics: SortedMap<&str, Lag> = SortedMap::new();
         for (place, lag) in lags.get(&group.group).into_iter().flatten() {
             let of_topic = topics.entry(&place.topic).or_insert(Lag::new(0, None));
             *of_topic = of_topic.and(*lag);
@@ -146,5 +146,5 @@ async fn add_lag(
 /// What groups have read: offsets where one member reads a partition, and what is left where many do.
 enum Read {
     Committed(Committed),
-    Shared(BTreeMap<Place, Lag>),
+    Shared(SortedMap<Place, Lag>),
 }

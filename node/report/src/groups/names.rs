@@ -1,6 +1,6 @@
 //! What the commands and the page call a member of a group.
 
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// The ids that a member has.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ pub(super) struct MemberIds<'a> {
 ///
 /// People choose instance ids and client ids, so they recognise those. A member id is random, and is the last resort.
 pub(super) fn member_names<'a>(members: &[MemberIds<'a>]) -> Vec<&'a str> {
-    let mut uses = BTreeMap::<&str, usize>::new();
+    let mut uses = SortedMap::<&str, usize>::new();
     for ids in members {
         *uses.entry(ids.instance.unwrap_or(ids.client)).or_default() += 1;
     }

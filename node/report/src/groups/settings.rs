@@ -2,8 +2,8 @@
 
 use crate::CliError;
 use crate::client::Client;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult};
-use std::collections::BTreeMap;
 
 /// The resource type of a group in requests about settings.
 pub const GROUP: i8 = 32;
@@ -13,7 +13,7 @@ pub async fn read_all(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
     names: &[&str],
-) -> Result<Vec<(String, BTreeMap<String, String>)>, CliError> {
+) -> Result<Vec<(String, SortedMap<String, String>)>, CliError> {
     let resource = |resource_name: String| DescribeConfigsResource {
         resource_type: GROUP,
         resource_name,

@@ -8,13 +8,13 @@ use crate::offsets::{self, Place};
 use highwater_broker::share::heard_figures;
 use highwater_client::ClientError;
 use highwater_core::share::ShareFigures;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse, ListOffsetsPartitionResponse, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, ShareGroupDescribeResponseDescribedGroup,
 };
-use std::collections::BTreeMap;
 
 /// The type and protocol of share groups. Their committed offset is the first that is not done, and more may be done behind it.
 pub const SHARE: &str = "share";
@@ -52,7 +52,7 @@ pub async fn describe(
 }
 
 /// How far the group is in the partitions that it has read.
-pub async fn progress(cluster: &Client, group: &str) -> Result<BTreeMap<Place, Progress>, CliError> {
+pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Place, Progress>, CliError> {
     let of_group =
         DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None, include_figures: true };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![of_group] };
@@ -66,7 +66,7 @@ pub async fn progress(cluster: &Client, group: &str) -> Result<BTreeMap<Place, P
     {
         return Err(CliError::refused(what, refused.error_code, refused.error_message.clone()));
     }
-    let mut progress = BTreeMap::new();
+    let mut progress = SortedMap::new();
     for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
         for partition in topic.partitions.iter().filter(|partition| partition.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
@@ -85,9 +85,9 @@ pub type Look = (Lag, ShareFigures);
 pub async fn looks(
     cluster: &Client,
     group: &str,
-    progress: &BTreeMap<Place, Progress>,
-    ends: &BTreeMap<Place, Option<i64>>,
-) -> Result<BTreeMap<Place, Look>, CliError> {
+    progress: &SortedMap<Place, Progress>,
+    ends: &SortedMap<Place, Option<i64>>,
+) -> Result<SortedMap<Place, Look>, CliError> {
     let led = progress.iter().filter(|(place, _)| ends.get(place).copied().flatten().is_some());
     let starts = led.map(|(place, progress)| (place.clone(), progress.start)).collect();
     let answers = offsets::looks(cluster, &starts, group).await?;
@@ -106,7 +106,7 @@ pub async fn looks(
 }
 
 /// How far the group is behind in the partitions that it has read.
-pub async fn lags(cluster: &Client, group: &str) -> Result<BTreeMap<Place, Lag>, CliError> {
+pub async fn lags(cluster: &Client, group: &str) -> Result<SortedMap<Place, Lag>, CliError> {
     let progress = progress(cluster, group).await?;
     let ends = offsets::ends(cluster, &progress.keys().collect()).await?;
     let looks = looks(cluster, group, &progress, &ends).await?;

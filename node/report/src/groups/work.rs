@@ -3,8 +3,8 @@
 use super::lag::duration;
 use crate::words::count;
 use highwater_core::share::ShareFigures;
+use highwater_core::sorted::SortedMap;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The bars of the histogram are so long at the most.
@@ -26,7 +26,7 @@ pub struct Work {
     /// For how long nobody gets any records, because too many were given up.
     paused_seconds: Option<f64>,
     /// How many records were delivered once, twice and so on.
-    attempts: BTreeMap<u16, usize>,
+    attempts: SortedMap<u16, usize>,
 }
 
 impl From<&ShareFigures> for Work {
@@ -109,7 +109,7 @@ mod tests {
             next_retry: seconds(3),
             dying: 1,
             paused: seconds(40),
-            deliveries: BTreeMap::from([(1, 80), (3, 1)]),
+            deliveries: SortedMap::from([(1, 80), (3, 1)]),
         };
         let work = Work::from(&figures);
         assert_eq!(

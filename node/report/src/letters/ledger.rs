@@ -3,15 +3,15 @@
 use super::sent::Sent;
 use bytes::Bytes;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::Uuid;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// How long a claim holds that is not renewed.
 pub(super) const CLAIM_MS: i64 = 10_000;
 
-type ByPartition = BTreeMap<PartitionIndex, Sent>;
+type ByPartition = SortedMap<PartitionIndex, Sent>;
 
 /// What one redrive says of its letters. Each write replaces the one before.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -77,17 +77,17 @@ impl Entry {
 /// Ranges by partition as JSON.
 mod ranges {
     use super::{ByPartition, PartitionIndex, Sent};
+    use highwater_core::sorted::SortedMap;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use std::collections::BTreeMap;
 
     pub(super) fn serialize<S: Serializer>(letters: &ByPartition, to: S) -> Result<S::Ok, S::Error> {
-        let texts: BTreeMap<i32, String> =
+        let texts: SortedMap<i32, String> =
             letters.iter().map(|(partition, letters)| (partition.0, letters.text())).collect();
         texts.serialize(to)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ByPartition, D::Error> {
-        let texts = BTreeMap::<i32, String>::deserialize(from)?;
+        let texts = SortedMap::<i32, String>::deserialize(from)?;
         let read = |(partition, text): (i32, String)| {
             let mut letters = Sent::default();
             letters.read(&text);
@@ -133,9 +133,9 @@ pub(super) struct Ledger {
     topic_id: String,
     sent: ByPartition,
     /// Claims by their entry, with the time of the last write.
-    claims: BTreeMap<Bytes, (ByPartition, Timestamp)>,
+    claims: SortedMap<Bytes, (ByPartition, Timestamp)>,
     /// The last letter of each partition that an entry names. Entries about an earlier topic of this name have none.
-    entries: BTreeMap<Bytes, BTreeMap<PartitionIndex, i64>>,
+    entries: SortedMap<Bytes, SortedMap<PartitionIndex, i64>>,
 }
 
 impl Ledger {
@@ -144,8 +144,8 @@ impl Ledger {
             topic: topic.to_owned(),
             topic_id: topic_id.to_string(),
             sent: ByPartition::new(),
-            claims: BTreeMap::new(),
-            entries: BTreeMap::new(),
+            claims: SortedMap::new(),
+            entries: SortedMap::new(),
         }
     }
 
@@ -161,7 +161,7 @@ impl Ledger {
         let entry = value.and_then(|value| serde_json::from_slice::<Entry>(value).ok());
         let Some(entry) = entry.filter(|entry| entry.topic == self.topic) else { return };
         if entry.topic_id != self.topic_id {
-            self.entries.insert(key, BTreeMap::new());
+            self.entries.insert(key, SortedMap::new());
             return;
         }
         let last = |(partition, letters): (&PartitionIndex, &Sent)| Some((*partition, letters.last()?));
@@ -188,7 +188,7 @@ impl Ledger {
     }
 
     /// Entries whose letters are all gone, given the first offsets that are still there.
-    pub(super) fn obsolete(&self, starts: &BTreeMap<PartitionIndex, i64>) -> Vec<Bytes> {
+    pub(super) fn obsolete(&self, starts: &SortedMap<PartitionIndex, i64>) -> Vec<Bytes> {
         let is_gone = |(partition, last): (&PartitionIndex, &i64)| {
             starts.get(partition).is_some_and(|start| last < start)
         };

@@ -21,9 +21,9 @@ use highwater_core::client::producer::{Lane, NewRecord};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::REDRIVES_TOPIC;
 use highwater_core::share::REDRIVES_GROUP;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// An entry that is longer than this is followed by another one.
@@ -42,7 +42,7 @@ pub struct Memory {
     /// Reads the topic of entries, once there is one.
     consumer: Option<Consumer<Route>>,
     /// What earlier releases remember.
-    earlier: BTreeMap<PartitionIndex, Sent>,
+    earlier: SortedMap<PartitionIndex, Sent>,
 }
 
 impl Memory {
@@ -57,7 +57,7 @@ impl Memory {
             topic_id,
             ledger: Ledger::new(topic, topic_id),
             consumer: None,
-            earlier: BTreeMap::new(),
+            earlier: SortedMap::new(),
         };
         memory.refresh().await?;
         Ok(memory)
@@ -126,7 +126,7 @@ impl Memory {
     }
 
     /// What only an earlier release remembers: its memory may end after a week.
-    pub(super) fn foreign(&self) -> BTreeMap<PartitionIndex, Sent> {
+    pub(super) fn foreign(&self) -> SortedMap<PartitionIndex, Sent> {
         let is_foreign = |(partition, earlier): &(&PartitionIndex, &Sent)| {
             !self.ledger.sent().get(partition).is_some_and(|sent| sent.has_all(earlier))
                 && !earlier.is_empty()
@@ -136,7 +136,7 @@ impl Memory {
     }
 
     /// Which letters were sent back, by partition.
-    pub fn sent(&self) -> BTreeMap<PartitionIndex, Sent> {
+    pub fn sent(&self) -> SortedMap<PartitionIndex, Sent> {
         let mut sent = self.ledger.sent().clone();
         for (partition, earlier) in &self.earlier {
             sent.entry(*partition).or_default().add_all(earlier);
@@ -250,7 +250,7 @@ impl Pen {
     pub(super) async fn finish(
         mut self,
         memory: &mut Memory,
-        starts: &BTreeMap<PartitionIndex, i64>,
+        starts: &SortedMap<PartitionIndex, i64>,
     ) -> Result<(), CliError> {
         for (partition, foreign) in memory.foreign() {
             self.entry.add_all(partition, &foreign);

@@ -11,10 +11,10 @@ use highwater_core::batch::Header;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::share::{LetterFrom, origin_of};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Which letters are meant. All flags must fit.
@@ -89,7 +89,7 @@ pub struct Story {
 
 impl Letter {
     /// Its story, given what was sent back of each partition.
-    pub fn story(&self, sent: &BTreeMap<PartitionIndex, Sent>) -> Story {
+    pub fn story(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Story {
         let from = &self.from;
         Story {
             from_topic: from.topic.clone(),
@@ -123,7 +123,7 @@ impl Letter {
     }
 
     /// Whether its record is among those that were sent back.
-    pub fn is_in(&self, sent: &BTreeMap<PartitionIndex, Sent>) -> bool {
+    pub fn is_in(&self, sent: &SortedMap<PartitionIndex, Sent>) -> bool {
         let sent = sent.get(&self.record.lane.partition);
         sent.is_some_and(|sent| sent.has(self.record.offset.0) || sent.has(self.first()))
     }
@@ -207,9 +207,9 @@ pub struct Reading<'a> {
     selection: &'a Selection,
     consumer: Consumer<Route>,
     /// Where each partition ends that is not read yet.
-    left: BTreeMap<Lane, i64>,
+    left: SortedMap<Lane, i64>,
     /// The first offset of each partition that is still there, the first that is read, and the end.
-    pub bounds: BTreeMap<PartitionIndex, (i64, i64, i64)>,
+    pub bounds: SortedMap<PartitionIndex, (i64, i64, i64)>,
     /// How many records were no letters.
     pub others: u64,
 }
@@ -219,15 +219,15 @@ impl<'a> Reading<'a> {
     pub async fn begin(
         cluster: &Client,
         topic: &str,
-        sent: &BTreeMap<PartitionIndex, Sent>,
+        sent: &SortedMap<PartitionIndex, Sent>,
         selection: &'a Selection,
     ) -> Result<Self, CliError> {
         let places = places_of(cluster, topic).await?;
         let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
         let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
         let lane = |place: &Place| Lane { topic: place.topic.as_str().into(), partition: place.partition };
-        let mut left: BTreeMap<Lane, i64> = BTreeMap::new();
-        let (mut assigned, mut bounds) = (Vec::new(), BTreeMap::new());
+        let mut left: SortedMap<Lane, i64> = SortedMap::new();
+        let (mut assigned, mut bounds) = (Vec::new(), SortedMap::new());
         for (place, end) in &ends {
             let first_there = starts.get(place).copied().unwrap_or(0);
             let start = sent.get(&place.partition).map_or(first_there, |sent| sent.next_left(first_there));

@@ -12,9 +12,9 @@ use crate::client::Client;
 use crate::words::{count, note};
 use clap::Args;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use indicatif::ProgressBar;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often a record is sent back.
@@ -62,7 +62,7 @@ pub struct Redriven {
     /// Letters without their record: the group has `errors.deadletterqueue.copy.record.enable=false`.
     empty: u64,
     /// By the partition that they come from.
-    pub partitions: BTreeMap<String, u64>,
+    pub partitions: SortedMap<String, u64>,
     /// Letters that could not go back, by the partition that they come from and the reason.
     pub failed: Vec<Failure>,
     /// Records of the topic that are no dead letters.
@@ -94,7 +94,7 @@ impl Redrive {
     pub async fn run(&self, cluster: &Client, bar: Option<ProgressBar>) -> Result<Redriven, CliError> {
         let memory = Memory::open(cluster, &self.topic).await?;
         let sent = memory.sent();
-        let begin = if self.all || self.selection.is_some() { &BTreeMap::new() } else { &sent };
+        let begin = if self.all || self.selection.is_some() { &SortedMap::new() } else { &sent };
         let mut reading = Reading::begin(cluster, &self.topic, begin, &self.selection).await?;
         let tells = bar.is_some();
         let mut run = Run {
@@ -103,7 +103,7 @@ impl Redrive {
             memory,
             pen: None,
             sent,
-            mine: BTreeMap::new(),
+            mine: SortedMap::new(),
             step: Vec::new(),
             taken: Vec::new(),
             next: reading.bounds.iter().map(|(partition, (_, begin, _))| (*partition, *begin)).collect(),
@@ -132,15 +132,15 @@ struct Run<'a> {
     /// Writes what is to be remembered, once there is something.
     pen: Option<Pen>,
     /// Which letters were sent back before, as far as it is known.
-    sent: BTreeMap<PartitionIndex, Sent>,
+    sent: SortedMap<PartitionIndex, Sent>,
     /// Which letters this redrive has sent back.
-    mine: BTreeMap<PartitionIndex, Sent>,
+    mine: SortedMap<PartitionIndex, Sent>,
     /// Letters that are to go back next.
     step: Vec<Letter>,
     /// Letters that another redrive has claimed.
     taken: Vec<Letter>,
     /// Up to where each partition was looked at.
-    next: BTreeMap<PartitionIndex, i64>,
+    next: SortedMap<PartitionIndex, i64>,
     sum: Redriven,
 }
 
@@ -244,7 +244,10 @@ impl Run<'_> {
     }
 
     /// Sends the last letters back, and those that another redrive had and did not finish.
-    async fn end(mut self, bounds: &BTreeMap<PartitionIndex, (i64, i64, i64)>) -> Result<Redriven, CliError> {
+    async fn end(
+        mut self,
+        bounds: &SortedMap<PartitionIndex, (i64, i64, i64)>,
+    ) -> Result<Redriven, CliError> {
         self.send_back().await?;
         let mut is_told = false;
         while !self.taken.is_empty() {

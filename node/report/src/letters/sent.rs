@@ -1,6 +1,6 @@
 //! Offsets of letters that were sent back, in ranges.
 
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// How the metadata of an offset begin in which earlier releases named letters.
 const PREFIX: &str = "sent ";
@@ -13,13 +13,13 @@ pub struct Sent {
     /// Everything below was sent back.
     below: i64,
     /// First and last of those behind. Between two ranges is something that was not.
-    ranges: BTreeMap<i64, i64>,
+    ranges: SortedMap<i64, i64>,
 }
 
 impl Sent {
     /// What a group's offset and its metadata say, such as `sent 17,19-23`.
     pub(super) fn read_metadata(below: i64, metadata: &str) -> Self {
-        let mut sent = Self { below: below.max(0), ranges: BTreeMap::new() };
+        let mut sent = Self { below: below.max(0), ranges: SortedMap::new() };
         sent.read(metadata.strip_prefix(PREFIX).unwrap_or_default());
         sent
     }
@@ -113,10 +113,8 @@ impl Sent {
             self.ranges.insert(first, last);
         }
         // Those that were behind the new beginning may be below it now.
-        while let Some(range) = self.ranges.first_entry()
-            && *range.key() <= self.below
-        {
-            self.below = self.below.max(range.remove() + 1);
+        while let Some((_, last)) = self.ranges.pop_first_if(|first| *first <= self.below) {
+            self.below = self.below.max(last + 1);
         }
     }
 
@@ -182,7 +180,7 @@ mod tests {
     fn ranges_are_the_set_of_what_was_added() {
         let mut random = SplitMix64::new(7);
         for _ in 0..200 {
-            let (mut sent, mut all) = (Sent::default(), std::collections::BTreeSet::new());
+            let (mut sent, mut all) = (Sent::default(), highwater_core::sorted::SortedSet::new());
             for _ in 0..12 {
                 let first = (random.next_u64() % 40) as i64;
                 let last = first + (random.next_u64() % 6) as i64 - 1;

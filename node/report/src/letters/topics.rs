@@ -5,9 +5,9 @@ use crate::CliError;
 use crate::client::Client;
 use crate::groups::settings::{GROUP, read_all as read_group_settings};
 use highwater_client::ClientError;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ListConfigResourcesRequest;
-use std::collections::BTreeMap;
 
 /// The setting that names the topic of a group's dead letters.
 pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -35,7 +35,7 @@ async fn topics_of(
     groups: impl IntoIterator<Item = String>,
 ) -> Result<Vec<(String, String)>, CliError> {
     let settings = read_group_settings(cluster, groups, &[LETTERS_TOPIC]).await?;
-    let topic = |(group, mut settings): (String, BTreeMap<String, String>)| {
+    let topic = |(group, mut settings): (String, SortedMap<String, String>)| {
         let topic = settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())?;
         Some((group, topic))
     };

@@ -12,9 +12,9 @@ use highwater_client::{ClientError, Producer, ProducerOptions, SendError};
 use highwater_core::client::producer::{FailureCause, NewRecord};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::share::redriven;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use indicatif::ProgressBar;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// How often claims are renewed while brokers take their time, and how soon that is told.
@@ -34,9 +34,9 @@ pub(super) struct Way {
     begun: Instant,
     tried: u64,
     /// The partitions of each topic, or why it takes nothing.
-    topics: BTreeMap<String, Result<BTreeSet<PartitionIndex>, String>>,
+    topics: SortedMap<String, Result<SortedSet<PartitionIndex>, String>>,
     /// Partitions that have let records wait in vain: others are not sent there.
-    stuck: BTreeMap<(String, PartitionIndex), String>,
+    stuck: SortedMap<(String, PartitionIndex), String>,
 }
 
 impl Way {
@@ -48,7 +48,7 @@ impl Way {
     ) -> Result<Self, CliError> {
         let producer = Producer::new(cluster.clone(), ProducerOptions::default()).await;
         let producer = producer.map_err(|error| CliError::call("records cannot be sent", &error))?;
-        let (topics, stuck) = (BTreeMap::new(), BTreeMap::new());
+        let (topics, stuck) = (SortedMap::new(), SortedMap::new());
         let cluster = cluster.clone();
         Ok(Self { cluster, producer, rate, bar, tells, begun: Instant::now(), tried: 0, topics, stuck })
     }
@@ -163,7 +163,7 @@ impl Way {
         Ok(Some(from.partition).filter(|partition| partitions.contains(partition)))
     }
 
-    async fn look_up(&self, topic: &str) -> Result<BTreeSet<PartitionIndex>, String> {
+    async fn look_up(&self, topic: &str) -> Result<SortedSet<PartitionIndex>, String> {
         // A broker that has just started may not know it yet.
         for _ in 0..3 {
             match self.cluster.refresh(Some(&[topic])).await {

@@ -8,11 +8,11 @@ use crate::offsets::{self, LATEST, Place};
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
     DescribeProducersRequest, DescribeProducersRequestTopicRequest, ProducerState,
 };
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Transactions that are younger are ordinary work, and nobody is told that they wait for them.
@@ -67,7 +67,7 @@ impl Hold {
 /// The open transactions in those of the partitions that have a leader.
 pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
     let ends = offsets::ends(cluster, &places.iter().collect()).await?;
-    let mut ends: BTreeMap<Place, i64> =
+    let mut ends: SortedMap<Place, i64> =
         ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
     // A partition may remember thousands of producers, so only those with an open transaction are asked for them.
     let stable = offsets::list_readable(
@@ -103,9 +103,9 @@ pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliE
 
 async fn producers(
     cluster: &Client,
-    places: &BTreeMap<Place, i64>,
+    places: &SortedMap<Place, i64>,
 ) -> Result<Vec<(Place, ProducerState)>, ClientError> {
-    let mut by_leader: BTreeMap<BrokerId, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
+    let mut by_leader: SortedMap<BrokerId, SortedMap<String, Vec<i32>>> = SortedMap::new();
     for place in places.keys() {
         let (leader, _) = cluster.leader(&place.topic, place.partition).await?;
         by_leader.entry(leader).or_default().entry(place.topic.clone()).or_default().push(place.partition.0);
@@ -130,7 +130,7 @@ async fn producers(
 
 /// What these transactions hold up.
 pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<Hold>, CliError> {
-    let places: BTreeSet<_> =
+    let places: SortedSet<_> =
         transactions.iter().flat_map(|transaction| transaction.partitions.clone()).collect();
     let mut holds = holds(cluster, &Vec::from_iter(places)).await?;
     holds.retain(|hold| transactions.iter().any(|transaction| hold.is_of(transaction)));
@@ -156,7 +156,7 @@ pub async fn hanging(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, Cl
 /// The transactions that lie ahead of a group and have been open for a while: the first of each partition.
 pub async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Result<Vec<HeldBy>, CliError> {
     let late = partitions.iter().filter(|partition| partition.lag != Some(0));
-    let late: BTreeMap<_, _> =
+    let late: SortedMap<_, _> =
         late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();
     let mut ahead = holds(cluster, &Vec::from_iter(late.keys().cloned())).await?;
     ahead.dedup_by(|later, first| later.place == first.place);

@@ -10,12 +10,12 @@ use highwater_client::ClientError;
 use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::transaction::Status;
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponseTransactionState, ListTransactionsRequest,
 };
 use highwater_protocol::{ErrorCode, Request};
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 /// A transactional id with its newest transaction.
 #[derive(Clone, Debug, Serialize)]
@@ -51,7 +51,7 @@ impl Transaction {
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
         Self {
-            partitions: BTreeSet::from_iter(places).into_iter().collect(),
+            partitions: SortedSet::from_iter(places).into_iter().collect(),
             transactional_id: told.transactional_id,
             state: told.transaction_state,
             client: Some(told.client).filter(|client| !client.is_empty()),
@@ -101,7 +101,7 @@ async fn list_once(cluster: &Client, all: bool) -> Result<Vec<Transaction>, Clie
         ..Default::default()
     };
     let mut transactions = Vec::new();
-    for broker in leaders.collect::<Result<BTreeSet<_>, _>>()? {
+    for broker in leaders.collect::<Result<SortedSet<_>, _>>()? {
         let listed = cluster.send_to(broker, &request).await?;
         refused(listed.error_code)?;
         let transactional_ids =

@@ -6,6 +6,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_client::ClientError;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest,
@@ -15,7 +16,6 @@ use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::{Place, Scope};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -187,10 +187,10 @@ async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Ele
 /// Counts those as in sync that may lead without being it (KIP-966): where nobody runs of those in sync, only these are
 /// known.
 async fn tell_complete(client: &Client, partitions: &mut [Partition]) -> Result<(), CliError> {
-    let names: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
+    let names: SortedSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
     let topic = |name: &&str| DescribeTopicPartitionsRequestTopicRequest { name: (*name).to_owned() };
     let topics: Vec<_> = names.iter().map(topic).collect();
-    let mut eligible: BTreeMap<(String, i32), Vec<i32>> = BTreeMap::new();
+    let mut eligible: SortedMap<(String, i32), Vec<i32>> = SortedMap::new();
     let mut cursor = None;
     while !topics.is_empty() {
         let request = DescribeTopicPartitionsRequest { topics: topics.clone(), cursor, ..Default::default() };
@@ -219,7 +219,7 @@ async fn tell_complete(client: &Client, partitions: &mut [Partition]) -> Result<
 
 fn complete(partition: DescribeTopicPartitionsResponsePartition) -> Vec<i32> {
     let eligible = partition.eligible_leader_replicas.unwrap_or_default();
-    let complete: BTreeSet<i32> = partition.isr_nodes.into_iter().chain(eligible).collect();
+    let complete: SortedSet<i32> = partition.isr_nodes.into_iter().chain(eligible).collect();
     match complete.is_empty() {
         true => partition.last_known_elr.unwrap_or_default(),
         false => complete.into_iter().collect(),
@@ -228,19 +228,19 @@ fn complete(partition: DescribeTopicPartitionsResponsePartition) -> Vec<i32> {
 
 /// Has the controller elect, and waits until brokers tell who leads.
 async fn elect(client: &Client, election: Kind, partitions: Vec<Partition>) -> Result<Elections, CliError> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    let mut topics: SortedMap<&str, Vec<i32>> = SortedMap::new();
     for partition in &partitions {
         topics.entry(&partition.topic).or_default().push(partition.index);
     }
     let results = if topics.is_empty() { Vec::new() } else { ask(client, election, Some(topics)).await? };
-    let failures: BTreeMap<Place, String> = results
+    let failures: SortedMap<Place, String> = results
         .into_iter()
         .filter(|(_, result)| result.is_err())
         .map(|(place, result)| (place, result.expect_err("all others were left out").to_string()))
         .collect();
     let running = running(client).await?;
     let asked = partitions.iter().map(|p| Place::new(&p.topic, p.index));
-    let elected: BTreeSet<Place> = asked.filter(|place| !failures.contains_key(place)).collect();
+    let elected: SortedSet<Place> = asked.filter(|place| !failures.contains_key(place)).collect();
     let leaders = leaders(client, &partitions, &elected).await?;
     let partition = |before: Partition| {
         let place = Place::new(&before.topic, before.index);
@@ -256,13 +256,13 @@ async fn elect(client: &Client, election: Kind, partitions: Vec<Partition>) -> R
 async fn leaders(
     client: &Client,
     before: &[Partition],
-    elected: &BTreeSet<Place>,
-) -> Result<BTreeMap<Place, Option<i32>>, CliError> {
+    elected: &SortedSet<Place>,
+) -> Result<SortedMap<Place, Option<i32>>, CliError> {
     let begun = Instant::now();
     loop {
         let now = state::partitions(client).await?;
         let now = now.into_iter().map(|p| (Place::new(&p.topic, p.index), p.leader));
-        let now: BTreeMap<Place, Option<i32>> = now.collect();
+        let now: SortedMap<Place, Option<i32>> = now.collect();
         let is_told = |before: &Partition| {
             let place = Place::new(&before.topic, before.index);
             !elected.contains(&place) || now.get(&place).is_some_and(|leader| *leader != before.leader)
@@ -275,7 +275,7 @@ async fn leaders(
 }
 
 /// The brokers that run.
-async fn running(client: &Client) -> Result<BTreeSet<i32>, CliError> {
+async fn running(client: &Client) -> Result<SortedSet<i32>, CliError> {
     let brokers = state::brokers(client).await?.brokers;
     Ok(brokers.into_iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
@@ -287,7 +287,7 @@ type ElectionResult = (Place, Result<(), CliError>);
 pub(super) async fn ask(
     client: &Client,
     kind: Kind,
-    topics: Option<BTreeMap<&str, Vec<i32>>>,
+    topics: Option<SortedMap<&str, Vec<i32>>>,
 ) -> Result<Vec<ElectionResult>, CliError> {
     let what = "leaders were not elected";
     let named = |(topic, partitions): (&str, Vec<i32>)| ElectLeadersRequestTopicPartitions {
@@ -318,7 +318,7 @@ pub(super) async fn ask(
 }
 
 impl Election {
-    fn of(partition: Partition, running: &BTreeSet<i32>) -> Self {
+    fn of(partition: Partition, running: &SortedSet<i32>) -> Self {
         let Partition { topic, index, leader, replicas, isr } = partition;
         let candidates = replicas.into_iter().filter(|id| running.contains(id)).collect();
         Self { topic, partition: index, leader, complete: isr, candidates, error: None }

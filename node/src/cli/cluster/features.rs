@@ -8,6 +8,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, note, table, text};
 use highwater_core::metadata::FORMAT_FEATURE;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, FeatureUpdateKey, UpdateFeaturesRequest,
@@ -15,7 +16,6 @@ use highwater_protocol::messages::{
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 /// How long the controller may take.
 const UPDATE_MS_MAX: i32 = 30_000;
@@ -184,7 +184,7 @@ async fn features(client: &Client) -> Result<Features, CliError> {
 
 /// What all of them know, and the newest that one of them has heard to be in use.
 fn together(heard: &[ApiVersionsResponse]) -> Vec<Feature> {
-    let mut features: BTreeMap<&str, Feature> = BTreeMap::new();
+    let mut features: SortedMap<&str, Feature> = SortedMap::new();
     let newest = heard.iter().max_by_key(|answer| answer.finalized_features_epoch);
     let finalized = newest.map(|answer| &answer.finalized_features);
     let level = |name: &str| {

@@ -3,7 +3,8 @@
 //! Each topic's leaders are spread first, as its load is what clients notice; then those of all topics together, as far as that
 //! leaves each topic as even as it is. Whoever leads already stays where nothing is gained.
 
-use std::collections::{BTreeMap, VecDeque};
+use highwater_core::sorted::SortedMap;
+use std::collections::VecDeque;
 
 /// A partition with who is to lead it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ impl<'a> Led<'a> {
 }
 
 /// How many partitions each broker leads.
-type Loads = BTreeMap<i32, usize>;
+type Loads = SortedMap<i32, usize>;
 
 /// Puts a replica first, the others behind it in their order.
 pub(super) fn put_first(replicas: &mut [i32], first: i32) {
@@ -33,11 +34,11 @@ pub(super) fn put_first(replicas: &mut [i32], first: i32) {
 
 /// Chooses among the candidates of each partition, so that no broker leads more than its share.
 pub(super) fn spread(partitions: &mut [Led<'_>]) {
-    let mut topics: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    let mut topics: SortedMap<&str, Vec<usize>> = SortedMap::new();
     for (at, partition) in partitions.iter().enumerate() {
         topics.entry(partition.topic).or_default().push(at);
     }
-    let mut loads: BTreeMap<&str, Loads> = BTreeMap::new();
+    let mut loads: SortedMap<&str, Loads> = SortedMap::new();
     for (topic, members) in &topics {
         let mut of_topic = loads_of(partitions, members);
         for at in members {
@@ -83,7 +84,7 @@ fn relieve(partitions: &mut [Led<'_>], members: &[usize]) -> bool {
     brokers.sort_by_key(|(id, load)| (std::cmp::Reverse(*load), *id));
     for (from, load) in brokers {
         // By whom each broker was reached, and with which partition.
-        let mut reached: BTreeMap<i32, (i32, usize)> = BTreeMap::new();
+        let mut reached: SortedMap<i32, (i32, usize)> = SortedMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(giver) = queue.pop_front() {
             for at in members.iter().copied().filter(|at| partitions[*at].first == giver) {
@@ -105,7 +106,7 @@ fn relieve(partitions: &mut [Led<'_>], members: &[usize]) -> bool {
 }
 
 /// Moves the leaderships along the way from one broker to another.
-fn hand_on(partitions: &mut [Led<'_>], reached: &BTreeMap<i32, (i32, usize)>, from: i32, to: i32) {
+fn hand_on(partitions: &mut [Led<'_>], reached: &SortedMap<i32, (i32, usize)>, from: i32, to: i32) {
     let mut taker = to;
     while taker != from {
         let (giver, at) = reached[&taker];
@@ -116,7 +117,7 @@ fn hand_on(partitions: &mut [Led<'_>], reached: &BTreeMap<i32, (i32, usize)>, fr
 
 /// Goes over all partitions, and gives each to a candidate with at least two fewer in all if its topic gets no less even by
 /// that. Whether one was given.
-fn exchange(partitions: &mut [Led<'_>], loads: &mut BTreeMap<&str, Loads>, all: &mut Loads) -> bool {
+fn exchange(partitions: &mut [Led<'_>], loads: &mut SortedMap<&str, Loads>, all: &mut Loads) -> bool {
     let mut is_changed = false;
     for partition in partitions {
         let Some(of_topic) = loads.get_mut(partition.topic) else { continue };

@@ -8,10 +8,10 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 /// Flags of `highwater cluster leaders`.
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ pub(super) fn run(args: &LeadersArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn leaders(ids: impl Iterator<Item = i32>, partitions: &[Partition]) -> Leaders {
-    let mut shares: BTreeMap<i32, Share> = ids.map(|id| (id, Share { id, ..Share::default() })).collect();
+    let mut shares: SortedMap<i32, Share> = ids.map(|id| (id, Share { id, ..Share::default() })).collect();
     let mut share = |id: i32, change: &dyn Fn(&mut Share)| {
         change(shares.entry(id).or_insert(Share { id, ..Share::default() }));
     };
@@ -166,7 +166,7 @@ async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
 
 /// Lets the first replicas lead, of these partitions or of all.
 pub(super) async fn elect(client: &Client, of: Option<&[Move]>) -> Result<Rebalanced, CliError> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    let mut topics: SortedMap<&str, Vec<i32>> = SortedMap::new();
     for moved in of.unwrap_or_default() {
         topics.entry(&moved.topic).or_default().push(moved.index);
     }

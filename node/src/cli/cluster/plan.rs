@@ -3,9 +3,9 @@
 use super::spread::Move;
 use highwater_broker::config::text::{self, Legacy};
 use highwater_cli_common::output::note;
+use highwater_core::sorted::SortedSet;
 use highwater_report::CliError;
 use serde::Deserialize;
-use std::collections::BTreeSet;
 use std::path::Path;
 
 /// About as much as a plan for every partition that a cluster can have.
@@ -68,9 +68,9 @@ fn moves(plan: Plan) -> Result<Vec<Move>, String> {
     if plan.partitions.is_empty() {
         return Err("the plan has no partitions".to_owned());
     }
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     for Partition { topic, partition, replicas, .. } in &plan.partitions {
-        let distinct: BTreeSet<_> = replicas.iter().collect();
+        let distinct: SortedSet<_> = replicas.iter().collect();
         if replicas.is_empty() || distinct.len() < replicas.len() {
             return Err(format!("{topic}-{partition} needs replicas on different brokers, not {replicas:?}"));
         }

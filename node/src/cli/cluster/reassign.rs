@@ -11,6 +11,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
@@ -19,7 +20,6 @@ use highwater_protocol::messages::{
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -243,7 +243,7 @@ pub(super) fn spread_over(
 async fn check(client: &Client, path: &Path, moves: &[Move], all: &[Partition]) -> Result<(), CliError> {
     let brokers = state::brokers(client).await?.brokers;
     let wrong = |why: String| Err(CliError::usage(format!("{}: {why}", path.display())));
-    let known: BTreeSet<_> =
+    let known: SortedSet<_> =
         all.iter().map(|partition| (partition.topic.as_str(), partition.index)).collect();
     for Move { topic, index, replicas } in moves {
         if !known.contains(&(topic.as_str(), *index)) {
@@ -266,7 +266,7 @@ async fn alter<'a>(
     client: &Client,
     targets: impl Iterator<Item = (&'a str, i32, Option<Vec<i32>>)>,
 ) -> Result<(), CliError> {
-    let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
+    let mut topics: SortedMap<&str, Vec<ReassignablePartition>> = SortedMap::new();
     for (topic, partition_index, replicas) in targets {
         topics.entry(topic).or_default().push(ReassignablePartition { partition_index, replicas });
     }
@@ -315,7 +315,7 @@ async fn cancel(client: &Client, topics: &[String]) -> Result<Vec<Moving>, CliEr
 }
 
 /// The partitions whose replicas are on the move, each by its topic and number.
-pub(super) async fn moving(client: &Client) -> Result<BTreeSet<(String, i32)>, CliError> {
+pub(super) async fn moving(client: &Client) -> Result<SortedSet<(String, i32)>, CliError> {
     let moves = under_way(client).await?;
     Ok(moves.into_iter().map(|moving| (moving.topic, moving.partition)).collect())
 }

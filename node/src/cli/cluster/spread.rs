@@ -7,7 +7,7 @@
 
 use super::lead::{self, Led};
 use super::state::Partition;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// New replicas for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(super) struct TooFew {
 }
 
 /// The brokers that replicas may be on, each with its rack if it has one.
-pub(super) type Places = BTreeMap<i32, Option<String>>;
+pub(super) type Places = SortedMap<i32, Option<String>>;
 
 /// Which replicas move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(super) fn spread(
         planned.push(board.settle(partition, wanted));
     }
     if aim == Aim::Even {
-        let mut topics: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        let mut topics: SortedMap<&str, Vec<usize>> = SortedMap::new();
         for (at, partition) in chosen.iter().enumerate() {
             topics.entry(&partition.topic).or_default().push(at);
         }
@@ -78,7 +78,7 @@ fn spread_firsts<'p>(
     planned: &mut [Vec<i32>],
 ) {
     let name = |partition: &'p Partition| (&*partition.topic, partition.index);
-    let ours: BTreeSet<_> = which.iter().map(|at| name(&chosen[*at])).collect();
+    let ours: SortedSet<_> = which.iter().map(|at| name(&chosen[*at])).collect();
     let others = all.iter().filter(|partition| !ours.contains(&name(partition)));
     let fixed = others.filter_map(|p| Some(Led::fixed(&p.topic, *p.replicas.first()?)));
     let ours = which.iter().map(|at| Led {
@@ -96,13 +96,13 @@ fn spread_firsts<'p>(
 /// How many replicas each broker has, of each topic and of all.
 struct Board<'a> {
     places: &'a Places,
-    held: BTreeMap<i32, usize>,
-    of_topic: BTreeMap<&'a str, BTreeMap<i32, usize>>,
+    held: SortedMap<i32, usize>,
+    of_topic: SortedMap<&'a str, SortedMap<i32, usize>>,
 }
 
 impl<'a> Board<'a> {
     fn new(all: &'a [Partition], places: &'a Places) -> Self {
-        let mut board = Self { places, held: BTreeMap::new(), of_topic: BTreeMap::new() };
+        let mut board = Self { places, held: SortedMap::new(), of_topic: SortedMap::new() };
         for partition in all {
             partition.replicas.iter().for_each(|id| board.add(&partition.topic, *id));
         }
@@ -124,7 +124,7 @@ impl<'a> Board<'a> {
 
     /// What a broker has: of the topic, and of all.
     fn load(&self, topic: &str, id: i32) -> (usize, usize) {
-        let count = |counts: &BTreeMap<i32, usize>| counts.get(&id).copied().unwrap_or(0);
+        let count = |counts: &SortedMap<i32, usize>| counts.get(&id).copied().unwrap_or(0);
         (self.of_topic.get(topic).map_or(0, count), count(&self.held))
     }
 
@@ -228,8 +228,8 @@ mod tests {
     }
 
     /// How many replicas, and how many first ones, each broker has after the moves.
-    fn shares(all: &[Partition], moves: &[Move]) -> BTreeMap<i32, (usize, usize)> {
-        let mut shares = BTreeMap::<i32, (usize, usize)>::new();
+    fn shares(all: &[Partition], moves: &[Move]) -> SortedMap<i32, (usize, usize)> {
+        let mut shares = SortedMap::<i32, (usize, usize)>::new();
         for partition in all {
             let moved = moves.iter().find(|m| m.index == partition.index && m.topic == partition.topic);
             let replicas = moved.map_or(&partition.replicas, |m| &m.replicas);
@@ -262,7 +262,7 @@ mod tests {
         for factor in [1, 3] {
             let moves = spread(&alone, &alone, &places(&[1, 2, 3]), Some(factor), Aim::Even).unwrap();
             let share = (4 * factor, 4);
-            assert_eq!(shares(&alone, &moves), BTreeMap::from([(1, share), (2, share), (3, share)]));
+            assert_eq!(shares(&alone, &moves), SortedMap::from([(1, share), (2, share), (3, share)]));
         }
         let three = partitions(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2]]);
         let moves = spread(&three, &three, &places(&[1, 2, 3, 4]), None, Aim::Even).unwrap();

@@ -4,13 +4,13 @@ use highwater_cli_common::alter;
 use highwater_cli_common::output::{note, progress};
 use highwater_cli_common::waiting::{Outlook, Rarely, listed, stale};
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeConfigsRequest, DescribeConfigsResource,
 };
 use highwater_report::CliError;
 use highwater_report::client::Client;
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -149,7 +149,7 @@ pub(super) async fn brokers(client: &Client) -> Result<Brokers, CliError> {
 
 /// Which of these brokers are drained, as each of them says: one that is down says nothing, and a cluster that does
 /// not know of draining has none.
-pub(super) async fn drained(client: &Client, ids: &[i32]) -> BTreeSet<i32> {
+pub(super) async fn drained(client: &Client, ids: &[i32]) -> SortedSet<i32> {
     let mut asked = JoinSet::new();
     for id in ids.iter().copied() {
         let client = client.clone();

@@ -3,10 +3,10 @@
 use super::spread::Move;
 use super::state::{Partition, accept};
 use highwater_cli_common::alter::{BROKER, TOPIC, alter, resource, set, unset};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::IncrementalAlterConfigsRequestResource;
 use highwater_report::CliError;
 use highwater_report::client::Client;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The rates of a broker.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -17,9 +17,9 @@ const LISTS: [&str; 2] = ["leader.replication.throttled.replicas", "follower.rep
 /// one may take no more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Throttled {
-    brokers: BTreeSet<i32>,
+    brokers: SortedSet<i32>,
     /// By topic: the pairs of the leaders' list and of the followers'.
-    topics: BTreeMap<String, [Vec<String>; 2]>,
+    topics: SortedMap<String, [Vec<String>; 2]>,
 }
 
 impl Throttled {
@@ -105,7 +105,7 @@ mod tests {
             |index, replicas: &[i32]| Move { topic: "t".to_owned(), index, replicas: replicas.to_vec() };
         let all = [partition(0, &[1, 2]), partition(1, &[2, 3])];
         let throttled = Throttled::of(&[a_move(0, &[2, 4]), a_move(1, &[3, 2])], &all);
-        assert_eq!(throttled.brokers, BTreeSet::from([1, 2, 3, 4]));
+        assert_eq!(throttled.brokers, SortedSet::from([1, 2, 3, 4]));
         let lists = [vec!["0:1", "0:2", "1:2", "1:3"], vec!["0:4"]];
         assert_eq!(
             throttled.topics["t"],

@@ -10,6 +10,7 @@ use highwater_core::config::{
     self as known, Class, ConfigSource, Definition, Update, broker_synonyms, topic_synonyms,
 };
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -19,7 +20,6 @@ use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::groups::settings::GROUP;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Whose settings. All brokers', unless one of these is named.
 #[derive(Clone, Debug, Args)]
@@ -177,7 +177,7 @@ pub(super) fn run_unset(args: &UnsetArgs, output: Output) -> Result<(), CliError
 struct Changed {
     of: String,
     dry_run: bool,
-    set: BTreeMap<String, String>,
+    set: SortedMap<String, String>,
     unset: Vec<String>,
     /// What people may not expect of it.
     notes: Vec<String>,
@@ -389,7 +389,7 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
         Some(filter) => config.name.contains(filter.as_str()),
         None => args.all || !is_default(config),
     };
-    let mut settings: BTreeMap<(String, Option<String>, &'static str), BTreeSet<i32>> = BTreeMap::new();
+    let mut settings: SortedMap<(String, Option<String>, &'static str), SortedSet<i32>> = SortedMap::new();
     for (id, configs) in answers {
         for config in configs.into_iter().filter(is_wanted) {
             let source = source(config.config_source);

@@ -1,15 +1,15 @@
 //! What became of each rider's records: every one has a number, so that one that is lost or comes late is noticed.
 
+use highwater_core::sorted::SortedSet;
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 /// The records of one rider.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     /// Sent, and not acknowledged. Nothing was promised of these.
-    open: BTreeSet<u64>,
+    open: SortedSet<u64>,
     /// Passed over by the consumers.
-    missing: BTreeSet<u64>,
+    missing: SortedSet<u64>,
     /// The highest number that was delivered.
     last: u64,
     acknowledged: u64,

@@ -11,11 +11,11 @@ use highwater_client::{
     ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Producer, ProducerOptions, Reset,
 };
 use highwater_core::client::producer::NewRecord;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_report::client::{Client, Route};
 use highwater_report::{CliError, datetime};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -79,7 +79,7 @@ pub(super) struct TrafficLook {
 }
 
 /// How many partitions each consumer has, if it runs.
-pub(super) type Partitions = BTreeMap<&'static str, Option<usize>>;
+pub(super) type Partitions = SortedMap<&'static str, Option<usize>>;
 
 /// What is going on.
 pub(super) struct Traffic {
@@ -93,7 +93,7 @@ struct State {
     tallies: Vec<Tally>,
     sent: Vec<u64>,
     pauses: Pauses,
-    consumers: BTreeMap<&'static str, Running>,
+    consumers: SortedMap<&'static str, Running>,
 }
 
 struct Running {
@@ -109,7 +109,7 @@ impl Traffic {
             tallies: vec![Tally::default(); riders],
             sent: vec![0; riders],
             pauses: Pauses::of(riders),
-            consumers: BTreeMap::new(),
+            consumers: SortedMap::new(),
         };
         Arc::new(Self { bootstrap, state: Mutex::new(state), is_riding: watch::Sender::new(true) })
     }

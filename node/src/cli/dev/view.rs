@@ -3,8 +3,8 @@
 use super::layout::Layout;
 use super::process::NodeProcess;
 use highwater_client::{ClientError, ClientOptions, Connection, TcpDial};
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long one node may take to answer.
@@ -34,10 +34,10 @@ pub(in crate::cli) async fn metadata(
 }
 
 /// The brokers that a node knows to be serving.
-pub(in crate::cli) async fn brokers(layout: &Layout, node: u16) -> BTreeSet<i32> {
+pub(in crate::cli) async fn brokers(layout: &Layout, node: u16) -> SortedSet<i32> {
     match metadata(layout, node, Some(&[])).await {
         Ok(answer) => answer.brokers.into_iter().map(|broker| broker.node_id).collect(),
-        Err(_) => BTreeSet::new(),
+        Err(_) => SortedSet::new(),
     }
 }
 

@@ -5,12 +5,12 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{json_line, note, plain};
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Reading, Selection, Story};
 use highwater_report::letters::sent::Sent;
 use highwater_report::{CliError, datetime};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// Flags of `highwater dlq show`.
@@ -41,7 +41,7 @@ struct Shown {
 }
 
 impl Shown {
-    fn new(letter: &Letter, sent: &BTreeMap<PartitionIndex, Sent>) -> Self {
+    fn new(letter: &Letter, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
         let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
         let Letter { record, headers, .. } = letter;
         Self {
@@ -91,7 +91,7 @@ pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliErro
         let mut out = io::stdout();
         let mut shown = 0;
         let sent = Memory::open(&cluster, &args.topic).await?.sent();
-        let mut reading = Reading::begin(&cluster, &args.topic, &BTreeMap::new(), &args.selection).await?;
+        let mut reading = Reading::begin(&cluster, &args.topic, &SortedMap::new(), &args.selection).await?;
         while let Some(letters) = reading.next().await? {
             shown += letters.len();
             for letter in &letters {

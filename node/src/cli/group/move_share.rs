@@ -1,5 +1,6 @@
 //! Moving a share group to other offsets (AlterShareGroupOffsets, KIP-932).
 
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
@@ -9,13 +10,12 @@ use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::groups::committed::ask;
 use highwater_report::offsets::Place;
-use std::collections::BTreeMap;
 
 /// Lets the group begin at these offsets. One that is not there yet is created.
 pub(super) async fn move_to(
     cluster: &Client,
     group: &str,
-    offsets: &BTreeMap<Place, i64>,
+    offsets: &SortedMap<Place, i64>,
 ) -> Result<(), CliError> {
     let what = format!("the offsets of share group {group} were not moved");
     let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();

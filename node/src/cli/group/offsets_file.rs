@@ -5,9 +5,9 @@
 //! with the group in front if there are several.
 
 use highwater_broker::config::text::{self, Legacy};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::CliError;
 use highwater_report::offsets::Place;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// A file with offsets is small.
@@ -29,7 +29,7 @@ const OFFSETS: &[&str] = &[
 ];
 
 /// Reads the offsets of a group.
-pub(super) fn read(path: &Path, group: &str) -> Result<BTreeMap<Place, i64>, CliError> {
+pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
     // Names of topics are ASCII, and whatever else there is may be in the characters of an older system.
     let offsets = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1).and_then(|text| parse(&text, group));
     offsets.map_err(|why| CliError::usage(format!("--from-file {}: {why}", path.display())))
@@ -38,14 +38,14 @@ pub(super) fn read(path: &Path, group: &str) -> Result<BTreeMap<Place, i64>, Cli
 /// A line with something in it, by its number from 1.
 type Row = (u64, Vec<String>);
 
-fn parse(text: &str, group: &str) -> Result<BTreeMap<Place, i64>, String> {
+fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
     if text.trim_start().starts_with('{') {
         return Err(
             "this is JSON; `group reset-offsets --export` writes a file that can be read here".to_owned()
         );
     }
-    let mut offsets = BTreeMap::new();
-    let mut others = BTreeSet::new();
+    let mut offsets = SortedMap::new();
+    let mut others = SortedSet::new();
     let mut columns: Option<Columns> = None;
     // Lines above the names of the columns, such as a title, as long as nothing is known of such names.
     let rows = rows(text)?;
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn files_with_offsets_are_read() {
-        let expect = BTreeMap::from([(Place::new("t", 0), 5), (Place::new("t", 1), 7)]);
+        let expect = SortedMap::from([(Place::new("t", 0), 5), (Place::new("t", 1), 7)]);
         for text in [
             "t,0,5\nt,1,7\n",
             "\"t\",0,5\r\n\r\nt, 1, 7",

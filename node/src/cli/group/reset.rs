@@ -7,6 +7,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, note, table, text};
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::groups::commit::commit;
@@ -14,7 +15,6 @@ use highwater_report::groups::committed::{self, DEAD, EMPTY};
 use highwater_report::groups::share;
 use highwater_report::offsets::{Place, Scope};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags of `highwater group reset-offsets`.
 #[derive(Debug, Args)]
@@ -141,7 +141,7 @@ async fn reset(args: &ResetArgs, cluster: &Client) -> Result<Reset, CliError> {
 }
 
 /// Where the group is now. Fails if it has members, who would go on where they are.
-async fn present(args: &ResetArgs, cluster: &Client) -> Result<(Kind, BTreeMap<Place, i64>), CliError> {
+async fn present(args: &ResetArgs, cluster: &Client) -> Result<(Kind, SortedMap<Place, i64>), CliError> {
     let group = &args.group;
     let mut state = committed::describe(cluster, group).await?.group_state;
     let mut committed = committed::offsets(cluster, group).await?;
@@ -172,8 +172,8 @@ async fn present(args: &ResetArgs, cluster: &Client) -> Result<(Kind, BTreeMap<P
 async fn scope(
     args: &ResetArgs,
     cluster: &Client,
-    committed: &BTreeMap<Place, i64>,
-    listed: &BTreeMap<Place, i64>,
+    committed: &SortedMap<Place, i64>,
+    listed: &SortedMap<Place, i64>,
 ) -> Result<Vec<Place>, CliError> {
     if args.all_topics {
         if committed.is_empty() {
@@ -187,7 +187,7 @@ async fn scope(
     let listed = listed.keys();
     let listed =
         listed.map(|place| Scope { topic: place.topic.clone(), partitions: vec![place.partition.0] });
-    let mut places = BTreeSet::new();
+    let mut places = SortedSet::new();
     for Scope { topic: name, partitions } in args.topics.iter().cloned().chain(listed) {
         let name = &name;
         let failed = |error| CliError::call(format!("topic {name}"), &error);

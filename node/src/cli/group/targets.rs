@@ -1,11 +1,11 @@
 //! Where `highwater group reset-offsets` moves a group to.
 
 use clap::Args;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
 use highwater_report::offsets::{self, Place};
 use highwater_report::{CliError, datetime};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Flags that say where to.
@@ -55,7 +55,7 @@ impl TargetArgs {
     }
 
     /// What a user did not ask for, and gets.
-    pub(super) fn notes(&self, targets: &BTreeMap<Place, Target>) -> Vec<String> {
+    pub(super) fn notes(&self, targets: &SortedMap<Place, Target>) -> Vec<String> {
         let outside =
             targets.iter().filter_map(|(place, target)| Some((place, target.outside?, target.offset)));
         let mut notes: Vec<_> = outside
@@ -76,16 +76,16 @@ impl TargetArgs {
         &self,
         cluster: &Client,
         places: &[Place],
-        committed: &BTreeMap<Place, i64>,
-        listed: &BTreeMap<Place, i64>,
-    ) -> Result<BTreeMap<Place, Target>, CliError> {
+        committed: &SortedMap<Place, i64>,
+        listed: &SortedMap<Place, i64>,
+    ) -> Result<SortedMap<Place, Target>, CliError> {
         let starts = offsets::list(cluster, places, offsets::EARLIEST).await?;
         let ends = offsets::list(cluster, places, offsets::LATEST).await?;
         let by_time = match self.time() {
             Some(timestamp) => offsets::list(cluster, places, timestamp).await?,
-            None => BTreeMap::new(),
+            None => SortedMap::new(),
         };
-        let mut targets = BTreeMap::new();
+        let mut targets = SortedMap::new();
         for place in places {
             let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else { continue };
             let wanted = if self.to_earliest {

@@ -14,10 +14,10 @@ use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
 use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use indicatif::ProgressBar;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Flags of `highwater log verify`.
@@ -83,7 +83,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
     }
     let place = Place::find(&args.path)?;
     let mut verify =
-        Verify { args, is_live, points: BTreeMap::new(), was_clean: false, bar: ProgressBar::hidden() };
+        Verify { args, is_live, points: SortedMap::new(), was_clean: false, bar: ProgressBar::hidden() };
     let verdict = verify.run(place, data_dir.as_deref())?;
     output.print(&verdict, |verdict| human(&args.path, verdict))?;
     match verdict.verdict {
@@ -95,7 +95,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
 struct Verify<'a> {
     args: &'a VerifyArgs,
     is_live: bool,
-    points: BTreeMap<TopicPartition, RecoveryPoint>,
+    points: SortedMap<TopicPartition, RecoveryPoint>,
     was_clean: bool,
     bar: ProgressBar,
 }

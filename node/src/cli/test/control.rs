@@ -7,11 +7,11 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
+use highwater_core::sorted::SortedMap;
 use highwater_report::random::random;
 use highwater_test::{Cluster, Error, Timeline, Trouble, World};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 enum Command {
-    CreateTopic { name: String, partitions: Option<i32>, settings: Option<BTreeMap<String, String>> },
+    CreateTopic { name: String, partitions: Option<i32>, settings: Option<SortedMap<String, String>> },
     Leader { topic: String, partition: i32 },
     Kill { node: i32 },
     Restart { node: i32 },

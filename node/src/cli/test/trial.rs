@@ -2,8 +2,8 @@
 
 use super::child::{End, Family};
 use super::{CliError, control};
+use highwater_core::sorted::SortedSet;
 use highwater_test::{Cluster, Options, Runner, Timeline, Trouble};
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -78,7 +78,7 @@ impl Trial {
     pub(super) fn troubles(&self) -> Vec<Trouble> {
         let mut all = Vec::<Trouble>::new();
         for timeline in &self.timelines {
-            let known: BTreeSet<_> = all.iter().cloned().collect();
+            let known: SortedSet<_> = all.iter().cloned().collect();
             all.extend(timeline.troubles.iter().filter(|trouble| !known.contains(trouble)).cloned());
         }
         all

@@ -9,12 +9,12 @@ use highwater_cli_common::waiting::{Outlook, stale};
 use highwater_client::offsets;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{MetadataResponsePartition, MetadataResponseTopic};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -106,8 +106,8 @@ async fn told(
     topic: &str,
     partitions: &[MetadataResponsePartition],
     timestamp: Timestamp,
-) -> BTreeMap<i32, i64> {
-    let mut by_leader: BTreeMap<i32, Vec<Lane>> = BTreeMap::new();
+) -> SortedMap<i32, i64> {
+    let mut by_leader: SortedMap<i32, Vec<Lane>> = SortedMap::new();
     for partition in partitions.iter().filter(|partition| partition.leader_id >= 0) {
         let lane = Lane { topic: topic.into(), partition: PartitionIndex(partition.partition_index) };
         by_leader.entry(partition.leader_id).or_default().push(lane);

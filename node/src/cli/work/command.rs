@@ -5,9 +5,9 @@ use super::obstacle::{obstacle, refusal};
 use super::variables::Variables;
 use highwater_broker::runtime::os::{self, ProcessSignal};
 use highwater_client::{FailureReason, SharedRecord};
+use highwater_core::sorted::SortedSet;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_report::CliError;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::os::fd::AsFd;
@@ -76,7 +76,7 @@ pub(super) struct Job {
     program: String,
     arguments: Vec<String>,
     /// The commands that run now. Each leads a group of processes, so that Ctrl-C is for us alone.
-    running: Mutex<BTreeSet<u32>>,
+    running: Mutex<SortedSet<u32>>,
 }
 
 impl Job {
@@ -135,7 +135,7 @@ impl Job {
         }
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeSet<u32>> {
+    fn running(&self) -> MutexGuard<'_, SortedSet<u32>> {
         self.running.lock()
     }
 

@@ -5,8 +5,8 @@ use highwater_broker::storage::disk::{
     DirEntry, DirLock, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted,
 };
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use std::sync::Arc;
 const SIZE: u64 = 1 << 40;
 
 /// A directory has no file. Paths sort by components, so a directory's contents follow it.
-type Names = BTreeMap<PathBuf, Option<Arc<File>>>;
+type Names = SortedMap<PathBuf, Option<Arc<File>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     names: Mutex<Names>,
-    store: Mutex<BTreeMap<Vec<u8>, Bytes>>,
+    store: Mutex<SortedMap<Vec<u8>, Bytes>>,
 }
 
 #[derive(Debug, Default)]

@@ -1,9 +1,9 @@
 //! The network in memory on which nodes are reached, by each other and by their proxies.
 
 use highwater_client::Dial;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::Listen;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub(crate) enum Port {
 
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    listeners: Mutex<BTreeMap<Port, mpsc::UnboundedSender<DuplexStream>>>,
-    cut: Mutex<BTreeSet<i32>>,
+    listeners: Mutex<SortedMap<Port, mpsc::UnboundedSender<DuplexStream>>>,
+    cut: Mutex<SortedSet<i32>>,
     changed: Notify,
 }
 

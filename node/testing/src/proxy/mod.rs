@@ -13,10 +13,10 @@ use crate::timeline::{Journal, Lane};
 use crate::trouble::plan::Plan;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use highwater_protocol::{ApiKey, Message, Reader, RequestHeader, messages as wire};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(crate) plan: Mutex<Plan>,
     pub(crate) journal: Mutex<Journal>,
     /// The `client.id` of each member that each group has had.
-    pub(crate) members: Mutex<BTreeMap<String, BTreeMap<String, String>>>,
+    pub(crate) members: Mutex<SortedMap<String, SortedMap<String, String>>>,
 }
 
 impl Shared {
@@ -76,7 +76,7 @@ impl Proxy {
 
     async fn relay(self, client: TcpStream) -> Option<()> {
         client.set_nodelay(true).ok()?;
-        let context = Context { running: self.machine.running()?, positions: BTreeMap::new() };
+        let context = Context { running: self.machine.running()?, positions: SortedMap::new() };
         let broker = Frames::new(self.shared.network.connect(Port::Clients(self.machine.id))?);
         let mut connection = Connection { proxy: self, client: Frames::new(client), broker, context };
         loop {

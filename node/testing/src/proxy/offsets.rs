@@ -27,7 +27,7 @@ macro_rules! commit {
 
             fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
                 let (mut outcome, mut offsets) =
-                    (ResponseSummary::default(), std::collections::BTreeMap::new());
+                    (ResponseSummary::default(), highwater_core::sorted::SortedMap::new());
                 for topic in &self.topics {
                     for it in &topic.partitions {
                         let place = context.place(&topic.name, topic.topic_id, it.partition_index);

@@ -5,8 +5,8 @@ use crate::Request;
 use crate::timeline::{Excerpt, Fact, Place, RECORDS_MAX, Stored, Write};
 use bytes::Bytes;
 use highwater_core::batch::{records, whole_batches};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Uuid, messages as wire};
-use std::collections::BTreeMap;
 
 impl Watched for wire::ProduceRequest {
     const KIND: Request = Request::Produce;
@@ -31,7 +31,7 @@ impl Watched for wire::ProduceRequest {
     }
 
     fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
-        let (mut outcome, mut batches) = (ResponseSummary::default(), BTreeMap::new());
+        let (mut outcome, mut batches) = (ResponseSummary::default(), SortedMap::new());
         for topic in &self.topic_data {
             batches.extend(
                 topic

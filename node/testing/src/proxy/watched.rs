@@ -6,14 +6,14 @@ use crate::nodes::Running;
 use crate::timeline::{Fact, Place};
 use bytes::Bytes;
 use highwater_core::ids::TopicId;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, RequestHeader, Uuid, decode_response};
-use std::collections::BTreeMap;
 
 /// What a connection's requests leave unsaid.
 pub(super) struct Context {
     pub(super) running: Running,
     /// A fetch in a session names only the offsets that have changed.
-    pub(super) positions: BTreeMap<Place, i64>,
+    pub(super) positions: SortedMap<Place, i64>,
 }
 
 impl Context {

@@ -3,7 +3,7 @@
 use super::journal::Entry;
 use super::ways::Ways;
 use super::{Excerpt, Fact, Finding, Place, Step, Stored, Visit, Way, Write};
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Of each kind. More of them would have the same cause.
 const FINDINGS_MAX: usize = 3;
@@ -28,7 +28,7 @@ struct Repeat<'a> {
 
 /// `is_whole` says that no step is missing: only then can something be said never to have happened.
 pub(super) fn of(entries: &[Entry], ways: &Ways, is_whole: bool) -> Vec<Finding> {
-    let mut by_record = BTreeMap::<_, Vec<_>>::new();
+    let mut by_record = SortedMap::<_, Vec<_>>::new();
     for attempt in attempts(entries).filter(|it| !it.write.is_transactional) {
         by_record.entry((&attempt.write.place.topic, attempt.record.hash)).or_default().push(attempt);
     }
@@ -115,7 +115,7 @@ fn doubled(all: &[Attempt<'_>]) -> Option<Finding> {
 
 /// The first record of each fetch that repeats a delivery.
 fn repeats(ways: &Ways) -> impl Iterator<Item = Repeat<'_>> {
-    let mut steps = BTreeSet::new();
+    let mut steps = SortedSet::new();
     let all = ways.iter().flat_map(|((place, offset), way)| {
         way.delivered.iter().enumerate().filter_map(move |(index, second)| {
             let first =

@@ -2,7 +2,7 @@
 
 use super::ways::VISITS_MAX;
 use super::{Lane, Step, Timeline, Visit};
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 use std::fmt::{self, Display, Formatter, Write};
 
 /// With more lanes than fit a screen, those of a kind share a column.
@@ -93,7 +93,7 @@ impl Section<'_> {
 
     fn steps(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Timeline { steps, findings, .. } = self.timeline;
-        let lanes: BTreeSet<_> = steps.iter().map(|step| &step.lane).collect();
+        let lanes: SortedSet<_> = steps.iter().map(|step| &step.lane).collect();
         let is_crowded = lanes.len() > COLUMNS_MAX;
         let column = |lane: &Lane| match (lane, is_crowded) {
             (Lane::Client(_), true) => "clients".to_owned(),

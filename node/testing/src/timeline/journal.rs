@@ -5,8 +5,8 @@ use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::DescribedRebalance;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -32,9 +32,9 @@ pub(crate) struct Journal {
     left_out: u64,
     image: Arc<MetadataImage>,
     /// Nodes that were the controller at the last look. One that is cut off may not know that it is no more.
-    controllers: BTreeSet<BrokerId>,
+    controllers: SortedSet<BrokerId>,
     /// Time and generation of each group's last rebalance.
-    rebalances: BTreeMap<String, (i64, i32)>,
+    rebalances: SortedMap<String, (i64, i32)>,
 }
 
 impl Journal {
@@ -81,7 +81,7 @@ impl Journal {
         if image.offset() <= self.image.offset() {
             return;
         }
-        let mut elected = BTreeMap::<BrokerId, Vec<String>>::new();
+        let mut elected = SortedMap::<BrokerId, Vec<String>>::new();
         for topic in image.topics() {
             for (index, state) in topic.partitions.iter() {
                 let before = self.image.partition(TopicPartition { topic_id: topic.id, partition: *index });
@@ -103,7 +103,7 @@ impl Journal {
         &mut self,
         group: &str,
         last: Vec<DescribedRebalance>,
-        clients: &BTreeMap<String, String>,
+        clients: &SortedMap<String, String>,
     ) {
         for DescribedRebalance { timestamp_ms, generation, member_id, cause, .. } in last {
             let known = self.rebalances.entry(group.to_owned()).or_default();

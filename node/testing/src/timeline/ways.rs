@@ -3,22 +3,22 @@
 use super::journal::Entry;
 use super::{Fact, Place, Stored, Visit, Way, Write};
 use crate::Request;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use std::ops::RangeInclusive;
 
 /// How many deliveries and commits of one record are listed.
 pub(super) const VISITS_MAX: usize = 16;
 
-pub(super) type Ways = BTreeMap<(Place, i64), Way>;
+pub(super) type Ways = SortedMap<(Place, i64), Way>;
 
 #[derive(Default)]
 struct Tracer<'a> {
     ways: Ways,
     /// A fetch names no group, so assignments tell it.
-    groups: BTreeMap<(String, &'a Place), BTreeSet<Option<String>>>,
-    committed: BTreeMap<(Option<String>, &'a Place), i64>,
+    groups: SortedMap<(String, &'a Place), SortedSet<Option<String>>>,
+    committed: SortedMap<(Option<String>, &'a Place), i64>,
     /// What each client's open transaction has done.
-    open: BTreeMap<String, Vec<(&'a Entry, &'a Fact)>>,
+    open: SortedMap<String, Vec<(&'a Entry, &'a Fact)>>,
 }
 
 pub(super) fn of(entries: &[Entry]) -> Ways {

@@ -4,7 +4,7 @@ use super::draws::{draw, pattern};
 use super::{Effect, Request, Trouble};
 use crate::Options;
 use crate::timeline::{Fact, Place};
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 use tokio::time::Instant;
 
 /// A seed draws for so many topics and groups.
@@ -22,7 +22,7 @@ pub(crate) struct Sighting<'a> {
 #[derive(Debug)]
 pub(crate) struct Plan {
     seed: Option<u64>,
-    drawn_for: BTreeSet<Trouble>,
+    drawn_for: SortedSet<Trouble>,
     armed: Vec<Armed>,
     /// Those of the options and the seed, in the order in which they happened. A test repeats its own by itself.
     pub(crate) happened: Vec<Trouble>,
@@ -40,7 +40,7 @@ struct Armed {
 impl Plan {
     pub(crate) fn new(options: &Options) -> Self {
         let armed = options.troubles.iter().cloned().map(Armed::planned).collect();
-        Self { seed: options.seed, drawn_for: BTreeSet::new(), armed, happened: Vec::new() }
+        Self { seed: options.seed, drawn_for: SortedSet::new(), armed, happened: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, trouble: Trouble) {

@@ -12,7 +12,7 @@ use highwater_core::cell::FetchReply;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 
 /// How often a consumer looks at its clock.
 const TICK: Time = 40 * MILLI;
@@ -54,8 +54,8 @@ impl Position {
 /// Reads partitions, one fetch under way for each broker.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    pub(crate) positions: BTreeMap<TopicPartition, Position>,
-    sessions: BTreeMap<Place, FetchSession>,
+    pub(crate) positions: SortedMap<TopicPartition, Position>,
+    sessions: SortedMap<Place, FetchSession>,
 }
 
 impl Reader {
@@ -76,7 +76,7 @@ impl Reader {
 
     /// Sends every fetch that is due.
     pub(crate) fn poll(&mut self, env: &mut Env, contact: &mut Contact) {
-        let (now, mut led) = (env.now, BTreeMap::<Place, Wanted>::new());
+        let (now, mut led) = (env.now, SortedMap::<Place, Wanted>::new());
         for (partition, position) in self.positions.iter().filter(|(_, position)| position.retry_at <= now) {
             if let Some((leader, epoch)) = contact.leader(*partition)
                 && let Some(wanted) = position.wanted(*partition, Some(epoch))

@@ -8,7 +8,7 @@ use crate::direct::queue::{MILLI, Time};
 use crate::rng::Rng;
 use highwater_core::ids::{LeaderEpoch, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::sync::Arc;
 
 /// How long an answer is waited for before the client tries again, as `request.timeout.ms`.
@@ -114,7 +114,7 @@ impl Contact {
 /// A node's side of its clients' connections: what follows on something lost never arrives, as TCP has it.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    next: BTreeMap<Place, Order>,
+    next: SortedMap<Place, Order>,
 }
 
 impl Connections {

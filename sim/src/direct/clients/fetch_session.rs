@@ -8,14 +8,14 @@ use crate::direct::queue::Time;
 use crate::rng::Rng;
 use highwater_core::fetch::{FetchPartition, SessionRequest};
 use highwater_core::ids::TopicPartition;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::time::Duration;
 
 /// Of a thousand fetches, so many close their session and go without one.
 const CLOSING_PERMILLE: u32 = 20;
 
 /// What a client wants of a broker.
-pub(crate) type Wanted = BTreeMap<TopicPartition, FetchPartition>;
+pub(crate) type Wanted = SortedMap<TopicPartition, FetchPartition>;
 
 impl Appetite {
     /// Most fetches take whatever comes. Some wait for several batches, and some have room for hardly one.

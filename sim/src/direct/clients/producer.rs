@@ -11,7 +11,8 @@ use highwater_core::batch::{Builder, Codec, ValidBatch};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::replica::{Acks, ProduceError, Produced};
-use std::collections::{BTreeMap, VecDeque};
+use highwater_core::sorted::SortedMap;
+use std::collections::VecDeque;
 
 /// `max.in.flight.requests.per.connection`, for which idempotence keeps the order.
 const IN_FLIGHT_MAX: u64 = 5;
@@ -62,9 +63,9 @@ pub(crate) struct Producer {
     topics: Vec<String>,
     pace: Time,
     id: ProducerId,
-    lanes: BTreeMap<TopicPartition, PartitionQueue>,
+    lanes: SortedMap<TopicPartition, PartitionQueue>,
     /// Requests by number.
-    waiting: BTreeMap<u64, TopicPartition>,
+    waiting: SortedMap<u64, TopicPartition>,
     is_stopping: bool,
 }
 
@@ -76,8 +77,8 @@ impl Producer {
             topics,
             pace,
             id: ProducerId::NONE,
-            lanes: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            lanes: SortedMap::new(),
+            waiting: SortedMap::new(),
             is_stopping: false,
         }
     }

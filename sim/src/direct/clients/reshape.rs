@@ -12,8 +12,8 @@ use crate::scenario::Reshape;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
-use std::collections::BTreeSet;
 
 /// Of a thousand looks at the clock, so many lead to a request.
 const PERMILLE: u32 = 250;
@@ -34,13 +34,13 @@ pub(crate) struct Reshaper {
     /// Who may have no vote: it is to have one again before another loses its own.
     absent: Option<BrokerId>,
     /// Whose new disk has a vote.
-    replaced: BTreeSet<BrokerId>,
+    replaced: SortedSet<BrokerId>,
 }
 
 impl Reshaper {
     /// Does these things to a cluster of so many nodes.
     pub(crate) const fn new(kinds: Vec<Reshape>, partitions_permille: u32, nodes: usize) -> Self {
-        Self { kinds, partitions_permille, nodes, absent: None, replaced: BTreeSet::new() }
+        Self { kinds, partitions_permille, nodes, absent: None, replaced: SortedSet::new() }
     }
 
     /// Whether it never does anything.

@@ -11,8 +11,8 @@ use crate::direct::run::TOPIC;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{Acknowledgement, Acquired, Kind};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
-use std::collections::BTreeMap;
 
 /// How often a member looks at its clock.
 const TICK: Time = 20 * MILLI;
@@ -48,8 +48,8 @@ struct Asked {
     sent: Instant,
     since: Time,
     /// Who led each partition then.
-    reigns: BTreeMap<TopicPartition, Reign>,
-    said: BTreeMap<TopicPartition, Vec<Had>>,
+    reigns: SortedMap<TopicPartition, Reign>,
+    said: SortedMap<TopicPartition, Vec<Had>>,
 }
 
 /// The session with one broker.
@@ -57,7 +57,7 @@ struct Asked {
 struct Session {
     epoch: i32,
     asked: Option<Asked>,
-    held: BTreeMap<TopicPartition, Vec<Had>>,
+    held: SortedMap<TopicPartition, Vec<Had>>,
     /// When it speaks again.
     at: Time,
 }
@@ -66,13 +66,13 @@ struct Session {
 #[derive(Debug)]
 pub(crate) struct Sharer {
     contact: Contact,
-    sessions: BTreeMap<Place, Session>,
+    sessions: SortedMap<Place, Session>,
     is_calm: bool,
 }
 
 impl Sharer {
     pub(crate) const fn new(contact: Contact) -> Self {
-        Self { contact, sessions: BTreeMap::new(), is_calm: false }
+        Self { contact, sessions: SortedMap::new(), is_calm: false }
     }
 
     pub(crate) const fn contact(&mut self) -> &mut Contact {
@@ -91,7 +91,7 @@ impl Sharer {
     }
 
     pub(crate) fn awake(&mut self, env: &mut Env) {
-        let mut led: BTreeMap<Place, Vec<TopicPartition>> = BTreeMap::new();
+        let mut led: SortedMap<Place, Vec<TopicPartition>> = SortedMap::new();
         if let Some(image) = self.contact.image().cloned()
             && let Some(topic) = image.topic(TOPIC)
         {

@@ -19,14 +19,14 @@ use highwater_core::replica::{
     Acks, FetchFrom, Input, Isolation, ListedOffset, PartitionAnswer, PartitionChange, Recovery, Replica,
     Reply, Settings,
 };
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
-use std::collections::BTreeMap;
 
 /// The most batches in an answer.
 const FETCH_BATCHES_MAX: usize = 50;
 
 /// The partitions of a node.
-pub(crate) type Cells = BTreeMap<TopicPartition, Cell>;
+pub(crate) type Cells = SortedMap<TopicPartition, Cell>;
 
 /// Who waits under a token.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, ReadLimit, Sessions, Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, Token, TopicPartition};
 use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Where a watch is: at which partition, at which of the cells that this has had, and under which token.
@@ -100,12 +100,12 @@ impl Readable for Logs<'_> {
 #[derive(Debug)]
 pub(crate) struct Fetches {
     sessions: Sessions<Session>,
-    waiting: BTreeMap<u64, Fetch>,
+    waiting: SortedMap<u64, Fetch>,
 }
 
 impl Fetches {
     pub(crate) const fn new(seed: u64) -> Self {
-        Self { sessions: Sessions::new(FETCH_SESSIONS, seed), waiting: BTreeMap::new() }
+        Self { sessions: Sessions::new(FETCH_SESSIONS, seed), waiting: SortedMap::new() }
     }
 
     /// A client's fetch arrives.

@@ -9,7 +9,7 @@ use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{Changes, MetadataImage, PartitionState, Record, Replicas, Topic};
 use highwater_core::registration;
 use highwater_core::replica::Input;
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 
 /// The partitions of a process while they follow an image.
 struct Following<'a> {
@@ -64,7 +64,7 @@ impl Process {
         for id in self.log_dir.corrupt.clone() {
             let state = image.partition(id).filter(|state| state.replicas.contains(&me));
             let Some((topic, state)) = image.topic_by_id(id.topic_id).zip(state) else {
-                self.remove(env, &BTreeSet::from([id]));
+                self.remove(env, &SortedSet::from([id]));
                 continue;
             };
             if image.mends_from(id, me).is_some() {
@@ -90,7 +90,7 @@ impl Process {
     }
 
     /// Replicas are here no more, nor their logs.
-    fn remove(&mut self, env: &mut Env, ids: &BTreeSet<TopicPartition>) {
+    fn remove(&mut self, env: &mut Env, ids: &SortedSet<TopicPartition>) {
         for id in ids {
             if let Some(mut cell) = self.partitions.cells.remove(id) {
                 cell.input(env, Input::Delete);
@@ -113,7 +113,7 @@ impl Replicas for Following<'_> {
     }
 
     fn remove(&mut self, _topic: &Topic, id: TopicPartition) {
-        self.process.remove(self.env, &BTreeSet::from([id]));
+        self.process.remove(self.env, &SortedSet::from([id]));
     }
 
     fn open(&mut self, topic: &Topic, id: TopicPartition) {

@@ -5,16 +5,16 @@ use super::store::SimLog;
 use crate::direct::env::Env;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct LogDir {
     /// Partition logs, as they lay there when the process ended. A process takes those that it opens.
-    logs: BTreeMap<TopicPartition, SimLog<StampedBatch>>,
+    logs: SortedMap<TopicPartition, SimLog<StampedBatch>>,
     /// Those of them of which the device holds something else than was written. Nobody knows before they are opened.
-    pub(crate) corrupt: BTreeSet<TopicPartition>,
+    pub(crate) corrupt: SortedSet<TopicPartition>,
     /// Checkpoints of high watermarks; they lag.
-    high_watermarks: BTreeMap<TopicPartition, Offset>,
+    high_watermarks: SortedMap<TopicPartition, Offset>,
     /// The registration under which the last process stopped in good order.
     pub(crate) clean_stop_of: Option<BrokerEpoch>,
     /// The last registration that a process here heard of.

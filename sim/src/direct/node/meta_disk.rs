@@ -10,8 +10,8 @@ use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{DirectoryId, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::quorum::{LogBatch, Recovered, Scan, SnapshotId, VoteRecord, VoterSet};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most bytes in an answer to a fetch, and in a piece of a snapshot: small, so that both come in several.
@@ -24,7 +24,7 @@ pub(crate) struct MetaDisk {
     pub(crate) vote: Option<VoteRecord>,
     pub(crate) log: SimLog<LogBatch>,
     pub(crate) start: SnapshotId,
-    pub(crate) snapshots: BTreeMap<SnapshotId, Bytes>,
+    pub(crate) snapshots: SortedMap<SnapshotId, Bytes>,
     pub(crate) config: Arc<NodeConfig>,
     /// A snapshot that is being fetched.
     pub(crate) download: BytesMut,
@@ -40,7 +40,7 @@ impl MetaDisk {
             vote: None,
             log: SimLog::default(),
             start: SnapshotId::default(),
-            snapshots: BTreeMap::new(),
+            snapshots: SortedMap::new(),
             config,
             download: BytesMut::new(),
             cuts: 0,

@@ -15,8 +15,8 @@ use highwater_core::replica::{
     Fetcher, FetcherInput, PartitionAnswer, PartitionChange, ReplicaFetch, ReplicaFetchBody,
     ReplicaFetchReply, SessionRefusal,
 };
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
-use std::collections::BTreeMap;
 
 /// The batches of one answer.
 type Batches = Vec<StampedBatch>;
@@ -27,10 +27,10 @@ pub(crate) struct Partitions {
     pub(crate) cells: Cells,
     /// This broker's registration; without one nothing is fetched.
     epoch: Option<BrokerEpoch>,
-    fetchers: BTreeMap<BrokerId, (cell::FetcherCell<Batches>, Alarm)>,
-    sessions: BTreeMap<BrokerId, (cell::SessionCell<Watch>, Alarm)>,
+    fetchers: SortedMap<BrokerId, (cell::FetcherCell<Batches>, Alarm)>,
+    sessions: SortedMap<BrokerId, (cell::SessionCell<Watch>, Alarm)>,
     /// What cells told since the fetchers last heard: many changes make one fetch.
-    told: BTreeMap<BrokerId, Vec<PartitionChange>>,
+    told: SortedMap<BrokerId, Vec<PartitionChange>>,
 }
 
 /// Where a watch is.

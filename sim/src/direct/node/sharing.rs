@@ -24,8 +24,9 @@ use highwater_core::replica::{FetchFrom, Isolation};
 use highwater_core::share::{
     AcknowledgementError, AcquireLimits, Acquired, Holder, Input, Revision, ShareSessions,
 };
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,12 +71,12 @@ pub(crate) struct Begins {
     /// How many partitions its topic had when the group began with it.
     partitions: Option<usize>,
     /// Where it began by its setting, as far as that is known. What the newest leader chose counts.
-    at: BTreeMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
+    at: SortedMap<TopicPartition, (Option<LeaderEpoch>, Offset)>,
 }
 
 impl Default for Begins {
     fn default() -> Self {
-        Self { with: ShareBegin::Earliest, partitions: None, at: BTreeMap::new() }
+        Self { with: ShareBegin::Earliest, partitions: None, at: SortedMap::new() }
     }
 }
 
@@ -131,9 +132,9 @@ struct Asked {
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     sessions: ShareSessions,
-    cells: BTreeMap<TopicPartition, Beside>,
-    fetches: BTreeMap<u64, Fetch>,
-    asked: BTreeMap<u64, Asked>,
+    cells: SortedMap<TopicPartition, Beside>,
+    fetches: SortedMap<u64, Fetch>,
+    asked: SortedMap<u64, Asked>,
     /// Fetches that may have something by now.
     ready: VecDeque<u64>,
     last: u64,

@@ -1,6 +1,6 @@
 //! What is true of consumer groups: who owned what in which generation, and which commits were acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// A commit's place among those of its group: a coordinator takes none of a generation that is over, and what one
 /// member sends arrives in order or not at all. So a commit that was taken ends the chances of all before it, and of none
@@ -18,14 +18,14 @@ struct Register {
     /// The last commit that was acknowledged.
     acked: Option<(CommitId, i64)>,
     /// Commits behind it whose outcome nobody knows: each may count.
-    unknown: BTreeMap<CommitId, i64>,
+    unknown: SortedMap<CommitId, i64>,
 }
 
 #[derive(Debug, Default)]
 struct Group {
     newest_generation: i32,
-    owners: BTreeMap<i32, BTreeMap<i32, String>>,
-    registers: BTreeMap<i32, Register>,
+    owners: SortedMap<i32, SortedMap<i32, String>>,
+    registers: SortedMap<i32, Register>,
 }
 
 /// What a reader of offsets may be told.
@@ -33,14 +33,14 @@ struct Group {
 struct Asked {
     group: String,
     /// Of each partition: what was acknowledged when it asked, and what might have been written by then or since.
-    legal: Vec<(i32, Option<i64>, BTreeSet<i64>)>,
+    legal: Vec<(i32, Option<i64>, SortedSet<i64>)>,
 }
 
 /// The groups of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
-    groups: BTreeMap<String, Group>,
-    asked: BTreeMap<u64, Asked>,
+    groups: SortedMap<String, Group>,
+    asked: SortedMap<u64, Asked>,
     commits: u64,
 }
 

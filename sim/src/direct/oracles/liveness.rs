@@ -10,7 +10,7 @@ use crate::direct::world::World;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::Role;
-use std::collections::{BTreeMap, BTreeSet};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// How long it may take: ten times the longest time-out.
 const CALM_MAX: Time = 60 * SECOND;
@@ -164,7 +164,7 @@ fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint
     if known.is_excused {
         // whatever was lost, all have the same
         let logs = world.nodes.iter().filter_map(|node| node.cell(id).map(|cell| cell.log()));
-        let ends: BTreeSet<_> = logs.map(|log| (log.end(), log.chain_at(log.end()))).collect();
+        let ends: SortedSet<_> = logs.map(|log| (log.end(), log.chain_at(log.end()))).collect();
         return match ends.len() {
             0 | 1 => Ok(()),
             _ => Err(("L6", format!("{}: replicas end in different ways: {ends:?}", known.name))),
@@ -235,7 +235,7 @@ fn members_are_alive(world: &World) -> Result<(), Complaint> {
 
 /// L4: every group is stable, and each partition is assigned to exactly one member (O23).
 fn groups_are_stable(world: &World) -> Result<(), Complaint> {
-    let mut groups: BTreeMap<&str, (i32, Vec<i32>)> = BTreeMap::new();
+    let mut groups: SortedMap<&str, (i32, Vec<i32>)> = SortedMap::new();
     for client in &world.clients {
         let Client::Member(member) = client else { continue };
         let (group, generation, assigned) = member.assignment();

@@ -19,7 +19,7 @@ use highwater_core::ids::{
 };
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::quorum::{LogBatch, ReplicaKey};
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -54,9 +54,9 @@ pub(crate) struct PartitionTruth {
     chain: u64,
     high_watermark: Offset,
     /// The hash behind each batch that was ever appended anywhere (O6).
-    placed: BTreeMap<(LeaderEpoch, Offset), u64>,
-    leaders: BTreeMap<LeaderEpoch, BrokerId>,
-    sequences: BTreeMap<(ProducerId, ProducerEpoch), Sequence>,
+    placed: SortedMap<(LeaderEpoch, Offset), u64>,
+    leaders: SortedMap<LeaderEpoch, BrokerId>,
+    sequences: SortedMap<(ProducerId, ProducerEpoch), Sequence>,
     /// As the controller last committed it.
     pub(crate) state: Option<PartitionState>,
     /// The replay of the ledger, for coordinators' partitions.
@@ -66,7 +66,7 @@ pub(crate) struct PartitionTruth {
     /// Acknowledged records may be gone, by a power cut or an unclean election: one copy suffices here.
     pub(crate) is_excused: bool,
     /// The largest latest offset that a client was told, by the epoch of who told it.
-    pub(crate) latest_told: BTreeMap<LeaderEpoch, Offset>,
+    pub(crate) latest_told: SortedMap<LeaderEpoch, Offset>,
 }
 
 /// The truth of a run.
@@ -74,7 +74,7 @@ pub(crate) struct PartitionTruth {
 pub(crate) struct Truth {
     pub(crate) is_checking: bool,
     violation: Option<Violation>,
-    pub(crate) partitions: BTreeMap<TopicPartition, PartitionTruth>,
+    pub(crate) partitions: SortedMap<TopicPartition, PartitionTruth>,
     pub(crate) groups: Groups,
     pub(crate) migrants: crate::migrants::Ledger,
     /// What members of the share group had, and what became of it.
@@ -83,9 +83,9 @@ pub(crate) struct Truth {
     pub(crate) locks: Locks,
     /// Where that group begins.
     pub(crate) begins: Begins,
-    controllers: BTreeMap<LeaderEpoch, BrokerId>,
-    votes: BTreeMap<(ReplicaKey, LeaderEpoch), BrokerId>,
-    images: BTreeMap<Offset, Arc<MetadataImage>>,
+    controllers: SortedMap<LeaderEpoch, BrokerId>,
+    votes: SortedMap<(ReplicaKey, LeaderEpoch), BrokerId>,
+    images: SortedMap<Offset, Arc<MetadataImage>>,
     /// The newest committed metadata that any node has.
     pub(crate) image: Arc<MetadataImage>,
 }
@@ -140,7 +140,7 @@ impl Truth {
     }
 
     /// Who leads each partition, as the newest committed metadata say.
-    pub(crate) fn reigns(&self) -> BTreeMap<TopicPartition, Reign> {
+    pub(crate) fn reigns(&self) -> SortedMap<TopicPartition, Reign> {
         let reign = |(id, known): (&TopicPartition, &PartitionTruth)| {
             let state = known.state.as_ref()?;
             let reign = Reign { leader: state.leader?.0, epoch: state.leader_epoch.0, incarnation: [0; 8] };
@@ -315,14 +315,14 @@ impl PartitionTruth {
             ledger: Vec::new(),
             chain: CHAIN_EMPTY,
             high_watermark: Offset::ZERO,
-            placed: BTreeMap::new(),
-            leaders: BTreeMap::new(),
-            sequences: BTreeMap::new(),
+            placed: SortedMap::new(),
+            leaders: SortedMap::new(),
+            sequences: SortedMap::new(),
             state: None,
             durable: is_coordinator.then(Box::default),
             log_start: Offset::ZERO,
             is_excused: false,
-            latest_told: BTreeMap::new(),
+            latest_told: SortedMap::new(),
         }
     }
 

@@ -7,9 +7,9 @@ use crate::history::PartitionKey;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{self, Builder, Codec};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages as wire;
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 
 /// Where the client reads a partition.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ struct Position {
 struct Wide {
     client: Client,
     topics: Vec<TopicInfo>,
-    positions: BTreeMap<PartitionKey, Position>,
+    positions: SortedMap<PartitionKey, Position>,
     number: u64,
 }
 
@@ -74,7 +74,7 @@ impl Wide {
     }
 
     async fn produce(&mut self, to: To<'_>) -> Option<()> {
-        let mut values = BTreeMap::new();
+        let mut values = SortedMap::new();
         for key in self.positions.keys() {
             self.number += 1;
             let value = Bytes::from(format!("{}-{}.", self.client.name, self.number));

@@ -3,8 +3,8 @@
 use crate::check::records;
 use crate::client::{Client, To, TopicInfo};
 use highwater_core::batch;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
-use std::collections::BTreeSet;
 
 const GROUP: &str = "group-wide";
 const ACCEPT: i8 = 1;
@@ -101,7 +101,7 @@ fn judge(client: &Client, topics: &[TopicInfo], fetched: &wire::ShareFetchRespon
 
 /// O34: each partition of an acknowledgement has its answer.
 async fn accept(client: &mut Client, to: To<'_>, fetched: &wire::ShareFetchResponse) -> Option<()> {
-    let mut unanswered = BTreeSet::new();
+    let mut unanswered = SortedSet::new();
     let mut request = wire::ShareAcknowledgeRequest {
         group_id: Some(GROUP.into()),
         member_id: Some(client.name.clone()),

@@ -2,10 +2,11 @@
 //!
 //! It first decides how many units each member gets, and then which. Members are numbers here.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use super::records::PartitionOrTask;
 use super::{Partitions, Source};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Bounds the time for groups whose subscriptions overlap in long chains. Equal subscriptions need one round.
 const ROUNDS_MAX: usize = 32;
@@ -14,7 +15,7 @@ const ROUNDS_MAX: usize = 32;
 pub(super) struct Seats<'a, 'p> {
     /// Each member's rack or process.
     pub(super) places: Vec<Option<&'p str>>,
-    pub(super) holders: BTreeMap<PartitionOrTask, usize>,
+    pub(super) holders: SortedMap<PartitionOrTask, usize>,
     /// The places that have a unit's data.
     pub(super) places_of: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
 }
@@ -28,7 +29,7 @@ pub(super) struct Pool {
 impl Pool {
     /// Pools with few members come first: their units have the least choice.
     pub(super) fn of_topics(topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Self> {
-        let mut pools = BTreeMap::<_, Vec<PartitionOrTask>>::new();
+        let mut pools = SortedMap::<_, Vec<PartitionOrTask>>::new();
         for (source, partitions, members) in topics {
             pools
                 .entry((members.len(), members))
@@ -48,7 +49,7 @@ struct Share {
 
 /// A pool that is being assigned.
 struct Table {
-    shares: BTreeMap<usize, Share>,
+    shares: SortedMap<usize, Share>,
     free: Vec<PartitionOrTask>,
 }
 
@@ -75,8 +76,8 @@ impl Table {
 
     /// Gives `new` units to those with the least, then takes from those with the most. Returns whether it took any.
     fn level(&mut self, mut new: usize, loads: &mut [usize]) -> bool {
-        let mut takers: BTreeSet<_> = self.shares.keys().map(|member| (loads[*member], *member)).collect();
-        let mut givers: BTreeSet<_> =
+        let mut takers: SortedSet<_> = self.shares.keys().map(|member| (loads[*member], *member)).collect();
+        let mut givers: SortedSet<_> =
             takers.iter().copied().filter(|(_, member)| self.shares[member].quota > 0).collect();
         let mut has_taken = false;
         while let Some(&(least, taker)) = takers.first() {
@@ -116,7 +117,7 @@ impl Table {
     /// Deals the free units in turn: to members near them, and what is left to anybody.
     fn deal(&mut self, seats: &Seats<'_, '_>) {
         let mut anybody: VecDeque<usize> = self.shares.keys().copied().collect();
-        let mut near = BTreeMap::<&str, VecDeque<usize>>::new();
+        let mut near = SortedMap::<&str, VecDeque<usize>>::new();
         for (place, member) in anybody.iter().filter_map(|member| Some((seats.places[*member]?, *member))) {
             near.entry(place).or_default().push_back(member);
         }
@@ -175,7 +176,7 @@ pub(super) fn add(seats: &Seats<'_, '_>, pools: &[Pool], targets: &mut [Partitio
 
 /// Evens out each topic. Topics with the same readers and as many partitions are spread alike, so that their keys can be joined.
 pub(super) fn range(seats: &Seats<'_, '_>, topics: Vec<(Source, i32, Vec<usize>)>) -> Vec<Partitions> {
-    let mut alike = BTreeMap::<_, Vec<Source>>::new();
+    let mut alike = SortedMap::<_, Vec<Source>>::new();
     for (source, partitions, members) in topics {
         alike.entry((partitions, members)).or_default().push(source);
     }
@@ -206,11 +207,11 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
-    fn seats(members: usize, holders: BTreeMap<PartitionOrTask, usize>) -> Seats<'static, 'static> {
+    fn seats(members: usize, holders: SortedMap<PartitionOrTask, usize>) -> Seats<'static, 'static> {
         Seats { places: vec![None; members], holders, places_of: &|_| Vec::new() }
     }
 
-    fn holders(targets: &[Partitions]) -> BTreeMap<PartitionOrTask, usize> {
+    fn holders(targets: &[Partitions]) -> SortedMap<PartitionOrTask, usize> {
         targets
             .iter()
             .enumerate()
@@ -244,7 +245,7 @@ mod tests {
                     true => range(&seats(5, held), topics.clone()),
                     false => uniform(&seats(5, held), &Pool::of_topics(topics.clone())),
                 };
-                let targets = assign(BTreeMap::new());
+                let targets = assign(SortedMap::new());
                 let owners = holders(&targets);
                 prop_assert_eq!(owners.len(), targets.iter().map(Partitions::len).sum::<usize>());
                 for (id, partitions, readers) in &topics {
@@ -268,7 +269,7 @@ mod tests {
     #[test]
     fn partitions_go_to_the_rack_of_a_replica() {
         let racks = |unit: PartitionOrTask| vec![if unit.partition < 3 { "b" } else { "a" }];
-        for holders in [BTreeMap::new(), (0..6).map(|n| (PartitionOrTask::active(1, n), 0)).collect()] {
+        for holders in [SortedMap::new(), (0..6).map(|n| (PartitionOrTask::active(1, n), 0)).collect()] {
             let seats = Seats { places: vec![Some("a"), Some("b")], holders, places_of: &racks };
             let targets = uniform(&seats, &Pool::of_topics(vec![(1, 6, vec![0, 1])]));
             assert_eq!(targets[1], (0..3).map(|n| PartitionOrTask::active(1, n)).collect());

@@ -1,7 +1,5 @@
 //! ConsumerGroupHeartbeat (KIP-848).
 
-use std::collections::BTreeSet;
-
 use highwater_protocol::messages::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
@@ -14,6 +12,7 @@ use super::{ApiError, AssignedGroup, HeartbeatContext, Partitions, by_source, in
 use crate::ids::{Offset, Token};
 use crate::metadata::MetadataImage;
 use crate::pattern::{Pattern, PatternError, PatternLimits};
+use crate::sorted::SortedSet;
 
 /// What the coordinator makes of a heartbeat.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +34,7 @@ impl ConsumerAnswer {
 pub struct Matches {
     pattern: String,
     seen: Offset,
-    pub(super) topics: BTreeSet<String>,
+    pub(super) topics: SortedSet<String>,
 }
 
 impl Matches {

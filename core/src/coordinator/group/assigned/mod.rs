@@ -23,7 +23,6 @@ pub(super) mod records;
 mod streams;
 mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::{ErrorCode, Uuid};
@@ -31,6 +30,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 use super::history::History;
 use crate::config::AssignedGroupConfig;
 use crate::metadata::MetadataImage;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use records::{CurrentAssignment, Header, Kind, PartitionOrTask, Profile, Role};
 
@@ -40,7 +40,7 @@ pub use streams::StreamsAnswer;
 
 /// A topic's id, or a subtopology's place in its topology.
 type Source = u128;
-type Partitions = BTreeSet<PartitionOrTask>;
+type Partitions = SortedSet<PartitionOrTask>;
 type ApiError = (ErrorCode, String);
 
 /// What a group needs to know of its cluster.
@@ -75,14 +75,14 @@ pub struct HeartbeatContext {
 pub(super) struct AssignedGroup {
     id: String,
     header: Header,
-    members: BTreeMap<String, Member>,
+    members: SortedMap<String, Member>,
     /// The member of each instance id.
-    instances: BTreeMap<String, String>,
+    instances: SortedMap<String, String>,
     /// Who holds which unit, also while letting go of it.
-    holders: BTreeSet<(PartitionOrTask, String)>,
+    holders: SortedSet<(PartitionOrTask, String)>,
     /// As of the last request. A new coordinator has none.
     environment: Option<Arc<Environment>>,
-    patterns: BTreeMap<String, Matches>,
+    patterns: SortedMap<String, Matches>,
     target: target::Basis,
     application: streams::Application,
     history: History,

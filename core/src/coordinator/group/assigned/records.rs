@@ -3,14 +3,13 @@
 //! A key is the type as 16 bits, then the group and a [`RecordKey`] in postcard. A value is its version as 16 bits, then postcard.
 //! A new field needs a new version.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Source;
 use crate::coordinator::{Record, ReplayError};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Far from Kafka's types, which count up from 0.
 pub(in super::super) const TYPE: i16 = 10_000;
@@ -49,7 +48,7 @@ pub(super) struct Profile {
     pub(super) client_host: String,
     pub(super) session_timeout_ms: i32,
     pub(super) rebalance_timeout_ms: i32,
-    pub(super) topics: BTreeSet<String>,
+    pub(super) topics: SortedSet<String>,
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<String>,
     /// Of a classic member: its protocols, each with its metadata.
@@ -57,7 +56,7 @@ pub(super) struct Profile {
     /// This and the rest are of members of streams groups.
     pub(super) process_id: Option<String>,
     pub(super) endpoint: Option<(String, u16)>,
-    pub(super) tags: BTreeMap<String, String>,
+    pub(super) tags: SortedMap<String, String>,
 }
 
 /// Consumers have the first role only.
@@ -91,7 +90,7 @@ impl PartitionOrTask {
 }
 
 /// Units, each with the epoch in which the member got it (KIP-1251).
-pub(super) type Held = BTreeMap<PartitionOrTask, i32>;
+pub(super) type Held = SortedMap<PartitionOrTask, i32>;
 
 /// What a member was told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,9 +117,9 @@ impl CurrentAssignment {
 }
 
 mod each_source_once {
-    use super::{BTreeMap, Deserialize, Held, PartitionOrTask, Role, Serialize, Source};
+    use super::{Deserialize, Held, PartitionOrTask, Role, Serialize, SortedMap, Source};
 
-    type Sources = BTreeMap<Source, Vec<(i32, Role, i32)>>;
+    type Sources = SortedMap<Source, Vec<(i32, Role, i32)>>;
 
     pub(super) fn serialize<S: serde::Serializer>(held: &Held, to: S) -> Result<S::Ok, S::Error> {
         let mut sources = Sources::new();
@@ -146,18 +145,18 @@ pub struct AssignedDurable {
     pub(super) header: Option<Header>,
     /// As on the wire, after its version.
     pub(super) topology: Option<Vec<u8>>,
-    pub(super) profiles: BTreeMap<String, Profile>,
-    pub(super) current: BTreeMap<String, CurrentAssignment>,
+    pub(super) profiles: SortedMap<String, Profile>,
+    pub(super) current: SortedMap<String, CurrentAssignment>,
 }
 
 pub(in super::super) fn replay(
-    groups: &mut BTreeMap<String, AssignedDurable>,
+    groups: &mut SortedMap<String, AssignedDurable>,
     record: &Record,
 ) -> Result<(), ReplayError> {
     fn value<T: DeserializeOwned>(record: &Record) -> Result<Option<T>, ReplayError> {
         record.value.as_ref().map(|bytes| decode(VERSION, bytes)).transpose()
     }
-    fn set<T>(members: &mut BTreeMap<String, T>, id: String, value: Option<T>) {
+    fn set<T>(members: &mut SortedMap<String, T>, id: String, value: Option<T>) {
         match value {
             Some(value) => members.insert(id, value),
             None => members.remove(&id),

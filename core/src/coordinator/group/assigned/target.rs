@@ -1,6 +1,5 @@
 //! When a group gets a new epoch and a new target.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::super::{GroupEvent, GroupPlanner};
@@ -11,6 +10,7 @@ use crate::config::AssignedGroupConfig;
 use crate::guard;
 use crate::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// What the members' targets were computed from.
@@ -18,7 +18,7 @@ use crate::time::Instant;
 pub(super) struct Basis {
     pub(super) is_current: bool,
     /// The number of partitions or tasks of each source.
-    pub(super) sources: BTreeMap<Source, i32>,
+    pub(super) sources: SortedMap<Source, i32>,
     /// The metadata in which they were counted.
     pub(super) seen: Option<Offset>,
     /// Changes before this moment share one assignment.
@@ -54,18 +54,20 @@ impl AssignedGroup {
     /// The topics that members read, each with its partitions and readers. `None` while the topics of a pattern are not known.
     fn subscriptions(&self, image: &MetadataImage) -> Option<Vec<(Source, i32, Vec<usize>)>> {
         // Most groups have a single subscription, whose topics are then looked up once.
-        let mut alike = BTreeMap::<_, Vec<usize>>::new();
+        let mut alike = SortedMap::<_, Vec<usize>>::new();
         for (place, member) in self.members.values().enumerate() {
             let Profile { topics, pattern, .. } = &member.profile;
             alike.entry((topics, pattern)).or_default().push(place);
         }
-        let (mut readers, none) = (BTreeMap::<&String, Vec<usize>>::new(), BTreeSet::new());
+        let (mut readers, none) = (SortedMap::<&String, Vec<usize>>::new(), SortedSet::new());
         for ((topics, pattern), members) in alike {
             let matched = match pattern {
                 Some(pattern) => &self.patterns.get(pattern)?.topics,
                 None => &none,
             };
-            topics.union(matched).for_each(|name| readers.entry(name).or_default().extend(&members));
+            for name in topics.iter().chain(matched.difference(topics)) {
+                readers.entry(name).or_default().extend(&members);
+            }
         }
         let known = readers.into_iter().filter_map(|(name, readers)| Some((image.topic(name)?, readers)));
         Some(
@@ -159,7 +161,7 @@ impl GroupPlanner<'_> {
         self.aim_at(group, targets);
         (group.target.is_current, group.target.not_before) =
             (true, self.now.mono + config.assignment_interval);
-        let used: BTreeSet<_> =
+        let used: SortedSet<_> =
             group.members.values().filter_map(|member| member.profile.pattern.as_ref()).collect();
         group.patterns.retain(|pattern, _| used.contains(pattern));
     }

@@ -335,7 +335,7 @@ fn answer_from(group: &ClassicGroup) -> JoinGroupResponse {
 
 /// A protocol named twice counts once, as it was named first.
 fn forget_repeated(request: &mut JoinGroupRequest) {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = crate::sorted::SortedSet::new();
     request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
 }
 

@@ -17,7 +17,6 @@ mod membership;
 mod rebalance;
 mod sync;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +28,7 @@ use highwater_protocol::{ErrorCode, Message, Reader};
 
 use super::history::History;
 use crate::ids::Token;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Timestamp;
 use crate::{guard, planted};
 
@@ -102,7 +102,7 @@ impl Member {
         protocol.map(|protocol| self.metadata(protocol)).unwrap_or_default()
     }
 
-    fn vote<'a>(&'a self, candidates: &BTreeSet<&str>) -> Option<&'a str> {
+    fn vote<'a>(&'a self, candidates: &SortedSet<&str>) -> Option<&'a str> {
         self.protocols.iter().map(|protocol| protocol.name.as_str()).find(|name| candidates.contains(name))
     }
 
@@ -131,15 +131,15 @@ pub struct ClassicGroup {
     pub(super) protocol_type: Option<String>,
     pub(super) protocol: Option<String>,
     pub(super) leader: Option<String>,
-    pub(super) members: BTreeMap<String, Member>,
-    static_members: BTreeMap<String, String>,
+    pub(super) members: SortedMap<String, Member>,
+    static_members: SortedMap<String, String>,
     /// Were given a member id and have not come back with it (KIP-394).
-    pending_join: BTreeSet<String>,
+    pending_join: SortedSet<String>,
     /// Were told the generation and have not asked for its assignment.
-    pending_sync: BTreeSet<String>,
-    subscribed_topics: Option<BTreeSet<String>>,
+    pending_sync: SortedSet<String>,
+    subscribed_topics: Option<SortedSet<String>>,
     /// How many members offer each protocol.
-    offers: BTreeMap<String, usize>,
+    offers: SortedMap<String, usize>,
     /// How many members wait for an answer to their join.
     joined: usize,
     /// The last rebalances, the oldest first, for operators.
@@ -157,12 +157,12 @@ impl ClassicGroup {
             protocol_type: None,
             protocol: None,
             leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_join: BTreeSet::new(),
-            pending_sync: BTreeSet::new(),
+            members: SortedMap::new(),
+            static_members: SortedMap::new(),
+            pending_join: SortedSet::new(),
+            pending_sync: SortedSet::new(),
             subscribed_topics: None,
-            offers: BTreeMap::new(),
+            offers: SortedMap::new(),
             joined: 0,
             rebalances: History::default(),
         }
@@ -359,8 +359,8 @@ impl ClassicGroup {
     fn select_protocol(&self) -> Option<String> {
         let everyone = self.members.len();
         let common = self.offers.iter().filter(|(_, count)| **count == everyone);
-        let candidates: BTreeSet<&str> = common.map(|(name, _)| name.as_str()).collect();
-        let mut votes = BTreeMap::<&str, usize>::new();
+        let candidates: SortedSet<&str> = common.map(|(name, _)| name.as_str()).collect();
+        let mut votes = SortedMap::<&str, usize>::new();
         for member in self.members.values() {
             *votes.entry(member.vote(&candidates)?).or_default() += 1;
         }
@@ -372,15 +372,15 @@ impl ClassicGroup {
 
     /// The topics that consumers named, as far as their subscriptions can be read: version 0 is the beginning
     /// of every version.
-    fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
+    fn compute_subscribed_topics(&self) -> Option<SortedSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;
         }
         if self.members.is_empty() {
-            return Some(BTreeSet::new());
+            return Some(SortedSet::new());
         }
         let protocol = self.protocol.as_deref()?;
-        let mut topics = BTreeSet::new();
+        let mut topics = SortedSet::new();
         for member in self.members.values() {
             let metadata = member.metadata(protocol);
             let mut reader = Reader::new(&metadata);

@@ -1,7 +1,5 @@
 //! SyncGroup: the member that leads the group brings the assignment, and each member gets its part.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
@@ -11,6 +9,7 @@ use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups, rec
 use super::{ClassicGroup, ClassicGroupState};
 use crate::coordinator::batch_bytes;
 use crate::ids::Token;
+use crate::sorted::SortedMap;
 
 /// From this version the client says the protocol it believes in (KIP-559).
 const PROTOCOL_NAMED_VERSION: i16 = 5;
@@ -85,7 +84,7 @@ impl GroupPlanner<'_> {
         leader: &str,
         assignments: Vec<SyncGroupRequestAssignment>,
     ) {
-        let mut given: BTreeMap<String, Bytes> =
+        let mut given: SortedMap<String, Bytes> =
             assignments.into_iter().map(|given| (given.member_id, given.assignment)).collect();
         for member in group.members.values_mut() {
             member.assignment = given.remove(&member.member_id).unwrap_or_default();

@@ -2,12 +2,11 @@
 //!
 //! Of two commits for one partition the later one in the log wins, whenever their transactions end. Compaction decides so, too.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use highwater_protocol::messages::OffsetCommitValue;
 
 use crate::batch::Marker;
 use crate::ids::{PartitionIndex, ProducerId};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// A group, a topic and a partition.
 pub(crate) type OffsetKey = (String, String, PartitionIndex);
@@ -16,8 +15,8 @@ pub(crate) type OffsetKey = (String, String, PartitionIndex);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingOffsets {
     /// In the order of the log; never empty.
-    by_key: BTreeMap<OffsetKey, Vec<(ProducerId, OffsetCommitValue)>>,
-    by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
+    by_key: SortedMap<OffsetKey, Vec<(ProducerId, OffsetCommitValue)>>,
+    by_producer: SortedMap<ProducerId, SortedSet<OffsetKey>>,
 }
 
 impl PendingOffsets {

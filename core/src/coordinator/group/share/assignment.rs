@@ -1,9 +1,8 @@
 //! Who reads which partitions.
 
-use std::collections::BTreeMap;
-
 use super::ShareGroup;
 use crate::ids::TopicId;
+use crate::sorted::SortedMap;
 
 impl ShareGroup {
     /// Gives every partition of every topic to two members who subscribed to it, if there are two, and every subscriber at
@@ -16,7 +15,7 @@ impl ShareGroup {
         let mut first = 0;
         for (name, (topic, partitions)) in &self.topics.known {
             let is_subscribed = |names: &[String]| names.contains(name);
-            let mut readers: Vec<&mut BTreeMap<TopicId, Vec<i32>>> = self
+            let mut readers: Vec<&mut SortedMap<TopicId, Vec<i32>>> = self
                 .members
                 .values_mut()
                 .filter(|member| is_subscribed(&member.logged.subscribed_topic_names))
@@ -52,8 +51,8 @@ mod tests {
     use super::super::{ShareMember, Topics};
     use super::*;
     use crate::random::SplitMix64;
+    use crate::sorted::SortedSet;
     use highwater_protocol::messages::ShareGroupMemberMetadataValue;
-    use std::collections::BTreeSet;
 
     fn group(members: &[&[&str]], topics: &[(&str, i32)]) -> ShareGroup {
         let member = |subscribed: &&[&str]| ShareMember {
@@ -62,7 +61,7 @@ mod tests {
                 ..Default::default()
             },
             told: None,
-            assigned: BTreeMap::new(),
+            assigned: SortedMap::new(),
         };
         let members = members.iter().enumerate().map(|(at, names)| (format!("m{at:03}"), member(names)));
         let topic = |(at, (name, partitions)): (u8, &(&str, i32))| {
@@ -112,7 +111,7 @@ mod tests {
                     .filter(|m| m.logged.subscribed_topic_names.contains(name))
                     .collect();
                 assert!(readers.iter().all(|member| !member.assigned[topic].is_empty()));
-                let read: BTreeSet<i32> = readers.iter().flat_map(|m| &m.assigned[topic]).copied().collect();
+                let read: SortedSet<i32> = readers.iter().flat_map(|m| &m.assigned[topic]).copied().collect();
                 assert!(readers.is_empty() || read.into_iter().eq(0..*partitions), "{name}");
                 for partition in 0..*partitions {
                     let mut both = readers.iter().filter(|m| m.assigned[topic].contains(&partition));

@@ -1,7 +1,5 @@
 //! ShareGroupHeartbeat: how a member comes, stays, and goes.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::messages::{
     Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
 };
@@ -12,6 +10,7 @@ use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups};
 use super::{ShareContext, ShareGroup, ShareMember};
 use crate::guard;
 use crate::ids::{Token, TopicId};
+use crate::sorted::SortedMap;
 
 /// The epoch with which a member joins.
 const JOINS: i32 = 0;
@@ -133,7 +132,7 @@ impl GroupPlanner<'_> {
         match group.members.get_mut(&request.member_id) {
             Some(member) => member.logged = now,
             None => {
-                let member = ShareMember { logged: now, told: None, assigned: BTreeMap::new() };
+                let member = ShareMember { logged: now, told: None, assigned: SortedMap::new() };
                 group.members.insert(request.member_id, member);
             }
         }
@@ -267,7 +266,7 @@ pub(in super::super) fn refusal(error_code: ErrorCode, error_message: Option<Str
     })
 }
 
-fn assignment(assigned: &BTreeMap<TopicId, Vec<i32>>) -> Assignment {
+fn assignment(assigned: &SortedMap<TopicId, Vec<i32>>) -> Assignment {
     let of = |(topic, partitions): (&TopicId, &Vec<i32>)| TopicPartitions {
         topic_id: Uuid(topic.0),
         partitions: partitions.clone(),

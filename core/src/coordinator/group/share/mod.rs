@@ -13,7 +13,6 @@ mod audit;
 mod describe;
 mod heartbeat;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use super::history::History;
 use crate::batch::crc32c;
 use crate::ids::{Offset, TopicId};
 use crate::metadata::MetadataImage;
+use crate::sorted::{SortedMap, SortedSet};
 
 pub(super) use describe::refused;
 pub(super) use heartbeat::refusal;
@@ -57,14 +57,14 @@ pub struct ShareGroupDurable {
     /// Its epoch; `None` if there is no such group.
     pub metadata: Option<ShareGroupMetadataValue>,
     /// Its members.
-    pub members: BTreeMap<String, ShareGroupMemberMetadataValue>,
+    pub members: SortedMap<String, ShareGroupMemberMetadataValue>,
 }
 
 /// A share group as it is now.
 #[derive(Clone, Debug, Default)]
 pub struct ShareGroup {
     epoch: i32,
-    members: BTreeMap<String, ShareMember>,
+    members: SortedMap<String, ShareMember>,
     topics: Topics,
     pub(super) history: History,
 }
@@ -78,13 +78,13 @@ struct ShareMember {
     /// leader does not know them.
     told: Option<(i32, i32)>,
     /// The partitions that it shall read.
-    assigned: BTreeMap<TopicId, Vec<i32>>,
+    assigned: SortedMap<TopicId, Vec<i32>>,
 }
 
 /// The topics that members have subscribed to and that exist, with their numbers of partitions.
 #[derive(Clone, Debug, Default)]
 struct Topics {
-    known: BTreeMap<String, (TopicId, i32)>,
+    known: SortedMap<String, (TopicId, i32)>,
     /// The metadata from which that is known.
     of: Option<Offset>,
     hash: i64,
@@ -97,7 +97,7 @@ impl ShareGroup {
         let member = |logged: &ShareGroupMemberMetadataValue| ShareMember {
             logged: logged.clone(),
             told: None,
-            assigned: BTreeMap::new(),
+            assigned: SortedMap::new(),
         };
         let members = durable.members.iter().map(|(id, logged)| (id.clone(), member(logged)));
         Self {
@@ -123,9 +123,9 @@ impl ShareGroup {
 
     /// Looks up the topics that members have subscribed to. Whether they are others than before, or have more partitions.
     fn see_topics(&mut self, image: &MetadataImage) -> bool {
-        let names: BTreeSet<&String> =
+        let names: SortedSet<&String> =
             self.members.values().flat_map(|member| &member.logged.subscribed_topic_names).collect();
-        let known: BTreeMap<_, _> = names
+        let known: SortedMap<_, _> = names
             .into_iter()
             .filter_map(|name| {
                 image.topic(name).map(|topic| (name.clone(), (topic.id, topic.partition_count())))
@@ -148,7 +148,7 @@ impl ShareGroup {
 }
 
 /// Tells topics apart from those that were there when an epoch began.
-fn hash(topics: &BTreeMap<String, (TopicId, i32)>) -> i64 {
+fn hash(topics: &SortedMap<String, (TopicId, i32)>) -> i64 {
     let mut bytes = Vec::new();
     for (id, partitions) in topics.values() {
         bytes.extend_from_slice(&id.0);

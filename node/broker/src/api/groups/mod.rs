@@ -31,6 +31,7 @@ use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
 use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
 use highwater_core::ids::TopicPartition;
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     Coordinator, DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -38,7 +39,6 @@ use highwater_protocol::messages::{
     SyncGroupRequest,
 };
 use highwater_protocol::{ErrorCode, Message, Uuid};
-use std::collections::BTreeMap;
 use std::convert::identity;
 use std::sync::Arc;
 
@@ -249,7 +249,7 @@ pub(super) fn leave(call: Call<'_>, request: LeaveGroupRequest) {
 type ByPartition = (Vec<(Arc<Partition>, Vec<String>)>, Vec<(String, ErrorCode)>);
 
 fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> ByPartition {
-    let mut found: BTreeMap<TopicPartition, (Arc<Partition>, Vec<String>)> = BTreeMap::new();
+    let mut found: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
     let mut refused = Vec::new();
     for group in groups {
         match broker.coordinator(operation, &OFFSETS, &group).and_then(doors::Coordinator::here) {
@@ -264,7 +264,7 @@ fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> B
 
 /// Puts answers into the order in which their groups were asked for.
 fn sort_as_asked<T>(answers: &mut [T], order: &[String], group_id: impl Fn(&T) -> &str) {
-    let mut places = BTreeMap::new();
+    let mut places = SortedMap::new();
     for (place, id) in order.iter().enumerate() {
         places.entry(id.as_str()).or_insert(place);
     }

@@ -15,6 +15,7 @@ use highwater_core::coordinator::group::questions::{
 use highwater_core::ids::{PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -24,7 +25,6 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The first version of OffsetCommit and OffsetFetch that gives topic ids.
@@ -114,7 +114,7 @@ fn refusal(topic: &OffsetCommitRequestTopic, error_code: ErrorCode) -> OffsetCom
 /// Adds refused topics to an answer: `join` takes their partitions into the topic that is there already, as `key` tells. A request
 /// may name a hundred thousand.
 fn merge<T, K: Ord>(topics: &mut Vec<T>, refused: Vec<T>, key: impl Fn(&T) -> K, join: impl Fn(&mut T, T)) {
-    let mut places = BTreeMap::new();
+    let mut places = SortedMap::new();
     for (place, topic) in topics.iter().enumerate() {
         places.entry(key(topic)).or_insert(place);
     }

@@ -16,6 +16,7 @@ use highwater_core::coordinator::share_state::{Kept, ShareKey};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
@@ -25,7 +26,6 @@ use highwater_protocol::messages::{
     DescribeShareGroupOffsetsResponseTopic,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 
 /// Where a group stands that has not read a partition.
 const NOWHERE: i64 = -1;
@@ -74,7 +74,7 @@ fn describe_group(
                 });
             }
         };
-        let kept: BTreeMap<TopicPartition, Kept> =
+        let kept: SortedMap<TopicPartition, Kept> =
             kept.into_iter().map(|(key, kept)| (key.partition, kept)).collect();
         let undone = |(at, kept): (&TopicPartition, &Kept)| Some((*at, kept.state()?.undone()));
         let asked: Vec<_> = kept.iter().filter_map(undone).collect();
@@ -108,7 +108,7 @@ fn describe_group(
 }
 
 /// The partitions of which something is kept, by the names of their topics.
-fn topics_of(image: &MetadataImage, kept: &BTreeMap<TopicPartition, Kept>) -> Vec<(String, Vec<i32>)> {
+fn topics_of(image: &MetadataImage, kept: &SortedMap<TopicPartition, Kept>) -> Vec<(String, Vec<i32>)> {
     let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
     for at in kept.keys() {
         let Some(topic) = image.topic_by_id(at.topic_id) else { continue };
@@ -135,8 +135,8 @@ fn described_topic(
     topic: Result<&Topic, ErrorCode>,
     topic_name: String,
     partitions: &[i32],
-    (kept, include_figures): (&BTreeMap<TopicPartition, Kept>, bool),
-    lags: &BTreeMap<TopicPartition, i64>,
+    (kept, include_figures): (&SortedMap<TopicPartition, Kept>, bool),
+    lags: &SortedMap<TopicPartition, i64>,
 ) -> DescribeShareGroupOffsetsResponseTopic {
     let described = |index: &i32| {
         let partition_index = *index;
@@ -316,7 +316,7 @@ fn reset(
 /// Has the leaders of these partitions begin anew with what is kept.
 fn tell_moved(broker: &Access, moved: Vec<ShareKey>, then: impl FnOnce() + Send + 'static) {
     let image = broker.metadata().image();
-    let mut by_leader: BTreeMap<BrokerId, Vec<ShareKey>> = BTreeMap::new();
+    let mut by_leader: SortedMap<BrokerId, Vec<ShareKey>> = SortedMap::new();
     for key in moved {
         if let Some(leader) = image.partition(key.partition).and_then(|state| state.leader) {
             by_leader.entry(leader).or_default().push(key);

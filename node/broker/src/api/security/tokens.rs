@@ -4,6 +4,7 @@ use crate::api::Call;
 use crate::api::doors::Operation::{CreateTokens, Describe, DescribeTokens};
 use highwater_core::metadata::{TokenChange, TokenContext};
 use highwater_core::security::{ANONYMOUS, DelegationToken, Resource, ResourceType, Secret};
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, DescribedDelegationToken, DescribedDelegationTokenRenewer,
@@ -11,7 +12,6 @@ use highwater_protocol::messages::{
     RenewDelegationTokenResponse,
 };
 use highwater_protocol::{ApiKey, ErrorCode, Message, Uuid};
-use std::collections::BTreeSet;
 
 /// Whether a request is about tokens, and comes from nobody or from a token. Only the client's own broker knows that.
 pub(in crate::api) fn is_forbidden(call: &Call<'_>) -> bool {
@@ -129,7 +129,7 @@ fn change<R: Message + Clone + Send + 'static>(
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeDelegationTokenRequest) {
     let Some((call, metadata, settings)) = call.tokens() else { return };
     let wanted = request.owners.map(|owners| {
-        BTreeSet::from_iter(
+        SortedSet::from_iter(
             owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)),
         )
     });

@@ -4,19 +4,19 @@ use crate::api::Call;
 use crate::api::doors::Operation::{Alter, Describe};
 use highwater_client::random_text;
 use highwater_core::security::scram::Hash;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, CredentialInfo, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
-use std::collections::BTreeMap;
 
 /// Serves DescribeUserScramCredentials. Without names it lists all users.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeUserScramCredentialsRequest) {
     let Some((call, cluster)) = call.cluster(Describe) else { return };
     let image = cluster.metadata().image();
     let credentials = &image.security().credentials;
-    let mut mentions: BTreeMap<String, usize> = BTreeMap::new();
+    let mut mentions: SortedMap<String, usize> = SortedMap::new();
     for user in request.users.into_iter().flatten() {
         *mentions.entry(user.name).or_default() += 1;
     }

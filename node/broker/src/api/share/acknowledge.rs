@@ -9,13 +9,13 @@ use crate::api::doors::Access;
 use crate::requests::gathering::{Answer, Gathering};
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{AcknowledgementError, Holder};
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     AcknowledgementBatch, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
     ShareAcknowledgeResponseLeaderIdAndEpoch, ShareAcknowledgeResponsePartitionData,
     ShareAcknowledgeTopicResponse,
 };
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Serves a ShareAcknowledge.
@@ -60,7 +60,7 @@ pub(in crate::api) fn acknowledge(mut call: Call<'_>, request: ShareAcknowledgeR
         listener: call.conn.info.listener.clone(),
         responder: call.responder,
         lock_timeout_ms: i32::try_from(lock_duration.as_millis()).unwrap_or(i32::MAX),
-        results: BTreeMap::new(),
+        results: SortedMap::new(),
     });
 }
 
@@ -98,7 +98,7 @@ struct Acknowledged {
     listener: Arc<str>,
     responder: Responder,
     lock_timeout_ms: i32,
-    results: BTreeMap<TopicPartition, Result<(), ErrorCode>>,
+    results: SortedMap<TopicPartition, Result<(), ErrorCode>>,
 }
 
 impl Answer for Acknowledged {

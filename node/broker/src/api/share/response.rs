@@ -6,13 +6,13 @@ use crate::storage::log::FileRegion;
 use highwater_core::cell::ShareAnswers;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{
     AcquiredRecords, NodeEndpoint, ShareFetchResponse, ShareFetchResponseLeaderIdAndEpoch,
     ShareFetchResponsePartitionData, ShareFetchableTopicResponse,
 };
 use highwater_protocol::share_fetch::share_fetch_frame;
 use highwater_protocol::{ErrorCode, Uuid};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Who leads a partition, as answers name it.
@@ -40,7 +40,7 @@ pub(super) fn endpoints(
     listener: &str,
     leaders: impl IntoIterator<Item = i32>,
 ) -> Vec<NodeEndpoint> {
-    let leaders: BTreeSet<i32> = leaders.into_iter().collect();
+    let leaders: SortedSet<i32> = leaders.into_iter().collect();
     let endpoint = |id: i32| {
         let broker = image.broker(BrokerId(id))?;
         let endpoint = broker.endpoint(listener)?;

@@ -9,13 +9,13 @@ use highwater_core::coordinator::registry::{OFFSETS, TRANSACTIONS};
 use highwater_core::coordinator::transaction::questions::{Add, Addition, AdditionKind};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
 };
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The first version of AddPartitionsToTxn that carries many transactions. Kafka's brokers send it (KIP-890).
@@ -68,12 +68,12 @@ fn add(
     then: impl FnOnce(AddPartitionsToTxnResult) + Send + 'static,
 ) {
     let refusal = broker.coordinator(Write, &TRANSACTIONS, &asked.transactional_id).err();
-    let denied = BTreeSet::from_iter(
+    let denied = SortedSet::from_iter(
         asked.topics.iter().filter(|topic| broker.denies(Write, &topic.name)).map(|topic| topic.name.clone()),
     );
     let named =
         asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(|index| (&topic.name, *index)));
-    let found: Option<BTreeMap<_, _>> =
+    let found: Option<SortedMap<_, _>> =
         named.map(|(name, index)| Some((find(&image, name, index)?, name))).collect();
     let addition = found.filter(|_| refusal.is_none() && denied.is_empty()).map(|found| Addition {
         producer: producer(asked.producer_id, asked.producer_epoch),

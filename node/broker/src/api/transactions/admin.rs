@@ -12,6 +12,7 @@ use highwater_core::guard;
 use highwater_core::ids::LeaderEpoch;
 use highwater_core::replica::{ProduceError, Produced};
 use highwater_core::security::{Resource, ResourceType};
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsResponseTransactionState,
@@ -19,7 +20,6 @@ use highwater_protocol::messages::{
     WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use highwater_protocol::topics::TopicRef;
-use std::collections::BTreeSet;
 
 /// Serves ListTransactions for all partitions that this broker leads. One that loads makes the whole answer retriable.
 pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
@@ -55,7 +55,7 @@ pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
 /// Serves DescribeTransactions.
 pub(in crate::api) fn describe(call: Call<'_>, request: DescribeTransactionsRequest) {
     // Each id once: an answer may be far longer than its question.
-    let (ids, responder) = (BTreeSet::from_iter(request.transactional_ids), call.responder);
+    let (ids, responder) = (SortedSet::from_iter(request.transactional_ids), call.responder);
     let gathering = collect(ids.len(), Vec::new(), |transaction_states| {
         responder.send(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
     });

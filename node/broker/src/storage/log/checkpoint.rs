@@ -8,10 +8,10 @@ use super::error::{Corruption, LogError};
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicPartition};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub struct LastRun {
 struct Content {
     is_clean: bool,
     page_cache_id: String,
-    points: BTreeMap<TopicPartition, RecoveryPoint>,
+    points: SortedMap<TopicPartition, RecoveryPoint>,
     /// The last registration of this directory's broker since when nothing was lost.
     broker_epoch: Option<BrokerEpoch>,
 }
@@ -79,7 +79,7 @@ pub struct RecoveryPoints {
     page_cache_id: String,
     content: Mutex<Content>,
     /// What the file says of each log. Held across a write, so that an older content never replaces a newer one.
-    written: Mutex<BTreeMap<TopicPartition, Offset>>,
+    written: Mutex<SortedMap<TopicPartition, Offset>>,
 }
 
 impl RecoveryPoints {
@@ -123,7 +123,7 @@ impl RecoveryPoints {
     pub fn read(
         disk: &dyn Disk,
         dir: &Path,
-    ) -> Result<(BTreeMap<TopicPartition, RecoveryPoint>, bool), LogError> {
+    ) -> Result<(SortedMap<TopicPartition, RecoveryPoint>, bool), LogError> {
         let content = read_content(disk, &dir.join(RECOVERY_POINTS_FILE))?;
         Ok((content.points, content.is_clean))
     }
@@ -169,7 +169,7 @@ impl RecoveryPoints {
         self.write_locked(&mut self.written.lock())
     }
 
-    fn write_locked(&self, written: &mut BTreeMap<TopicPartition, Offset>) -> Result<(), LogError> {
+    fn write_locked(&self, written: &mut SortedMap<TopicPartition, Offset>) -> Result<(), LogError> {
         let (bytes, flushed) = {
             let content = self.content.lock();
             let flushed = content.points.iter().map(|(tp, point)| (*tp, point.flushed)).collect();

@@ -30,8 +30,8 @@ use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, Builder, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::ProducerBatches;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -316,7 +316,7 @@ impl Cleaning {
 
     /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
     /// the producer's records until a marker that never comes.
-    pub fn take_emptied(&mut self) -> BTreeSet<Offset> {
+    pub fn take_emptied(&mut self) -> SortedSet<Offset> {
         std::mem::take(&mut self.transactions.emptied)
     }
 

@@ -14,9 +14,9 @@ use crate::storage::disk::{
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::planted;
+use highwater_core::sorted::SortedSet;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::Timestamp;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -157,7 +157,7 @@ pub struct DataDir {
     /// The logs that are to be removed and that nobody has taken over yet.
     deleted: Mutex<Vec<DeletedLog>>,
     /// The directories of the logs that the process before had deleted and not removed yet.
-    deleted_before: BTreeSet<PathBuf>,
+    deleted_before: SortedSet<PathBuf>,
     _lock: Box<dyn DirLock>,
 }
 

@@ -7,7 +7,7 @@ use highwater_core::batch::BatchHeader;
 use highwater_core::guard;
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::{Aborted, AbortedBatches};
-use std::collections::BTreeSet;
+use highwater_core::sorted::SortedSet;
 
 /// What one pass knows of the log's transactions.
 #[derive(Debug, Default)]
@@ -15,9 +15,9 @@ pub struct CleanedTransactions {
     pub(super) aborted: AbortedBatches,
     drops_markers: bool,
     /// Producers of which the pass has met a batch since their last marker.
-    open: BTreeSet<ProducerId>,
+    open: SortedSet<ProducerId>,
     /// Markers without a batch, since the replica was last told.
-    pub(super) emptied: BTreeSet<Offset>,
+    pub(super) emptied: SortedSet<Offset>,
 }
 
 impl CleanedTransactions {

@@ -30,9 +30,10 @@ use super::{Damage, Log, LogConfig, salvage};
 use crate::storage::disk::DirEntry;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_core::{guard, planted};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -193,9 +194,9 @@ impl Opening<'_> {
     }
 
     /// The segment files and their lengths. What an unfinished cleaning left goes.
-    fn list(&self) -> Result<BTreeMap<Offset, u64>, LogError> {
+    fn list(&self) -> Result<SortedMap<Offset, u64>, LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
-        let mut files = BTreeMap::new();
+        let mut files = SortedMap::new();
         for entry in &entries {
             let path = || self.dir.join(&entry.name);
             if let Some(base) = parse_file_name(&entry.name, LOG_EXTENSION) {
@@ -212,7 +213,7 @@ impl Opening<'_> {
     }
 
     /// Finishes swaps of cleaned segments: the cleaned file was whole and durable when it got its swap name.
-    fn finish_swaps(&self, files: &mut BTreeMap<Offset, u64>) -> Result<(), LogError> {
+    fn finish_swaps(&self, files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         for DirEntry { name, len, .. } in &entries {
             let Some((base, end)) = parse_swap_name(name) else { continue };
@@ -236,7 +237,7 @@ impl Opening<'_> {
     /// Finishes what retention or DeleteRecords began.
     fn remove_below_start(
         &self,
-        files: &mut BTreeMap<Offset, u64>,
+        files: &mut SortedMap<Offset, u64>,
         known: Option<RecoveryPoint>,
     ) -> Result<(), LogError> {
         let Some(point) = known else { return Ok(()) };
@@ -255,7 +256,7 @@ impl Opening<'_> {
     /// the name of the first segment and left later ones: those go, too.
     fn settle_start(
         &self,
-        files: &mut BTreeMap<Offset, u64>,
+        files: &mut SortedMap<Offset, u64>,
         known: Option<RecoveryPoint>,
     ) -> Result<RecoveryPoint, LogError> {
         // A log that begins above zero has a recovery point.
@@ -280,7 +281,7 @@ impl Opening<'_> {
         }))
     }
 
-    fn remove_all(&self, files: &mut BTreeMap<Offset, u64>) -> Result<(), LogError> {
+    fn remove_all(&self, files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
         while let Some((base, _)) = files.pop_last() {
             self.remove(&self.dir.join(file_name(base, LOG_EXTENSION)))?;
             self.remove_indexes(base)?;
@@ -295,7 +296,7 @@ impl Opening<'_> {
 
     fn open_segments(
         &self,
-        files: &BTreeMap<Offset, u64>,
+        files: &SortedMap<Offset, u64>,
         point: RecoveryPoint,
         report: &mut RecoveryReport,
     ) -> Result<Vec<Segment>, LogError> {

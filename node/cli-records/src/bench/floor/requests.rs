@@ -3,6 +3,7 @@
 use super::ResponsePiece;
 use super::log::{Log, Stretch};
 use bytes::Bytes;
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Condvar, Mutex};
 use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
 use highwater_protocol::messages::{
@@ -17,7 +18,6 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{
     ApiKey, ErrorCode, Features, IncomingRequest, RequestBody, ResponseHeader, api_versions_response,
 };
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ type Partition = Arc<Mutex<Log>>;
 pub(super) struct Floor {
     address: SocketAddr,
     dir: PathBuf,
-    topics: Mutex<BTreeMap<String, Vec<Partition>>>,
+    topics: Mutex<SortedMap<String, Vec<Partition>>>,
     /// How many fetches wait for `appended`.
     waiting: Mutex<usize>,
     appended: Condvar,

@@ -1,7 +1,5 @@
 //! StreamsGroupDescribe.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology, DescribedTopology,
@@ -12,6 +10,7 @@ use super::super::records::{Kind, PartitionOrTask, Role};
 use super::super::{AssignedGroup, Member};
 use super::{ASSIGNOR, Application};
 use crate::coordinator::group::describe::GROUP_OPERATIONS;
+use crate::sorted::SortedMap;
 
 impl AssignedGroup {
     pub(in crate::coordinator::group) fn as_streams_group(&self) -> Result<DescribedStreamsGroup, ErrorCode> {
@@ -82,7 +81,7 @@ impl Application {
         StreamsAssignment { active_tasks, standby_tasks, warmup_tasks }
     }
 
-    fn offsets(&self, offsets: &BTreeMap<PartitionOrTask, i64>) -> Vec<StreamsTaskOffset> {
+    fn offsets(&self, offsets: &SortedMap<PartitionOrTask, i64>) -> Vec<StreamsTaskOffset> {
         let each = offsets.iter().filter_map(|(task, offset)| {
             let subtopology_id = self.subtopology(task.source)?.subtopology_id.clone();
             Some(StreamsTaskOffset { subtopology_id, partition: task.partition, offset: *offset })

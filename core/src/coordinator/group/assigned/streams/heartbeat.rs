@@ -1,7 +1,5 @@
 //! StreamsGroupHeartbeat.
 
-use std::collections::BTreeMap;
-
 use highwater_protocol::messages::{
     CreatableTopic, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, StreamsStatus, StreamsTaskOffset, StreamsTopicPartitions, StreamsTopology,
@@ -14,6 +12,7 @@ use super::super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions
 use super::{Application, topology};
 use crate::coordinator::group::{GroupPlanner, GroupReply, Groups};
 use crate::ids::Token;
+use crate::sorted::SortedMap;
 
 /// What the coordinator makes of a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -204,7 +203,7 @@ impl AssignedGroup {
 
     /// Where interactive queries find the state of each partition.
     fn endpoints(&self) -> Vec<StreamsEndpointPartitions> {
-        let mut tasks = BTreeMap::<_, [Partitions; 2]>::new();
+        let mut tasks = SortedMap::<_, [Partitions; 2]>::new();
         for member in self.members.values() {
             let Some(endpoint) = &member.profile.endpoint else { continue };
             let of_endpoint = tasks.entry(endpoint).or_default();

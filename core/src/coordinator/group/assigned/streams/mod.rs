@@ -5,8 +5,6 @@ mod heartbeat;
 mod tasks;
 mod topology;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{StreamsStatus, StreamsSubtopology, StreamsTaskIds, StreamsTopology};
@@ -14,6 +12,7 @@ use highwater_protocol::messages::{StreamsStatus, StreamsSubtopology, StreamsTas
 use super::records::{PartitionOrTask, Role};
 use super::{Source, by_source};
 use crate::metadata::MetadataImage;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use topology::Layout;
 
@@ -40,8 +39,8 @@ pub(super) struct Application {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// `None` for a client that does not report them.
-    offsets: Option<BTreeMap<PartitionOrTask, i64>>,
-    ends: BTreeMap<PartitionOrTask, i64>,
+    offsets: Option<SortedMap<PartitionOrTask, i64>>,
+    ends: SortedMap<PartitionOrTask, i64>,
 }
 
 impl Application {
@@ -56,7 +55,7 @@ impl Application {
     }
 
     /// Lays the topology over these topics. Returns the number of tasks of each subtopology; none while there is an obstacle.
-    pub(super) fn configure(&mut self, image: &MetadataImage) -> BTreeMap<Source, i32> {
+    pub(super) fn configure(&mut self, image: &MetadataImage) -> SortedMap<Source, i32> {
         self.layout = Layout::of(&self.topology, image);
         (0..).zip(self.layout.tasks.iter().copied()).filter(|_| self.layout.obstacle.is_none()).collect()
     }

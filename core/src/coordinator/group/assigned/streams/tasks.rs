@@ -1,13 +1,12 @@
 //! The target of a streams group. Tasks with state are evened out first, and then all tasks together. A task with state
 //! stays where it runs until its next owner has warmed up a copy.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::super::assignor::{self, Pool, Seats};
 use super::super::records::{PartitionOrTask, Role};
 use super::super::{AssignedGroup, Member, Partitions};
 use super::Progress;
 use crate::config::AssignedGroupConfig;
+use crate::sorted::{SortedMap, SortedSet};
 
 impl Progress {
     /// Whether the member's copy is good enough to run the task. Nobody waits for a client that does not report.
@@ -21,7 +20,7 @@ impl Progress {
 struct Draft<'a> {
     members: Vec<&'a Member>,
     /// Who has which task now, in the order of the roles.
-    copies: BTreeMap<PartitionOrTask, BTreeSet<(Role, usize)>>,
+    copies: SortedMap<PartitionOrTask, SortedSet<(Role, usize)>>,
     targets: Vec<Partitions>,
 }
 
@@ -73,7 +72,7 @@ impl AssignedGroup {
 
 impl<'a> Draft<'a> {
     fn new(members: Vec<&'a Member>) -> Self {
-        let mut copies = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut copies = SortedMap::<_, SortedSet<_>>::new();
         for (place, member) in members.iter().enumerate() {
             for unit in member.current.assigned.keys() {
                 copies.entry(unit.with(Role::Active)).or_default().insert((unit.role, place));
@@ -96,9 +95,9 @@ impl<'a> Draft<'a> {
         let holder = |task: &PartitionOrTask| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != Role::Warmup)?.1))
         };
-        let mut on_disk = BTreeMap::<PartitionOrTask, Vec<&str>>::new();
+        let mut on_disk = SortedMap::<PartitionOrTask, Vec<&str>>::new();
         for (place, member) in self.members.iter().enumerate() {
-            let reported = member.progress.offsets.iter().flat_map(BTreeMap::keys);
+            let reported = member.progress.offsets.iter().flat_map(SortedMap::keys);
             for unit in member.current.assigned.keys().chain(reported) {
                 on_disk.entry(unit.with(Role::Active)).or_default().extend(self.process(place));
             }

@@ -1,13 +1,12 @@
 //! From a topology and the cluster's topics to the number of tasks, and to the internal topics that must be created.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, StreamsCopartitionGroup, StreamsStatus, StreamsSubtopology,
     StreamsTopicInfo, StreamsTopology,
 };
 
 use crate::metadata::{MetadataImage, topic_name};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Bound the time of a layout, which may need one round for each subtopology.
 const SUBTOPOLOGIES_MAX: usize = 1000;
@@ -80,7 +79,7 @@ pub(super) struct Layout {
     /// How many tasks each subtopology has.
     pub(super) tasks: Vec<i32>,
     /// How many partitions each topic has, or needs.
-    pub(super) partitions: BTreeMap<String, i32>,
+    pub(super) partitions: SortedMap<String, i32>,
     pub(super) missing: Vec<CreatableTopic>,
     pub(super) obstacle: Option<StreamsStatus>,
 }
@@ -125,7 +124,7 @@ impl Layout {
 
     /// A repartition topic without a number of its own has that of its widest writer, unless it is joined with another topic.
     fn count_tasks(&mut self, all: &[StreamsSubtopology]) -> Result<(), StreamsStatus> {
-        let mut flexible = BTreeSet::new();
+        let mut flexible = SortedSet::new();
         for topic in all.iter().flat_map(|of| &of.repartition_source_topics) {
             self.partitions.insert(topic.name.clone(), topic.partitions.max(0));
             flexible.extend((topic.partitions <= 0).then_some(&topic.name));
@@ -159,7 +158,7 @@ impl Layout {
     }
 
     /// Returns whether a topic has got more partitions.
-    fn widen(&mut self, all: &[StreamsSubtopology], flexible: &BTreeSet<&String>) -> bool {
+    fn widen(&mut self, all: &[StreamsSubtopology], flexible: &SortedSet<&String>) -> bool {
         let mut has_grown = false;
         for of in all {
             let count = self.most(inputs(of));
@@ -177,7 +176,7 @@ impl Layout {
         all: &[StreamsSubtopology],
         image: &MetadataImage,
     ) -> Result<(), StreamsStatus> {
-        let mut missing = BTreeMap::new();
+        let mut missing = SortedMap::new();
         for (of, tasks) in all.iter().zip(&self.tasks) {
             for topic in of.repartition_source_topics.iter().chain(&of.state_changelog_topics) {
                 let needed = *self.partitions.entry(topic.name.clone()).or_insert(*tasks);

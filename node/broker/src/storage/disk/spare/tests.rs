@@ -1,6 +1,6 @@
 use super::super::{Disk, DiskFile, EntryKind};
 use super::*;
-use std::collections::BTreeMap;
+use highwater_core::sorted::SortedMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 const BLOCK: u64 = BLOCK_BYTES;
@@ -10,7 +10,7 @@ const BLOCK: u64 = BLOCK_BYTES;
 #[derive(Debug, Default)]
 struct Copying {
     blocks_max: u64,
-    files: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
+    files: Arc<Mutex<SortedMap<PathBuf, Vec<u8>>>>,
     /// Blocks that are removed and not free yet.
     dying: Arc<AtomicU64>,
     moments: AtomicU32,
@@ -18,14 +18,14 @@ struct Copying {
 
 #[derive(Debug)]
 struct CopiedFile {
-    disk: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
+    disk: Arc<Mutex<SortedMap<PathBuf, Vec<u8>>>>,
     path: PathBuf,
     dying: Arc<AtomicU64>,
     blocks_max: u64,
 }
 
 /// How many blocks these files take.
-fn taken(files: &BTreeMap<PathBuf, Vec<u8>>) -> u64 {
+fn taken(files: &SortedMap<PathBuf, Vec<u8>>) -> u64 {
     let blocks = files.values().flat_map(|bytes| bytes.chunks(BLOCK as usize));
     let mut blocks: Vec<_> = blocks.filter(|block| block.iter().any(|byte| *byte != 0)).collect();
     blocks.sort_unstable();

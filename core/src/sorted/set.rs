@@ -1,0 +1,161 @@
+//! The set: a map without values.
+
+use super::{IntoIter, Iter, SortedMap};
+use std::borrow::Borrow;
+use std::iter::Map;
+use std::ops::RangeBounds;
+
+/// A set in the order of its members. See the [module](super).
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SortedSet<T>(SortedMap<T, ()>);
+
+/// Members of a set, in their order.
+#[derive(Debug)]
+pub struct Members<'a, T>(Iter<'a, T, ()>);
+
+impl<T> SortedSet<T> {
+    /// An empty set. It allocates nothing.
+    pub const fn new() -> Self {
+        Self(SortedMap::new())
+    }
+
+    /// The number of members.
+    pub const fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether it has no member.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes all members.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// All members.
+    pub fn iter(&self) -> Members<'_, T> {
+        Members(self.0.iter())
+    }
+
+    /// The least member.
+    pub fn first(&self) -> Option<&T> {
+        Some(self.0.first_key_value()?.0)
+    }
+
+    /// The greatest member.
+    pub fn last(&self) -> Option<&T> {
+        Some(self.0.last_key_value()?.0)
+    }
+
+    /// Removes the least member.
+    pub fn pop_first(&mut self) -> Option<T> {
+        Some(self.0.pop_first()?.0)
+    }
+
+    /// Removes the greatest member.
+    pub fn pop_last(&mut self) -> Option<T> {
+        Some(self.0.pop_last()?.0)
+    }
+
+    /// Keeps only the members for which `keeps` is true. It is asked in their order.
+    pub fn retain(&mut self, mut keeps: impl FnMut(&T) -> bool) {
+        self.0.retain(|member, ()| keeps(member));
+    }
+}
+
+impl<T: Ord> SortedSet<T> {
+    /// Whether this is a member.
+    pub fn contains<Q: Ord + ?Sized>(&self, member: &Q) -> bool
+    where
+        T: Borrow<Q>,
+    {
+        self.0.contains_key(member)
+    }
+
+    /// Adds a member. Returns whether it is new.
+    pub fn insert(&mut self, member: T) -> bool {
+        self.0.insert(member, ()).is_none()
+    }
+
+    /// Removes a member. Returns whether it was one.
+    pub fn remove<Q: Ord + ?Sized>(&mut self, member: &Q) -> bool
+    where
+        T: Borrow<Q>,
+    {
+        self.0.remove(member).is_some()
+    }
+
+    /// Takes over all members of `other`.
+    pub fn append(&mut self, other: &mut Self) {
+        self.0.append(&mut other.0);
+    }
+
+    /// Removes the members from `first` on, and returns them.
+    pub fn split_off(&mut self, first: &T) -> Self {
+        Self(self.0.split_off(first))
+    }
+
+    /// The members in the range. A range that ends before it begins has none.
+    pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> Members<'_, T>
+    where
+        T: Borrow<Q>,
+    {
+        Members(self.0.range(range))
+    }
+
+    /// The members that `other` lacks.
+    pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
+        self.iter().filter(|member| !other.contains(*member))
+    }
+
+    /// Whether `other` has all of its members.
+    pub fn is_subset(&self, other: &Self) -> bool {
+        self.difference(other).next().is_none()
+    }
+}
+
+impl<T> Default for SortedSet<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T> IntoIterator for SortedSet<T> {
+    type Item = T;
+    type IntoIter = Map<IntoIter<T, ()>, fn((T, ())) -> T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter().map(|(member, ())| member)
+    }
+}
+
+impl<'a, T> IntoIterator for &'a SortedSet<T> {
+    type Item = &'a T;
+    type IntoIter = Members<'a, T>;
+
+    fn into_iter(self) -> Members<'a, T> {
+        self.iter()
+    }
+}
+
+impl<T> Clone for Members<'_, T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<'a, T> Iterator for Members<'a, T> {
+    type Item = &'a T;
+
+    fn next(&mut self) -> Option<&'a T> {
+        Some(self.0.next()?.0)
+    }
+}
+
+impl<T> DoubleEndedIterator for Members<'_, T> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        Some(self.0.next_back()?.0)
+    }
+}

@@ -1,0 +1,160 @@
+//! The map and the set beside the standard library's, step by step.
+
+use super::map::CHUNK_ENTRIES_MAX;
+use super::{SortedMap, SortedSet};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeBounds};
+
+/// Few enough that keys repeat, and enough for a dozen chunks.
+const KEYS: u16 = 700;
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// So many neighbouring keys from the first on, so that chunks fill up.
+    Insert(u16, u16),
+    Remove(u16, u16),
+    Count(u16),
+    PopFirst,
+    PopFirstBelow(u16),
+    PopLast,
+    RetainMultiples(u16),
+    TakeBetween(u16, u16),
+    SplitAndAppend(u16),
+    /// Reads a range. Each bit says from which end the next entry is taken.
+    Range(Bound<u16>, Bound<u16>, u32),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let bound = || prop_oneof![1 => Just(Bound::Unbounded), 3 => (0..KEYS).prop_map(Bound::Included), 3 => (0..KEYS).prop_map(Bound::Excluded)];
+    prop_oneof![
+        8 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| Step::Insert(first, count)),
+        4 => (0..KEYS, 1..100_u16).prop_map(|(first, count)| Step::Remove(first, count)),
+        4 => (0..KEYS).prop_map(Step::Count),
+        2 => Just(Step::PopFirst),
+        1 => (0..KEYS).prop_map(Step::PopFirstBelow),
+        2 => Just(Step::PopLast),
+        1 => (1..40_u16).prop_map(Step::RetainMultiples),
+        1 => (0..KEYS, 0..KEYS).prop_map(|(from, to)| Step::TakeBetween(from, to)),
+        2 => (0..KEYS).prop_map(Step::SplitAndAppend),
+        6 => (bound(), bound(), any::<u32>()).prop_map(|(start, end, ends)| Step::Range(start, end, ends)),
+    ]
+}
+
+fn from_both_ends<T>(mut entries: impl DoubleEndedIterator<Item = T>, mut ends: u32) -> Vec<T> {
+    let next = || {
+        ends = ends.rotate_left(1);
+        if ends & 1 == 0 { entries.next() } else { entries.next_back() }
+    };
+    std::iter::from_fn(next).collect()
+}
+
+fn assert_same(map: &SortedMap<u16, usize>, model: &BTreeMap<u16, usize>) {
+    assert_eq!(map.len(), model.len());
+    assert!(map.iter().eq(model), "{map:?}");
+    assert_eq!(map.first_key_value(), model.first_key_value());
+    assert_eq!(map.last_key_value(), model.last_key_value());
+    assert!(map.chunks.iter().all(|chunk| chunk.len() <= CHUNK_ENTRIES_MAX));
+    assert!(map.chunks.len() <= 1 || map.chunks.iter().all(|chunk| !chunk.is_empty()));
+}
+
+fn take(step: Step, value: usize, map: &mut SortedMap<u16, usize>, model: &mut BTreeMap<u16, usize>) {
+    match step {
+        Step::Insert(first, count) => {
+            for key in first..first + count {
+                assert_eq!(map.insert(key, value), model.insert(key, value));
+            }
+        }
+        Step::Remove(first, count) => {
+            for key in first..first + count {
+                assert_eq!(map.get(&key), model.get(&key));
+                assert_eq!(map.remove(&key), model.remove(&key));
+            }
+        }
+        Step::Count(key) => {
+            *map.entry(key).and_modify(|value| *value += 2).or_default() += 1;
+            *model.entry(key).and_modify(|value| *value += 2).or_default() += 1;
+        }
+        Step::PopFirst => assert_eq!(map.pop_first(), model.pop_first()),
+        Step::PopFirstBelow(end) => {
+            assert_eq!(map.pop_first_if(|key| *key < end), model.extract_if(..end, |_, _| true).next());
+        }
+        Step::PopLast => assert_eq!(map.pop_last(), model.pop_last()),
+        Step::RetainMultiples(of) => {
+            map.retain(|key, _| key % of == 0);
+            model.retain(|key, _| key % of == 0);
+        }
+        Step::TakeBetween(from, to) => {
+            let is_between = |key: &u16, _: &mut usize| (from..to).contains(key);
+            assert_eq!(map.take_if(is_between), Vec::from_iter(model.extract_if(.., is_between)));
+        }
+        Step::SplitAndAppend(key) => {
+            let mut upper = map.split_off(&key);
+            let mut model_upper = model.split_off(&key);
+            assert_same(map, model);
+            assert_same(&upper, &model_upper);
+            map.append(&mut upper);
+            model.append(&mut model_upper);
+        }
+        Step::Range(start, end, ends) => {
+            let is_inside = |key: &u16| (start, end).contains(key);
+            let expected = from_both_ends(model.iter().filter(|(key, _)| is_inside(key)), ends);
+            assert_eq!(from_both_ends(map.range((start, end)), ends), expected);
+            map.range_mut((start, end)).for_each(|(_, value)| *value += 1);
+            model.iter_mut().filter(|(key, _)| is_inside(key)).for_each(|(_, value)| *value += 1);
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(41), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_map_behaves_as_a_btree_map(steps in prop::collection::vec(step(), 0..120), ends: u32) {
+        let mut map = SortedMap::new();
+        let mut model = BTreeMap::new();
+        for (value, step) in steps.into_iter().enumerate() {
+            take(step, value, &mut map, &mut model);
+            assert_same(&map, &model);
+        }
+        // The same entries in other chunks are the same map.
+        assert_eq!(map, map.clone().into_iter().rev().collect());
+        assert_eq!(format!("{map:?}"), format!("{model:?}"));
+
+        // Snapshots and frames between nodes hold maps that earlier releases wrote as B-trees.
+        let bytes = postcard::to_allocvec(&model).unwrap();
+        assert_eq!(postcard::to_allocvec(&map).unwrap(), bytes);
+        assert_eq!(postcard::from_bytes::<SortedMap<u16, usize>>(&bytes).unwrap(), map);
+        assert_eq!(from_both_ends(map.into_iter(), ends), from_both_ends(model.into_iter(), ends));
+    }
+
+    #[test]
+    fn a_set_behaves_as_a_btree_set(
+        a in prop::collection::vec(0..8_u8, 0..8),
+        b in prop::collection::vec(0..8_u8, 0..16),
+    ) {
+        let [set_a, set_b] = [&a, &b].map(|members| SortedSet::from_iter(members.iter().copied()));
+        let [model_a, model_b] = [a, b].map(BTreeSet::from_iter);
+        assert!(set_a.difference(&set_b).eq(model_a.difference(&model_b)));
+        assert_eq!(set_a.is_subset(&set_b), model_a.is_subset(&model_b));
+        assert_eq!(set_a.cmp(&set_b), model_a.cmp(&model_b));
+        assert_eq!(format!("{set_a:?}"), format!("{model_a:?}"));
+
+        let bytes = postcard::to_allocvec(&model_a).unwrap();
+        assert_eq!(postcard::to_allocvec(&set_a).unwrap(), bytes);
+        assert_eq!(postcard::from_bytes::<SortedSet<u8>>(&bytes).unwrap(), set_a);
+    }
+}
+
+#[test]
+fn chunks_are_full_after_rising_keys_and_go_away_with_their_entries() {
+    let entries = 100 * CHUNK_ENTRIES_MAX;
+    let mut map: SortedMap<usize, ()> = (0..entries).map(|key| (key, ())).collect();
+    assert_eq!(map.chunks.len(), 100);
+    for key in (0..entries).filter(|key| key % CHUNK_ENTRIES_MAX != 0) {
+        map.remove(&key);
+    }
+    assert_eq!(map.len(), 100);
+    assert!(map.chunks.len() <= 8, "{} chunks for 100 entries", map.chunks.len());
+}
