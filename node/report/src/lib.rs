@@ -10,6 +10,7 @@ pub mod letters;
 pub mod offsets;
 pub mod random;
 pub mod record;
+pub mod sought;
 pub mod start;
 pub mod transactions;
 pub mod words;

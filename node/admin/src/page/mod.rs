@@ -16,7 +16,6 @@ mod overview;
 mod passed_on;
 mod records;
 mod shared;
-mod sought;
 mod sums;
 mod together;
 mod topics;

@@ -1,7 +1,6 @@
 //! Records of a topic: from a time or an offset on, or those that come now; and sending one, where that is allowed.
 
 use super::live::View;
-use super::sought::Sought;
 use super::viewer::Viewer;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
@@ -16,6 +15,7 @@ use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
 use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
+use highwater_report::sought::Sought;
 use highwater_report::start::{self, From};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,38 +1,41 @@
 //! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
 //! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
 
-use highwater_report::record::base64;
+use crate::record::base64;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use unicode_normalization::UnicodeNormalization;
 
 /// Empty text is everywhere.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sought {
+pub struct Sought {
     /// As it was typed; and if it names a hidden character as the page does, `\u{1b}`, with that character, too.
     forms: Vec<String>,
 }
 
 impl Sought {
-    pub(super) fn new(text: &str) -> Self {
+    /// Prepares the text for many searches.
+    pub fn new(text: &str) -> Self {
         let forms = if text.is_empty() { Vec::new() } else { vec![folded(text).into_owned()] };
         let meant = with_hidden(text).map(|text| folded(&text).into_owned());
         Self { forms: forms.into_iter().chain(meant).collect() }
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
+    /// Whether nothing is looked for.
+    pub const fn is_empty(&self) -> bool {
         self.forms.is_empty()
     }
 
     /// Whether a key, a value or a header has it.
-    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
+    pub fn is_in(&self, bytes: &[u8]) -> bool {
         let Ok(text) = std::str::from_utf8(bytes) else {
             return self.is_in_text(&String::from_utf8_lossy(bytes)) || self.is_in_text(&base64(bytes));
         };
         self.is_in_text(text) || unescaped(text).is_some_and(|text| self.is_in_text(&text))
     }
 
-    pub(super) fn is_in_text(&self, text: &str) -> bool {
+    /// Whether a name has it.
+    pub fn is_in_text(&self, text: &str) -> bool {
         if self.is_empty() {
             return true;
         }
