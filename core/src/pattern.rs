@@ -16,7 +16,7 @@ pub struct PatternLimits {
 
 impl PatternLimits {
     /// For a pattern that arrives in a request.
-    pub const CLIENT: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
+    pub(crate) const CLIENT: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
     /// For a pattern in a node's settings.
     pub const OPERATOR: Self = Self { text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 }

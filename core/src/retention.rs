@@ -29,13 +29,7 @@ pub struct RetentionLimits {
 }
 
 impl RetentionLimits {
-    /// From the settings' values, where a negative number is "no limit" (Kafka's −1). With `deletes` false
-    /// (`cleanup.policy=compact`) only the log start deletes.
-    pub fn from_settings(deletes: bool, retention_ms: i64, retention_bytes: i64) -> Self {
-        Self::new(deletes, (retention_ms >= 0).then_some(retention_ms), u64::try_from(retention_bytes).ok())
-    }
-
-    /// The same from limits that are parsed already.
+    /// `None` is "no limit". With `deletes` false (`cleanup.policy=compact`) only the log start deletes.
     pub fn new(deletes: bool, age_ms_max: Option<i64>, size_bytes_max: Option<u64>) -> Self {
         if deletes { Self { age_ms_max, size_bytes_max } } else { Self::default() }
     }
@@ -138,7 +132,7 @@ mod tests {
     }
 
     fn limits(age: i64, size: i64) -> RetentionLimits {
-        RetentionLimits::from_settings(true, age, size)
+        RetentionLimits::new(true, (age >= 0).then_some(age), u64::try_from(size).ok())
     }
 
     /// At time 1000: (segments, log start, reason), of a log that starts at `start` and is committed to `hw`.
@@ -199,7 +193,7 @@ mod tests {
     #[test]
     fn what_lies_before_the_log_start_goes_whatever_the_policy() {
         use RetentionReason::{Age, LogStart, Size};
-        let compacted = RetentionLimits::from_settings(false, 1, 1);
+        let compacted = RetentionLimits::new(false, Some(1), Some(1));
         assert_eq!(gone(&[100; 5], 25, 50, compacted), Some((2, 25, LogStart)), "25 stays the start");
         assert_eq!(gone(&[100; 5], 9, 50, compacted), None);
         assert_eq!(gone(&[900; 5], 50, 50, compacted), Some((4, 50, LogStart)), "the active segment stays");

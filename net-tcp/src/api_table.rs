@@ -65,7 +65,7 @@ impl ApiTable {
     }
 
     /// The range that serves this request, if any does.
-    pub fn serving(&self, api_key: i16, api_version: i16) -> Option<&ApiRange> {
+    pub(crate) fn serving(&self, api_key: i16, api_version: i16) -> Option<&ApiRange> {
         self.range(api_key).filter(|range| (range.version_min..=range.version_max).contains(&api_version))
     }
 

@@ -124,7 +124,7 @@ impl CloseReason {
     }
 
     /// Whether an operator should hear of it: the peer broke the rules, or we did.
-    pub const fn is_noteworthy(&self) -> bool {
+    pub(crate) const fn is_noteworthy(&self) -> bool {
         !matches!(self, Self::PeerClosed | Self::Io(_) | Self::Idle | Self::Shutdown)
     }
 }

@@ -96,7 +96,7 @@ impl Limits {
     }
 
     /// How many connections `ip` may have at once.
-    pub fn connections_max_of(&self, ip: IpAddr) -> usize {
+    pub(crate) fn connections_max_of(&self, ip: IpAddr) -> usize {
         self.connections_per_ip_overrides
             .get(&ip.to_canonical())
             .copied()

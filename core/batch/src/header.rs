@@ -57,13 +57,13 @@ impl Attributes {
 
     /// These attributes with another codec.
     #[must_use]
-    pub const fn with_codec(self, codec: Codec) -> Self {
+    pub(crate) const fn with_codec(self, codec: Codec) -> Self {
         Self((self.0 & !Self::CODEC) | codec.id())
     }
 
     /// These attributes with another timestamp type.
     #[must_use]
-    pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
+    pub(crate) const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         match timestamp_type {
             TimestampType::CreateTime => Self(self.0 & !Self::LOG_APPEND_TIME),
             TimestampType::LogAppendTime => Self(self.0 | Self::LOG_APPEND_TIME),
@@ -84,13 +84,13 @@ impl Attributes {
 
     /// These attributes with the delete-horizon bit set.
     #[must_use]
-    pub const fn with_delete_horizon(self) -> Self {
+    pub(crate) const fn with_delete_horizon(self) -> Self {
         Self(self.0 | Self::DELETE_HORIZON)
     }
 
     /// These attributes with the delete-horizon bit cleared.
     #[must_use]
-    pub const fn without_delete_horizon(self) -> Self {
+    pub(crate) const fn without_delete_horizon(self) -> Self {
         Self(self.0 & !Self::DELETE_HORIZON)
     }
 }

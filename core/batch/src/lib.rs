@@ -55,7 +55,7 @@ pub const HEADER_BYTES: usize = 61;
 pub const PREFIX_BYTES: usize = 16;
 
 /// The bytes that the length field does not count: base offset and the length itself.
-pub const LENGTH_OVERHEAD_BYTES: usize = 12;
+pub(crate) const LENGTH_OVERHEAD_BYTES: usize = 12;
 
 /// The only format that is written or served.
 pub const MAGIC: i8 = 2;

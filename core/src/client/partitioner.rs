@@ -6,7 +6,7 @@
 use crate::ids::PartitionIndex;
 
 /// The hash of Kafka's default partitioner: murmur2 with its seed.
-pub fn murmur2(data: &[u8]) -> i32 {
+pub(crate) fn murmur2(data: &[u8]) -> i32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
     let mut h = SEED ^ data.len() as u32;

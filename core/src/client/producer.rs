@@ -272,7 +272,8 @@ impl Accumulator {
     }
 
     /// Bytes of records that are not yet delivered.
-    pub const fn buffered_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) const fn buffered_bytes(&self) -> usize {
         self.buffered_bytes
     }
 

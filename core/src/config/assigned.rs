@@ -35,9 +35,9 @@ pub struct AssignedGroupConfig {
 
 impl AssignedGroupConfig {
     /// The assignor that evens out the partitions of all topics together.
-    pub const UNIFORM: &str = "uniform";
+    pub(crate) const UNIFORM: &str = "uniform";
     /// The assignor that keeps partitions of one number together.
-    pub const RANGE: &str = "range";
+    pub(crate) const RANGE: &str = "range";
 
     /// Of a consumer group with these overrides.
     pub fn of_consumers(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {

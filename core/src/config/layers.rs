@@ -97,13 +97,21 @@ impl<'a> Layers<'a> {
     }
 
     /// All that say something about a topic setting, strongest first.
-    pub fn topic_synonyms(&self, overrides: &ConfigMap, definition: &'static Definition) -> Vec<Synonym> {
+    pub(crate) fn topic_synonyms(
+        &self,
+        overrides: &ConfigMap,
+        definition: &'static Definition,
+    ) -> Vec<Synonym> {
         let own = own_synonym(overrides, definition, ConfigSource::Topic);
         own.into_iter().chain(self.all(topic_synonyms(definition.name))).collect()
     }
 
     /// All that say something about a group setting, strongest first.
-    pub fn group_synonyms(&self, overrides: &ConfigMap, definition: &'static Definition) -> Vec<Synonym> {
+    pub(crate) fn group_synonyms(
+        &self,
+        overrides: &ConfigMap,
+        definition: &'static Definition,
+    ) -> Vec<Synonym> {
         let own = own_synonym(overrides, definition, ConfigSource::Group);
         let broker = group_synonym(definition.name).map(|name| SynonymOf { name, convert: Convert::Same });
         // A setting that no broker setting stands behind has its own default.
@@ -155,12 +163,15 @@ impl<'a> Layers<'a> {
 }
 
 /// The value of a setting of a subscription with these overrides. No broker setting stands behind one.
-pub fn client_metrics<'a>(overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
+pub(crate) fn client_metrics<'a>(overrides: &'a ConfigMap, definition: &Definition) -> Value<'a> {
     own(overrides, definition, ConfigSource::ClientMetrics).unwrap_or_else(|| default(definition))
 }
 
 /// What was set for a subscription; of defaults Kafka says nothing here.
-pub fn client_metrics_synonyms(overrides: &ConfigMap, definition: &'static Definition) -> Vec<Synonym> {
+pub(crate) fn client_metrics_synonyms(
+    overrides: &ConfigMap,
+    definition: &'static Definition,
+) -> Vec<Synonym> {
     own_synonym(overrides, definition, ConfigSource::ClientMetrics).into_iter().collect()
 }
 

@@ -30,10 +30,13 @@ pub use broker::{
     TransactionsConfig, UpkeepConfig,
 };
 pub use definition::{Class, Definition, Importance, Kind, Update, Valid};
-pub use layers::{ConfigMap, ConfigSource, Layers, Synonym, Value, client_metrics, client_metrics_synonyms};
+pub use layers::{ConfigMap, ConfigSource, Layers, Synonym, Value};
+pub(crate) use layers::{client_metrics, client_metrics_synonyms};
 pub use schema::{BROKER, CLIENT_METRICS, GROUP, Schema, TOPIC, UnknownName};
 pub use share::{ShareBegin, ShareGroupConfig, ShareLimits};
 pub use synonyms::{Convert, SynonymOf, broker_synonyms, group_synonym, topic_synonyms};
 pub use throttled::ThrottledReplicas;
-pub use topic::{CleanupPolicy, InvalidTopicConfig, TopicConfig, validate_topic};
-pub use value::{InvalidValue, list, parse_boolean, parse_long};
+pub(crate) use topic::validate_topic;
+pub use topic::{CleanupPolicy, TopicConfig};
+pub(crate) use value::parse_boolean;
+pub use value::{InvalidValue, list, parse_long};

@@ -194,7 +194,7 @@ impl Reader<'_> {
 
 /// Why a topic's overrides are refused: INVALID_CONFIG on the wire, with this text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum InvalidTopicConfig {
+pub(crate) enum InvalidTopicConfig {
     /// There is no such setting.
     Unknown(UnknownName),
     /// A value is none of its setting.
@@ -216,7 +216,7 @@ impl fmt::Display for InvalidTopicConfig {
 impl std::error::Error for InvalidTopicConfig {}
 
 /// Checks a topic's overrides: names, values, and that they do not contradict each other.
-pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
+pub(crate) fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {
         let definition = TOPIC.lookup(name).map_err(InvalidTopicConfig::Unknown)?;

@@ -175,7 +175,7 @@ fn java_double(number: f64) -> String {
 }
 
 /// A boolean as Kafka reads it: `true` or `false` in any case.
-pub fn parse_boolean(text: &str) -> Option<bool> {
+pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("true") {
         Some(true)

@@ -137,7 +137,7 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Asks the transaction coordinator for the leader of a partition, who gets the answer by way of [`Asked::Send`].
-    pub fn enlist(&mut self, now: Now, enlist: AddPartition) {
+    pub(crate) fn enlist(&mut self, now: Now, enlist: AddPartition) {
         let (request, answer) = enlist.into_request();
         self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
     }
@@ -151,7 +151,7 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// The replica beside them has appended a marker, which ends at `end`.
-    pub fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
+    pub(crate) fn see_marker(&mut self, now: Now, end: Offset, marker: Marker, producer: Producer) {
         self.kinds.iter_mut().for_each(|kind| kind.see_marker(now, end, marker, producer));
     }
 

@@ -45,7 +45,8 @@ use crate::time::Now;
 
 pub use hosted::{Answer, Asked, Coordinators, OwnAppend, Reading};
 pub use logged::{Logged, Producer};
-pub use plan::{Plan, PlannedReply, ReplyWhen, TimerChange};
+pub use plan::Plan;
+pub(crate) use plan::{ReplyWhen, TimerChange};
 pub use question::Question;
 pub use registry::{CoordinatorConfig, coordinators_of};
 pub use shard::{AppendId, CoordinatorShard, Effect, Input, LoadId, Phase, ShardConfig};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// When a planned reply may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyWhen {
+pub(crate) enum ReplyWhen {
     /// At once: it tells nothing that only the log makes true (heartbeats, refusals, volatile state).
     Now,
     /// Once all that is replayed so far, this plan's records included, is committed.
@@ -17,18 +17,18 @@ pub enum ReplyWhen {
 
 /// A reply of a plan.
 #[derive(Debug)]
-pub struct PlannedReply<R> {
+pub(crate) struct PlannedReply<R> {
     /// Who waits for it.
-    pub token: Token,
+    pub(crate) token: Token,
     /// What they are told.
-    pub reply: R,
+    pub(crate) reply: R,
     /// When.
-    pub when: ReplyWhen,
+    pub(crate) when: ReplyWhen,
 }
 
 /// A change of the shard's deadlines.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TimerChange<T> {
+pub(crate) enum TimerChange<T> {
     /// Sets or moves the deadline of this purpose.
     Arm(T, Instant),
     /// Forgets it.
@@ -70,12 +70,12 @@ impl<C: Coordinator> Plan<C> {
     }
 
     /// Makes the records of this plan part of a producer's transaction.
-    pub const fn in_transaction_of(&mut self, producer: Producer) {
+    pub(crate) const fn in_transaction_of(&mut self, producer: Producer) {
         self.producer = Some(producer);
     }
 
     /// Has markers sent to these partitions, once all that is replayed so far is committed.
-    pub fn send_markers(&mut self, decision: Decision, partitions: Vec<TopicPartition>) {
+    pub(crate) fn send_markers(&mut self, decision: Decision, partitions: Vec<TopicPartition>) {
         self.decisions.push((decision, partitions));
     }
 
@@ -85,7 +85,7 @@ impl<C: Coordinator> Plan<C> {
     }
 
     /// Answers at once.
-    pub fn reply_now(&mut self, token: Token, reply: C::Reply) {
+    pub(crate) fn reply_now(&mut self, token: Token, reply: C::Reply) {
         self.replies.push(PlannedReply { token, reply, when: ReplyWhen::Now });
     }
 
@@ -105,7 +105,7 @@ impl<C: Coordinator> Plan<C> {
     }
 
     /// Moves all deadlines that were set before this plan.
-    pub const fn postpone(&mut self, by: Duration) {
+    pub(crate) const fn postpone(&mut self, by: Duration) {
         self.postponement = Some(by);
     }
 

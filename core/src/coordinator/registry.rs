@@ -32,7 +32,7 @@ pub mod key_type {
 }
 
 /// All topics that are there for the cluster itself.
-pub const INTERNAL_TOPICS: &[InternalTopic] = &[
+pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Coordinated(&OFFSETS),
     InternalTopic::Coordinated(&SHARE_STATE),
     InternalTopic::Coordinated(&TRANSACTIONS),
@@ -93,31 +93,29 @@ pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
 
 /// A row of [`INTERNAL_TOPICS`].
 #[derive(Clone, Copy, Debug)]
-pub enum InternalTopic {
+pub(crate) enum InternalTopic {
     /// Coordinators write it, and the cluster creates it when the first of them is needed.
     Coordinated(&'static CoordinatorTopic),
-    /// Kafka has coordinators there that are not here yet. Clients may not write it.
-    Reserved(&'static str),
     /// Our own clients create and write it.
     Open(&'static str),
 }
 
 impl InternalTopic {
     /// The internal topic of this name.
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         INTERNAL_TOPICS.iter().copied().find(|topic| topic.name() == name)
     }
 
     /// The topic's name.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Coordinated(topic) => topic.name,
-            Self::Reserved(name) | Self::Open(name) => name,
+            Self::Open(name) => name,
         }
     }
 
     /// Whether clients only read it.
-    pub const fn is_closed(self) -> bool {
+    pub(crate) const fn is_closed(self) -> bool {
         !matches!(self, Self::Open(_))
     }
 }
@@ -140,7 +138,7 @@ impl CoordinatorTopic {
     pub fn all() -> impl Iterator<Item = &'static Self> {
         INTERNAL_TOPICS.iter().filter_map(|topic| match topic {
             InternalTopic::Coordinated(topic) => Some(*topic),
-            InternalTopic::Reserved(_) | InternalTopic::Open(_) => None,
+            InternalTopic::Open(_) => None,
         })
     }
 

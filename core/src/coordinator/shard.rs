@@ -260,17 +260,17 @@ impl<C: Coordinator> CoordinatorShard<C> {
     }
 
     /// The producer whose transaction an [`Effect::Append`] belongs to.
-    pub fn producer_of(&self, append: AppendId) -> Option<Producer> {
+    pub(crate) fn producer_of(&self, append: AppendId) -> Option<Producer> {
         self.active()?.transactional.get(&append).copied()
     }
 
     /// Whether records of this producer are on their way into the log. Its marker must not overtake them.
-    pub fn appends_for(&self, id: ProducerId) -> bool {
+    pub(crate) fn appends_for(&self, id: ProducerId) -> bool {
         self.active().is_some_and(|active| active.transactional.values().any(|producer| producer.id == id))
     }
 
     /// Whether a marker of this producer is not replayed yet. Its next records must not overtake that.
-    pub fn awaits_marker_of(&self, id: ProducerId) -> bool {
+    pub(crate) fn awaits_marker_of(&self, id: ProducerId) -> bool {
         self.markers.iter().any(|(.., producer)| producer.id == id)
     }
 

@@ -27,6 +27,7 @@ pub use session::{
     Begun, Released, SessionChanges, SessionId, SessionRequest, SessionSet, Sessions, SessionsLimits,
 };
 pub use set::{Answer, FetchPartition, FetchSet, PARTITIONS_MAX, Slot, TopicKey};
-pub use slot_watches::{SlotWatches, WatchNumber};
+pub(crate) use slot_watches::SlotWatches;
+pub use slot_watches::WatchNumber;
 pub use wait::FetchWait;
 pub use watch::Watches;

@@ -31,7 +31,7 @@ pub struct SessionRequest {
 
 impl SessionRequest {
     /// Whether the request neither names a session nor wants one.
-    pub const fn is_sessionless(&self) -> bool {
+    pub(crate) const fn is_sessionless(&self) -> bool {
         self.session_id == 0 && self.epoch == FINAL_EPOCH
     }
 }

@@ -115,7 +115,7 @@ impl FetchSet {
     }
 
     /// Adds a partition or changes what is wanted of it. It is read next time.
-    pub fn update(&mut self, partition: FetchPartition) -> Result<Slot, ErrorCode> {
+    pub(crate) fn update(&mut self, partition: FetchPartition) -> Result<Slot, ErrorCode> {
         let key = (partition.topic.clone(), partition.partition);
         if let Some(slot) = self.index.get(&key).copied() {
             self.entry_mut(slot).partition = partition;
@@ -163,7 +163,7 @@ impl FetchSet {
     }
 
     /// Whether a watch is set on a partition.
-    pub fn is_armed(&self, slot: Slot) -> bool {
+    pub(crate) fn is_armed(&self, slot: Slot) -> bool {
         self.entries.get(slot.0 as usize).and_then(Option::as_ref).is_some_and(|entry| entry.is_armed)
     }
 

@@ -13,7 +13,7 @@ pub struct WatchNumber(u64);
 
 /// Watches by place, each a `W` by which it is removed.
 #[derive(Debug)]
-pub struct SlotWatches<K, W> {
+pub(crate) struct SlotWatches<K, W> {
     set: SortedMap<K, (WatchNumber, W)>,
     next: u64,
 }
@@ -26,24 +26,24 @@ impl<K, W> Default for SlotWatches<K, W> {
 
 impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
     /// A number for a watch that is about to be set.
-    pub const fn number(&mut self) -> WatchNumber {
+    pub(crate) const fn number(&mut self) -> WatchNumber {
         self.next += 1;
         WatchNumber(self.next)
     }
 
     /// The watch was set; it may have fired meanwhile.
-    pub fn insert(&mut self, slot: K, number: WatchNumber, watch: W) {
+    pub(crate) fn insert(&mut self, slot: K, number: WatchNumber, watch: W) {
         let before = self.set.insert(slot, (number, watch));
         debug_assert!(before.is_none(), "{slot:?} has a watch already");
     }
 
     /// This setting of a place's watch, if it has neither fired nor been taken.
-    pub fn get_mut(&mut self, slot: K, number: WatchNumber) -> Option<&mut W> {
+    pub(crate) fn get_mut(&mut self, slot: K, number: WatchNumber) -> Option<&mut W> {
         self.set.get_mut(&slot).filter(|(set, _)| *set == number).map(|(_, watch)| watch)
     }
 
     /// A watch has fired. Whether it is the one that is set here.
-    pub fn fired(&mut self, slot: K, number: WatchNumber) -> bool {
+    pub(crate) fn fired(&mut self, slot: K, number: WatchNumber) -> bool {
         let is_set = self.get_mut(slot, number).is_some();
         if is_set {
             self.set.remove(&slot);
@@ -52,12 +52,12 @@ impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
     }
 
     /// The watch of a place, to be removed.
-    pub fn take(&mut self, slot: K) -> Option<W> {
+    pub(crate) fn take(&mut self, slot: K) -> Option<W> {
         self.set.remove(&slot).map(|(_, watch)| watch)
     }
 
     /// All watches, to be removed.
-    pub fn take_all(&mut self) -> impl Iterator<Item = W> {
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = W> {
         std::mem::take(&mut self.set).into_values().map(|(_, watch)| watch)
     }
 }

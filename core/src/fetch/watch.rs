@@ -35,12 +35,12 @@ impl Watches {
     }
 
     /// Adds a follower's watch, which must not be due already.
-    pub fn add_replica(&mut self, token: Token, end_beyond: Offset, high_watermark_beyond: Offset) {
+    pub(crate) fn add_replica(&mut self, token: Token, end_beyond: Offset, high_watermark_beyond: Offset) {
         self.replicas.push(ReplicaWatch { token, end_beyond, high_watermark_beyond });
     }
 
     /// Fires the followers' watches that the log's end has passed.
-    pub fn log_grew(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
+    pub(crate) fn log_grew(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
         self.replicas.retain(|watch| {
             if log_end > watch.end_beyond {
                 wake(watch.token);
@@ -82,7 +82,7 @@ impl Watches {
     }
 
     /// Fires all watches: there is an error to be found.
-    pub fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
+    pub(crate) fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
         self.list.drain(..).for_each(|watch| wake(watch.token));
         self.replicas.drain(..).for_each(|watch| wake(watch.token));
     }

@@ -16,7 +16,7 @@ pub const FORMAT_FEATURE: &str = "highwater.metadata.version";
 pub const FORMAT_REPLICA_HEALTH: i16 = 1;
 
 /// The level from which on there are settings of [clients' metrics](super::ConfigResource::ClientMetrics).
-pub const FORMAT_CLIENT_METRICS: i16 = 2;
+pub(crate) const FORMAT_CLIENT_METRICS: i16 = 2;
 
 /// The level from which on there are [ACLs, SCRAM credentials and delegation tokens](crate::security::Security).
 pub const FORMAT_SECURITY: i16 = 3;

@@ -81,7 +81,7 @@ impl MetadataImage {
     }
 
     /// The topics of this and later names.
-    pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
+    pub(crate) fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.iter_from(name).map(|(_, topic)| topic)
     }
 
@@ -96,7 +96,7 @@ impl MetadataImage {
     }
 
     /// Another topic whose name would be this one's in metrics.
-    pub fn colliding_topic(&self, name: &str) -> Option<&str> {
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {
         self.collisions.get(&collision_key(name)?).map(|other| &**other).filter(|other| *other != name)
     }
 
@@ -107,7 +107,7 @@ impl MetadataImage {
 
     /// The last registration of a broker under which it may have led or been in an ISR. It is the present one, unless that
     /// was never let in: then nothing was promised on its word, and its process may never have heard of it.
-    pub fn served_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
+    pub(crate) fn served_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
         let before = self.never_let_in.get(&id).copied();
         before.or_else(|| self.broker(id).map(|registration| registration.epoch))
     }
@@ -123,7 +123,8 @@ impl MetadataImage {
     }
 
     /// All replicas of which [`MetadataImage::is_failed`] holds.
-    pub fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
+    #[cfg(test)]
+    pub(crate) fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
         let failed = self.failures.iter().filter(|(_, _, health)| health.is_failed);
         failed.map(|(partition, broker, _)| (partition, broker))
     }
@@ -134,7 +135,7 @@ impl MetadataImage {
     }
 
     /// Every resource for which something is set.
-    pub fn config_resources(&self) -> impl Iterator<Item = &ConfigResource> {
+    pub(crate) fn config_resources(&self) -> impl Iterator<Item = &ConfigResource> {
         self.configs.iter().map(|(resource, _)| resource)
     }
 
@@ -169,12 +170,12 @@ impl MetadataImage {
     }
 
     /// Whether every node reads settings of clients' metrics, so that they may be written (see [`FORMAT_FEATURE`]).
-    pub fn takes_client_metrics(&self) -> bool {
+    pub(crate) fn takes_client_metrics(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
     }
 
     /// The first producer id that is not given out.
-    pub const fn next_producer_id(&self) -> ProducerId {
+    pub(crate) const fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 

@@ -23,8 +23,8 @@ mod records;
 pub(crate) mod topic_name;
 
 pub use answer::{
-    Asker, MetadataAnswer, TOPIC_OPERATIONS, answer_client_quotas, answer_cluster, answer_config_resources,
-    answer_configs, answer_metadata, answer_topic_partitions,
+    Asker, MetadataAnswer, answer_client_quotas, answer_cluster, answer_config_resources, answer_configs,
+    answer_metadata, answer_topic_partitions,
 };
 pub use controller::{
     AlteredPartitions, Committed, Controller, Expired, Imbalance, Plan, PlanContext, ProducerIdBlock,
@@ -32,9 +32,7 @@ pub use controller::{
     resource_type,
 };
 pub use cow_map::CowMap;
-pub use features::{
-    FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SECURITY,
-};
+pub use features::{FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SECURITY};
 pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
 pub use records::{
@@ -42,6 +40,5 @@ pub use records::{
     Record, RecordError,
 };
 pub use topic_name::{
-    InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, TOPIC_NAME_BYTES_MAX, is_closed, is_internal,
-    validate as validate_topic_name,
+    InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_closed, is_internal, validate as validate_topic_name,
 };

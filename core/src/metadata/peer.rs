@@ -17,7 +17,7 @@ use std::fmt;
 pub const BROKER_MESSAGE_VERSION: u8 = 0;
 
 /// The most items in one message; more is refused before anything is done with them.
-pub const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
+pub(crate) const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
 
 /// A request of a broker to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -206,7 +206,7 @@ pub enum ConfigResource {
     BrokerDefault,
     /// A group, which need not exist.
     Group(String),
-    /// A subscription of clients' metrics (KIP-714), from [`FORMAT_CLIENT_METRICS`](super::FORMAT_CLIENT_METRICS) on.
+    /// A subscription of clients' metrics (KIP-714), from [`FORMAT_CLIENT_METRICS`](super::features::FORMAT_CLIENT_METRICS) on.
     ClientMetrics(String),
 }
 
@@ -323,7 +323,7 @@ impl PartitionState {
     }
 
     /// Who should lead: the first of the replicas.
-    pub fn preferred_leader(&self) -> Option<BrokerId> {
+    pub(crate) fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
 

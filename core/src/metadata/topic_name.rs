@@ -4,7 +4,7 @@ use crate::coordinator::registry::InternalTopic;
 use std::fmt;
 
 /// The longest name of a topic, in bytes.
-pub const TOPIC_NAME_BYTES_MAX: usize = 249;
+pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// The name that Kafka keeps for its metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -104,7 +104,7 @@ impl VoterSet {
 
     /// The set without a voter.
     #[must_use]
-    pub fn without(&self, id: BrokerId) -> Self {
+    pub(crate) fn without(&self, id: BrokerId) -> Self {
         let mut set = self.clone();
         set.voters.remove(&id);
         set

@@ -9,7 +9,7 @@ mod replication;
 mod table;
 mod tracker;
 
-pub use rate::{Rate, TokenBucket};
+pub use rate::Rate;
 pub use replication::ReplicationQuota;
 pub use table::{Limit, QuotaTable, Sharer};
 pub use tracker::{Client, Quotas};
@@ -31,7 +31,7 @@ pub enum QuotaKind {
 
 impl QuotaKind {
     /// The kind of a quota's key.
-    pub fn from_key(key: &str) -> Option<Self> {
+    pub(crate) fn from_key(key: &str) -> Option<Self> {
         Some(match key {
             "producer_byte_rate" => Self::Produce,
             "consumer_byte_rate" => Self::Fetch,

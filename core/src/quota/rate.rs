@@ -40,7 +40,7 @@ impl Rate {
     }
 
     /// A rate of nothing yet, which begins to count with the first window.
-    pub const fn strict(window: QuotaWindow) -> Self {
+    pub(crate) const fn strict(window: QuotaWindow) -> Self {
         Self { window, start: Start::Strict, samples: VecDeque::new() }
     }
 
@@ -54,7 +54,7 @@ impl Rate {
     }
 
     /// The amount per second.
-    pub fn per_second(&mut self, now: Instant) -> f64 {
+    pub(crate) fn per_second(&mut self, now: Instant) -> f64 {
         self.forget(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
         sum / self.elapsed(now).as_secs_f64()
@@ -70,7 +70,7 @@ impl Rate {
     }
 
     /// How long to do nothing so that the rate, with `more` on top, comes down to `limit`; zero if it is not above.
-    pub fn throttle_after(&mut self, now: Instant, limit: f64, more: f64) -> Duration {
+    pub(crate) fn throttle_after(&mut self, now: Instant, limit: f64, more: f64) -> Duration {
         self.forget(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum::<f64>() + more;
         if sum <= limit * self.elapsed(now).as_secs_f64() {
@@ -108,7 +108,7 @@ impl Rate {
 /// A bucket that fills at a rate, up to what all windows together allow (KIP-599). A large operation may overdraw
 /// it once, and the next waits.
 #[derive(Clone, Debug)]
-pub struct TokenBucket {
+pub(crate) struct TokenBucket {
     window: QuotaWindow,
     tokens: f64,
     filled: Instant,
@@ -116,18 +116,18 @@ pub struct TokenBucket {
 
 impl TokenBucket {
     /// A full bucket for this rate.
-    pub fn new(window: QuotaWindow, now: Instant, per_second: f64) -> Self {
+    pub(crate) fn new(window: QuotaWindow, now: Instant, per_second: f64) -> Self {
         Self { window, tokens: Self::most(window, per_second), filled: now }
     }
 
     /// Whether it is overdrawn, and for how long it will be.
-    pub fn throttle(&mut self, now: Instant, per_second: f64) -> Duration {
+    pub(crate) fn throttle(&mut self, now: Instant, per_second: f64) -> Duration {
         self.fill(now, per_second);
         if self.tokens >= 0.0 { Duration::ZERO } else { seconds(-self.tokens / per_second) }
     }
 
     /// Takes `amount` out.
-    pub fn record(&mut self, now: Instant, per_second: f64, amount: f64) {
+    pub(crate) fn record(&mut self, now: Instant, per_second: f64, amount: f64) {
         self.fill(now, per_second);
         self.tokens = (self.tokens - amount).min(Self::most(self.window, per_second));
     }

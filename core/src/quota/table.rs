@@ -89,7 +89,7 @@ impl QuotaTable {
     }
 
     /// The limit for new connections from an address.
-    pub fn ip_limit(&self, address: IpAddr) -> Option<Limit> {
+    pub(crate) fn ip_limit(&self, address: IpAddr) -> Option<Limit> {
         if self.ips.is_empty() {
             return None;
         }

@@ -23,7 +23,7 @@ pub fn incarnation(remembered: Option<BrokerEpoch>, drawn: [u8; 8]) -> [u8; 16] 
 }
 
 /// The registration that a process of this name knew of when it began, −1 if none. `None` if the name does not tell.
-pub fn remembered_by(incarnation: &[u8; 16]) -> Option<BrokerEpoch> {
+pub(crate) fn remembered_by(incarnation: &[u8; 16]) -> Option<BrokerEpoch> {
     let [mark @ .., a, b, c, d, e, f] = incarnation.first_chunk::<8>()?;
     let told = i64::from_be_bytes([0, 0, *a, *b, *c, *d, *e, *f]);
     (*mark == MARK).then_some(BrokerEpoch(told - 1))

@@ -37,7 +37,8 @@ use crate::time::{Instant, Now};
 use asks::{Alterations, HealthReports, Wanted};
 use lease::Lease;
 
-pub use incarnation::{incarnation, remembered_by};
+pub use incarnation::incarnation;
+pub(crate) use incarnation::remembered_by;
 use std::time::Duration;
 
 /// How often and how long.

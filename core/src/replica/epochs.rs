@@ -23,7 +23,7 @@ pub struct EpochEnd {
 
 impl EpochEnd {
     /// "Nothing is known of that epoch."
-    pub const UNDEFINED: Self = Self { epoch: LeaderEpoch::NONE, end: Offset(-1) };
+    pub(crate) const UNDEFINED: Self = Self { epoch: LeaderEpoch::NONE, end: Offset(-1) };
 }
 
 /// The epoch index: strictly rising in epoch; rising in offset, strictly but for the entry of an election
@@ -72,7 +72,7 @@ impl Epochs {
     }
 
     /// Where `asked` ends in a log that ends at `log_end`: the largest epoch at or below it, and its end offset.
-    pub fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> EpochEnd {
+    pub(crate) fn end_offset_for(&self, asked: LeaderEpoch, log_end: Offset) -> EpochEnd {
         if asked == LeaderEpoch::NONE || asked > self.latest() {
             return EpochEnd::UNDEFINED;
         }

@@ -59,7 +59,7 @@ impl FollowerState {
 
 /// Why an answer of the leader is not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotReplicated {
+pub(crate) enum NotReplicated {
     /// It answers another position, epoch or leader than the present: nothing is wrong.
     Stale,
     /// Its batches cannot stand where they would.
@@ -92,7 +92,7 @@ impl Replica {
     }
 
     /// Whether an answer of a leader is to be taken; see [`super::Input::Replicate`].
-    pub fn check_replicated(&self, replicated: &Replicated) -> Result<(), NotReplicated> {
+    pub(crate) fn check_replicated(&self, replicated: &Replicated) -> Result<(), NotReplicated> {
         let Some((leader, position)) = self.fetch_position() else { return Err(NotReplicated::Stale) };
         let is_mine = guard!(ReplicaAnswerLeader, replicated.leader == leader)
             && guard!(ReplicaAnswerEpoch, replicated.leader_epoch == position.leader_epoch)

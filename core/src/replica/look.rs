@@ -47,7 +47,7 @@ impl<T> Default for Look<T> {
 
 /// What follows from a look.
 #[derive(Debug)]
-pub enum Weighed<T> {
+pub(crate) enum Weighed<T> {
     /// The fetch goes on waiting.
     Wait,
     /// The follower is to have a reply, and earlier looks found something for it, too: look over the dirty partitions once

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub const REPLICATION_VERSION: u8 = 0;
 
 /// How many partitions one fetch may name; the rest is named by the next.
-pub const FETCH_PARTITIONS_MAX: usize = 20_000;
+pub(crate) const FETCH_PARTITIONS_MAX: usize = 20_000;
 
 /// Where a follower stands in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -44,12 +44,14 @@ pub use exchange::{
     ProduceError, Produced, Replicated, ReplicatedOutcome, Reply,
 };
 pub use fetcher::{Fetcher, FetcherConfig, FetcherEffect, FetcherInput, PartitionChange};
-pub use follower::{FollowerState, NotReplicated};
+pub use follower::FollowerState;
+pub(crate) use follower::NotReplicated;
 pub use leader::{HighWatermark, LeaderState};
-pub use look::{Dirty, Look, Told, Weighed};
+pub(crate) use look::Weighed;
+pub use look::{Dirty, Look, Told};
 pub use message::{
-    FETCH_PARTITIONS_MAX, FetchOutcome, FetchPosition, MalformedMessage, PartitionAnswer, PartitionFetch,
-    REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
+    FetchOutcome, FetchPosition, MalformedMessage, PartitionAnswer, PartitionFetch, REPLICATION_VERSION,
+    ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
 };
 pub use producers::{EndedTransaction, Producer, ProducerBatches, Producers};
 pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffset};

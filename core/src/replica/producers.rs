@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 /// How many batches of a producer can still be answered when they are sent again: as many as a client may have
 /// in flight (`max.in.flight.requests.per.connection`).
-pub const RETAINED_BATCHES_MAX: usize = 5;
+pub(crate) const RETAINED_BATCHES_MAX: usize = 5;
 
 /// A batch that a producer may send again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,11 +91,11 @@ pub enum SequenceError {
 
 /// The newest marker of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastMarker {
+pub(crate) struct LastMarker {
     /// Where it lies.
-    pub offset: Offset,
+    pub(crate) offset: Offset,
     /// Who wrote it, and for which transaction.
-    pub serial: TransactionNumber,
+    pub(crate) serial: TransactionNumber,
 }
 
 /// A transaction that a marker has ended.
@@ -226,7 +226,7 @@ impl Producers {
     }
 
     /// What to do with a marker. Its coordinator sends it until it hears an answer, so a copy may come at any time.
-    pub fn check_marker(
+    pub(crate) fn check_marker(
         &self,
         batch: &BatchHeader,
         coordinator_epoch: LeaderEpoch,
@@ -257,12 +257,12 @@ impl Producers {
     }
 
     /// The newest marker of a producer.
-    pub fn last_marker(&self, id: ProducerId) -> Option<LastMarker> {
+    pub(crate) fn last_marker(&self, id: ProducerId) -> Option<LastMarker> {
         self.markers.get(&id).copied()
     }
 
     /// The last offsets of each producer's newest batch and newest marker.
-    pub fn last_offsets(&self) -> impl Iterator<Item = Offset> {
+    pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         let markers = self.markers.values().map(|marker| marker.offset);
         self.producers.values().filter_map(Producer::last_offset).chain(markers)
     }
@@ -359,7 +359,7 @@ impl Producers {
     }
 
     /// Whether what lies at or behind `offset` has left a mark here. Else a log cut there has the same producers.
-    pub fn wrote_at_or_behind(&self, offset: Offset) -> bool {
+    pub(crate) fn wrote_at_or_behind(&self, offset: Offset) -> bool {
         // The producer of an aborted transaction may have expired.
         self.last_offsets().any(|last| last >= offset)
             || !self.aborted.marked_within(offset, Offset(i64::MAX)).is_empty()

@@ -198,7 +198,7 @@ impl Replica {
     }
 
     /// Where reading ends for now.
-    pub fn readable_end(&self, isolation: Isolation) -> Offset {
+    pub(crate) fn readable_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
             Isolation::ReadCommitted => self.last_stable_offset(),

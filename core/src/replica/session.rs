@@ -119,12 +119,12 @@ impl ReplicaSession {
     }
 
     /// The most bytes of one partition in a reply.
-    pub const fn partition_bytes_max(&self) -> i32 {
+    pub(crate) const fn partition_bytes_max(&self) -> i32 {
         self.config.partition_bytes_max
     }
 
     /// The most bytes of a reply.
-    pub const fn response_bytes_max(&self) -> i32 {
+    pub(crate) const fn response_bytes_max(&self) -> i32 {
         self.config.response_bytes_max
     }
 
@@ -185,7 +185,7 @@ impl ReplicaSession {
     }
 
     /// The places whose watches are to be removed: their partitions are not followed here any more.
-    pub fn take_released(&mut self) -> Vec<Slot> {
+    pub(crate) fn take_released(&mut self) -> Vec<Slot> {
         std::mem::take(&mut self.released)
     }
 
@@ -219,14 +219,14 @@ impl ReplicaSession {
     }
 
     /// Lets go of all that is held: the quota is another.
-    pub fn release_all_held(&mut self) {
+    pub(crate) fn release_all_held(&mut self) {
         if let Some(until) = self.held_until {
             self.release_held(until);
         }
     }
 
     /// Lets go of what was held for long enough.
-    pub fn release_held(&mut self, now: Instant) {
+    pub(crate) fn release_held(&mut self, now: Instant) {
         if self.held_until.is_some_and(|until| until <= now) {
             self.held_until = None;
             for slot in std::mem::take(&mut self.held) {
@@ -272,7 +272,7 @@ impl ReplicaSession {
     }
 
     /// Decides what follows from a look over all dirty partitions.
-    pub fn weigh<T>(&mut self, now: Instant, look: Look<T>) -> Weighed<T> {
+    pub(crate) fn weigh<T>(&mut self, now: Instant, look: Look<T>) -> Weighed<T> {
         if std::mem::take(&mut self.is_looking_again) {
             return Weighed::Reply(look.told);
         }
@@ -292,12 +292,12 @@ impl ReplicaSession {
     }
 
     /// Makes what was read and not answered worth reading again: a reply is about to leave, or had no room for it.
-    pub fn retake(&mut self) {
+    pub(crate) fn retake(&mut self) {
         self.set.restart();
     }
 
     /// Whether a watch is set on the partition.
-    pub fn is_armed(&self, slot: Slot) -> bool {
+    pub(crate) fn is_armed(&self, slot: Slot) -> bool {
         self.set.is_armed(slot)
     }
 

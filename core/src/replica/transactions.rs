@@ -60,7 +60,7 @@ impl AbortedIndex {
     }
 
     /// Where a read from `from` ends at the latest.
-    pub fn read_end(&self, from: Offset, until: Offset) -> Offset {
+    pub(crate) fn read_end(&self, from: Offset, until: Offset) -> Offset {
         self.0.get(self.position(from) + ABORTED_PER_READ).map_or(until, |entry| entry.last_offset.min(until))
     }
 

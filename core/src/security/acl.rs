@@ -303,7 +303,7 @@ impl AclFilter {
     }
 
     /// The filter of a deletion, or which of its codes is unknown.
-    pub fn of_deletion(filter: DeleteAclsFilter) -> Result<Self, String> {
+    pub(crate) fn of_deletion(filter: DeleteAclsFilter) -> Result<Self, String> {
         let given = |code| (code != ANY).then_some(code);
         given(filter.resource_type_filter).map(ResourceType::of_code).transpose()?;
         given(filter.pattern_type_filter).filter(|code| *code != MATCH).map(Pattern::of_code).transpose()?;

@@ -165,7 +165,7 @@ impl ClientFirst {
     }
 
     /// The broker's answer.
-    pub fn challenge(&self, credential: &Credential, server_nonce: &str) -> String {
+    pub(crate) fn challenge(&self, credential: &Credential, server_nonce: &str) -> String {
         format!(
             "r={}{server_nonce},s={},i={}",
             self.nonce,
@@ -192,7 +192,7 @@ impl ClientFirst {
     }
 
     /// The broker's last message, if the client's proves the password.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         hash: Hash,
         credential: &Credential,

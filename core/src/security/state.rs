@@ -33,7 +33,7 @@ pub struct Security {
 
 impl Security {
     /// The credential with which a login goes on, and whether it is a real one. An unknown user gets one that looks real.
-    pub fn credential(&self, hash: Hash, user: &str) -> (Credential, bool) {
+    pub(crate) fn credential(&self, hash: Hash, user: &str) -> (Credential, bool) {
         let like = self.credentials.iter_from(&(hash, String::new())).next().map(|(_, like)| like);
         let decoy = Credential::decoy(hash, user, self.decoy_key.as_ref().map_or(&[], |key| &key.0), like);
         self.credentials.get(&(hash, user.to_owned())).map_or((decoy, false), |real| (real.clone(), true))

@@ -59,7 +59,7 @@ impl TokenSettings {
     }
 
     /// What a SCRAM login with the token of this id is checked against.
-    pub fn credential(&self, hash: Hash, id: &str) -> Credential {
+    pub(crate) fn credential(&self, hash: Hash, id: &str) -> Credential {
         let (password, iterations) = (BASE64_STANDARD.encode(self.hmac(id).0), *ITERATIONS.start());
         let salted = hash.salted_password(password.as_bytes(), id.as_bytes(), iterations);
         Credential::new(hash, id.into(), iterations, &salted)

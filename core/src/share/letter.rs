@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 const PREFIX: &str = "__dlq.errors.";
 
 /// The headers that Kafka knows.
-pub const DEATH_HEADERS: [&str; 6] = [
+pub(crate) const DEATH_HEADERS: [&str; 6] = [
     "__dlq.errors.topic",
     "__dlq.errors.partition",
     "__dlq.errors.offset",
@@ -46,11 +46,11 @@ const REPEATS: &str = "__dlq.errors.repeats";
 
 /// How often a record was sent back from the dead letters. It stays with the record, so that one that always dies does not
 /// go round for ever.
-pub const REDRIVES: &str = "__dlq.redrives";
+pub(crate) const REDRIVES: &str = "__dlq.redrives";
 
 /// The time that the record had at first, in milliseconds. Its letter has the time of its writing, and a record that is sent
 /// back that of its sending: retention counts from there.
-pub const RECORD_TIME: &str = "__dlq.timestamp";
+pub(crate) const RECORD_TIME: &str = "__dlq.timestamp";
 
 /// A group in whose offsets earlier releases remember which letters were sent back. They do not expire, and are no lag.
 pub const REDRIVES_GROUP: &str = "highwater-redrive";

@@ -25,13 +25,10 @@ mod undone;
 pub use acknowledge::{Acknowledgement, AcknowledgementError, Kind};
 pub use acquire::{AcquireLimits, Acquired};
 pub use figures::ShareFigures;
-pub use letter::{
-    DEATH_HEADERS, GivenUp, LetterFrom, RECORD_TIME, REDRIVES, REDRIVES_GROUP, letter_headers, origin_of,
-    redriven,
-};
+pub use letter::{GivenUp, LetterFrom, REDRIVES_GROUP, letter_headers, origin_of, redriven};
 pub use partition::{Bury, Effect, Input, Retries, SharePartition, ShareSettings};
 pub use reason::{FailureReason, REASON_BYTES_MAX, Why};
 pub use runs::{Death, Fate, Holder, Revision, Run, Runs};
 pub use sessions::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
-pub use store::{Store, StoredFate, StoredRun, StoredState, WINDOW, Window};
+pub use store::{Store, StoredFate, StoredRun, StoredState, Window};
 pub use undone::{Left, Undone};

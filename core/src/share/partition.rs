@@ -379,7 +379,7 @@ impl SharePartition {
     }
 
     /// How many records wait for their dead letters to be stored.
-    pub fn dying(&self) -> usize {
+    pub(crate) fn dying(&self) -> usize {
         let dying = self.runs.iter().filter(|(_, run)| matches!(run.fate, Fate::Dying { .. }));
         dying.map(|(first, run)| count(first, run.last)).sum()
     }

@@ -83,7 +83,7 @@ pub struct Runs {
 
 impl Runs {
     /// Nothing seen yet, beginning at `start`.
-    pub const fn from_start(start: Offset) -> Self {
+    pub(crate) const fn from_start(start: Offset) -> Self {
         Self { start, runs: SortedMap::new() }
     }
 

@@ -14,7 +14,7 @@ use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// How many offsets a window has.
-pub const WINDOW: i64 = 256;
+pub(crate) const WINDOW: i64 = 256;
 
 /// What is kept of a record's fate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

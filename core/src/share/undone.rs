@@ -45,12 +45,6 @@ impl Undone {
         undone
     }
 
-    /// How many offsets from `start` on are not among them.
-    pub(crate) fn done_since(&self, start: Offset) -> i64 {
-        let undone: i64 = self.within(start, self.rest).map(|(first, last)| last.0 - first.0 + 1).sum();
-        (self.rest.0 - start.0).max(0) - undone
-    }
-
     /// The first of them.
     pub fn first(&self) -> Offset {
         self.stretches.first().map_or(self.rest, |(first, _)| *first)

@@ -222,7 +222,7 @@ pub enum Format {
 
 impl Format {
     /// The newest that this build speaks.
-    pub const NEWEST: Self = Self::V1;
+    pub(crate) const NEWEST: Self = Self::V1;
 
     /// The format of a version, if this build speaks it.
     pub const fn of(version: u8) -> Option<Self> {
@@ -349,7 +349,7 @@ pub struct FormatRange {
 
 impl FormatRange {
     /// The newest that both speak.
-    pub fn newest_common(self, other: Self) -> Option<u8> {
+    pub(crate) fn newest_common(self, other: Self) -> Option<u8> {
         let newest = self.max.min(other.max);
         (newest >= self.min.max(other.min)).then_some(newest)
     }

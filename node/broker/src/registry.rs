@@ -100,7 +100,7 @@ impl Registry {
 
     /// A partition that was served has damaged records, and gives way to another replica. One that has gone meanwhile, or
     /// has been opened anew, is left as it is.
-    pub fn damaged(&self, partition: &Arc<Partition>, why: &str) {
+    pub(crate) fn damaged(&self, partition: &Arc<Partition>, why: &str) {
         let mut inner = self.write();
         if let Some(entry) = inner.partitions.get_mut(&partition.id())
             && matches!(entry, Entry::Online(served) if Arc::ptr_eq(served, partition))
@@ -111,7 +111,7 @@ impl Registry {
     }
 
     /// Takes a topic's partitions out; requests find them no more.
-    pub fn remove_topic(&self, topic: &str, topic_id: TopicId) -> Vec<(TopicPartition, Entry)> {
+    pub(crate) fn remove_topic(&self, topic: &str, topic_id: TopicId) -> Vec<(TopicPartition, Entry)> {
         let mut inner = self.write();
         if inner.names.get(topic) == Some(&topic_id) {
             inner.names.remove(topic);
@@ -131,7 +131,7 @@ impl Registry {
     }
 
     /// The partitions whose logs are corrupt; mostly none.
-    pub fn corrupt(&self) -> Vec<TopicPartition> {
+    pub(crate) fn corrupt(&self) -> Vec<TopicPartition> {
         self.read().corrupt.iter().copied().collect()
     }
 

@@ -53,7 +53,7 @@ impl View {
     }
 
     /// Whose defaults the controller's plans start from.
-    pub const fn plan_context(&self) -> PlanContext<'_> {
+    pub(crate) const fn plan_context(&self) -> PlanContext<'_> {
         PlanContext { node: self.id, fixed: &self.fixed }
     }
 
@@ -103,7 +103,7 @@ impl View {
     }
 
     /// Tells when the broker's effective settings change.
-    pub fn broker_config_changes(&self) -> watch::Receiver<Arc<BrokerConfig>> {
+    pub(crate) fn broker_config_changes(&self) -> watch::Receiver<Arc<BrokerConfig>> {
         self.broker_config.subscribe()
     }
 

@@ -9,12 +9,12 @@ use highwater_security::CLIENT_SETTINGS;
 use std::path::{Path, PathBuf};
 
 /// The setting that names the brokers to ask first.
-pub const BOOTSTRAP: &str = "bootstrap.servers";
+pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Flags for a cluster with TLS or SASL.
 #[derive(Clone, Debug, Args)]
-pub struct ClientSettingsArgs {
+pub(crate) struct ClientSettingsArgs {
     /// Connect as this client.properties says; --config FILE does the same
     #[arg(long, value_name = "FILE", env = "HIGHWATER_COMMAND_CONFIG")]
     command_config: Option<PathBuf>,
@@ -30,7 +30,7 @@ pub fn variable(setting: &str) -> String {
 
 impl ClientSettingsArgs {
     /// A flag is stronger than a variable, and a variable is stronger than the file.
-    pub fn load(&self) -> Result<ConfigMap, CliError> {
+    pub(crate) fn load(&self) -> Result<ConfigMap, CliError> {
         let mut settings = match &self.command_config {
             Some(path) => read(path).map_err(|why| CliError::usage(format!("{}: {why}", path.display())))?,
             None => ConfigMap::new(),

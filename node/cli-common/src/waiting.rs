@@ -65,7 +65,7 @@ impl Rarely {
 }
 
 /// Speaks of everything that the calls of this client wait for, for as long as it is polled.
-pub async fn tell_waits(cluster: &Client) {
+pub(crate) async fn tell_waits(cluster: &Client) {
     loop {
         let begun = until_waiting(cluster).await;
         let mut outlook = Outlook::of(cluster).await;
@@ -155,7 +155,7 @@ impl Outlook {
     }
 
     /// The brokers that do not answer.
-    pub fn silent(&self) -> Vec<BrokerId> {
+    pub(crate) fn silent(&self) -> Vec<BrokerId> {
         self.brokers.iter().filter(|(_, at)| !self.live.contains(at)).map(|(id, _)| *id).collect()
     }
 

@@ -122,7 +122,7 @@ pub async fn looks(
 /// Nobody wants to know how old a record is.
 const NO_AGE: i64 = -1;
 /// Nobody wants to know what a share group does.
-pub const NO_GROUP: &str = "";
+pub(crate) const NO_GROUP: &str = "";
 
 /// Asks each leader once. With each partition stands an offset whose record's age is wanted, or [`NO_AGE`].
 async fn ask(

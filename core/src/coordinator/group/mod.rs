@@ -278,11 +278,6 @@ impl GroupVolatile {
         self.groups.get(group_id)
     }
 
-    /// A share group as it is now.
-    pub fn share_group(&self, group_id: &str) -> Option<&ShareGroup> {
-        self.groups.get(group_id)
-    }
-
     /// The groups of the classic protocol, in order.
     pub fn group_ids(&self) -> impl Iterator<Item = &str> {
         self.groups.of_type::<ClassicGroup>().map(|(group_id, _)| group_id)

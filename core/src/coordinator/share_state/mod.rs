@@ -61,11 +61,6 @@ impl Kept {
         Some(StoredState { revision, start, windows: self.windows.clone() })
     }
 
-    /// How many records behind the start are done.
-    pub fn records_done(&self) -> i64 {
-        self.state().map_or(0, |state| state.undone().done_since(state.start))
-    }
-
     /// Whether the group has begun with the topic, and has not forgotten it since.
     const fn is_begun(&self) -> bool {
         self.at.is_some() || self.is_expected

@@ -135,7 +135,7 @@ impl Controller {
     }
 
     /// A batch of so many records of the quorum itself was appended.
-    pub fn passed(&mut self, records: i64) {
+    pub(crate) fn passed(&mut self, records: i64) {
         self.latest.pass(records);
         self.pending.push_back(Pending { records: Vec::new(), passed: records, image: self.latest.clone() });
     }

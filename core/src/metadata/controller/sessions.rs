@@ -138,14 +138,14 @@ impl Sessions {
     }
 
     /// A broker stops: it may, once all others have applied the metadata up to there.
-    pub fn stops_behind(&mut self, id: BrokerId, offset: Offset) {
+    pub(crate) fn stops_behind(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.stops_behind.get_or_insert(offset);
         }
     }
 
     /// Whether a broker that wants to stop may: all other active brokers know who leads instead.
-    pub fn may_stop(&self, id: BrokerId, image: &MetadataImage) -> bool {
+    pub(crate) fn may_stop(&self, id: BrokerId, image: &MetadataImage) -> bool {
         let Some(behind) = self.brokers.get(&id).and_then(|session| session.stops_behind) else {
             return false;
         };
@@ -187,13 +187,13 @@ impl Sessions {
     }
 
     /// Whether something was heard lately of the process that is registered under this id.
-    pub fn is_alive(&self, now: Instant, id: BrokerId) -> bool {
+    pub(crate) fn is_alive(&self, now: Instant, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|session| now < self.deadline(id, session))
     }
 
     /// Takes the sessions that have ended. None if the controller itself has slept past the deadlines: whoever lives
     /// is heard within moments.
-    pub fn expired(&mut self, now: Instant) -> Vec<Expired> {
+    pub(crate) fn expired(&mut self, now: Instant) -> Vec<Expired> {
         let due: Vec<BrokerId> = self
             .brokers
             .iter()

@@ -128,17 +128,17 @@ impl ConnState {
 
 /// One request on its way through a handler.
 #[derive(Debug)]
-pub struct Call<'a> {
+pub(crate) struct Call<'a> {
     /// The broker that serves it, behind its doors.
     broker: &'a Access,
     /// The connection on which it came.
-    pub conn: &'a mut ConnCtx<ConnState>,
+    pub(crate) conn: &'a mut ConnCtx<ConnState>,
     /// Who sends it.
-    pub caller: Caller,
+    pub(crate) caller: Caller,
     /// When its last byte was read.
-    pub received_at: Instant,
+    pub(crate) received_at: Instant,
     /// Where the answer goes.
-    pub responder: Responder,
+    pub(crate) responder: Responder,
     /// The request as it came.
     raw: &'a Raw,
 }
@@ -155,7 +155,7 @@ impl Call<'_> {
     }
 
     /// The listener on which the request came: addresses in the answer are those of the same one.
-    pub fn listener(&self) -> &str {
+    pub(crate) fn listener(&self) -> &str {
         &self.conn.info.listener
     }
 }

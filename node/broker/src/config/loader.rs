@@ -48,7 +48,7 @@ impl Loader {
     }
 
     /// Adds the text of a `.properties` file.
-    pub fn properties(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
+    pub(crate) fn properties(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
         let refused = |why: String| Err(ConfigError(vec![format!("{}: {why}", path.display())]));
         let parsed = properties::parse(text);
         let is_ours = |entries: &[(usize, String, String)]| {
@@ -84,7 +84,7 @@ impl Loader {
     }
 
     /// Adds the text of a TOML file.
-    pub fn toml(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
+    pub(crate) fn toml(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
         let entries = toml_file::parse(text)
             .map_err(|error| ConfigError(vec![format!("{}: {error}", path.display())]))?;
         if entries.is_empty() {

@@ -28,15 +28,14 @@ mod vote_file;
 pub use bootstrap::{InitialController, InitialControllerError};
 pub(crate) use disk_worker::QuorumDisk;
 pub use highwater_core::cell::quorum::NotController;
-pub use pace::SnapshotConfig;
-pub use vote_file::QUORUM_STATE_FILE;
+pub(crate) use pace::SnapshotConfig;
+pub(crate) use vote_file::QUORUM_STATE_FILE;
 
 use crate::partition::Shell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::background::Bell;
 use crate::runtime::cell::{CellLock, assert_held};
 use crate::runtime::timers::Timed;
-use crate::storage::disk::Completion;
 use crate::storage::log::{DataDir, DataDirError, FlushScope, Log, LogError};
 use bytes::{Bytes, BytesMut};
 use disk_worker::DiskWork;
@@ -190,27 +189,27 @@ impl fmt::Debug for ControllerCell {
 
 /// What a quorum starts with.
 #[derive(Debug)]
-pub struct ControllerSetup<'a> {
+pub(crate) struct ControllerSetup<'a> {
     /// This node.
-    pub node_id: BrokerId,
+    pub(crate) node_id: BrokerId,
     /// Where its files are.
-    pub data_dir: &'a DataDir,
+    pub(crate) data_dir: &'a DataDir,
     /// The controllers of the cluster that it founds or joins.
-    pub initial_controllers: &'a [InitialController],
+    pub(crate) initial_controllers: &'a [InitialController],
     /// Where it is reached by other nodes, if it is.
-    pub peer_endpoints: Vec<Endpoint>,
+    pub(crate) peer_endpoints: Vec<Endpoint>,
     /// Its time-outs.
-    pub config: QuorumConfig,
+    pub(crate) config: QuorumConfig,
     /// When snapshots are taken.
-    pub snapshots: SnapshotConfig,
+    pub(crate) snapshots: SnapshotConfig,
     /// For jitter.
-    pub seed: u64,
+    pub(crate) seed: u64,
     /// The time.
-    pub now: Now,
+    pub(crate) now: Now,
 }
 
 /// The controller while a node starts: nothing runs beside it, so several plans share one flush.
-pub struct StartingController {
+pub(crate) struct StartingController {
     state: State,
 }
 
@@ -223,7 +222,7 @@ impl fmt::Debug for StartingController {
 impl StartingController {
     /// Opens the metadata log, or makes it, and replays it. A sole voter leads at once; what it appends is durable
     /// with [`StartingController::commit`].
-    pub fn open(setup: ControllerSetup<'_>) -> Result<Self, MetadataError> {
+    pub(crate) fn open(setup: ControllerSetup<'_>) -> Result<Self, MetadataError> {
         let now = setup.now;
         let me = ReplicaKey { id: setup.node_id, directory_id: setup.data_dir.directory_id() };
         let bootstrap = bootstrap::voters(&setup, me);
@@ -251,22 +250,22 @@ impl StartingController {
     }
 
     /// Whether this node alone is the quorum, so that it can plan while it starts.
-    pub const fn is_leading(&self) -> bool {
+    pub(crate) const fn is_leading(&self) -> bool {
         self.state.cell.is_leading()
     }
 
     /// Whether this node votes, or would if it were let.
-    pub fn votes(&self) -> bool {
+    pub(crate) fn votes(&self) -> bool {
         self.state.cell.quorum().is_voter()
     }
 
     /// Whether nobody is known who votes.
-    pub fn knows_nobody(&self) -> bool {
+    pub(crate) fn knows_nobody(&self) -> bool {
         self.state.cell.quorum().voters().is_empty()
     }
 
     /// Where the metadata say that this node listens for others; nowhere before there are any.
-    pub fn listed(&self) -> Option<PeerAddress> {
+    pub(crate) fn listed(&self) -> Option<PeerAddress> {
         self.image().cluster_id()?;
         let me = self.state.cell.quorum().me().id;
         let registered = self.image().broker(me).and_then(|broker| broker.endpoint(PEER_LISTENER));
@@ -275,13 +274,13 @@ impl StartingController {
     }
 
     /// Everything that is known to be committed.
-    pub const fn image(&self) -> &Arc<MetadataImage> {
+    pub(crate) const fn image(&self) -> &Arc<MetadataImage> {
         self.state.cell.controller().image()
     }
 
     /// Plans, and appends what was planned. The next plan sees it; nobody else does before
     /// [`StartingController::commit`].
-    pub fn append<R>(
+    pub(crate) fn append<R>(
         &mut self,
         now: Now,
         plan: impl FnOnce(&Controller) -> Plan<R>,
@@ -297,7 +296,7 @@ impl StartingController {
     }
 
     /// Commits everything appended, with one flush.
-    pub fn commit(&mut self, data_dir: &DataDir, now: Now) -> Result<(), MetadataError> {
+    pub(crate) fn commit(&mut self, data_dir: &DataDir, now: Now) -> Result<(), MetadataError> {
         if let Some(job) = self.state.files.log.flush_job(FlushScope::All) {
             let result = job.run(&*data_dir.context().disk);
             self.state.files.log.flushed(&job.note, result)?;
@@ -308,7 +307,12 @@ impl StartingController {
     }
 
     /// The controller of a node that runs. It hears nothing before [`ControllerCell::start`].
-    pub fn run(self, shell: Arc<Shell>, data_dir: Arc<DataDir>, host: Weak<dyn Host>) -> Arc<ControllerCell> {
+    pub(crate) fn run(
+        self,
+        shell: Arc<Shell>,
+        data_dir: Arc<DataDir>,
+        host: Weak<dyn Host>,
+    ) -> Arc<ControllerCell> {
         Arc::new_cyclic(|me| ControllerCell {
             node_id: self.state.cell.quorum().me().id,
             shell,
@@ -386,11 +390,6 @@ impl ControllerCell {
         self.cell.lock().ok().map(|state| state.cell.quorum().describe(now))
     }
 
-    /// How far this node has the metadata committed.
-    pub fn committed_offset(&self) -> Option<Offset> {
-        self.cell.lock().ok().map(|state| state.cell.controller().image().offset())
-    }
-
     /// The voters, committed or not.
     pub fn voters(&self) -> VoterSet {
         self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default()
@@ -450,7 +449,7 @@ impl ControllerCell {
     }
 
     /// Why a voter at these endpoints would not be found after a restart of all nodes, or would not find another, if so.
-    pub fn voter_fault(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
+    pub(crate) fn voter_fault(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
         reach::fault(&self.voters(), id, endpoints)
     }
 
@@ -482,13 +481,8 @@ impl ControllerCell {
         });
     }
 
-    /// The outcome of an append that the disk had not finished.
-    pub fn completed(&self, completion: Completion) {
-        self.with(|state, now| state.completed(now, completion.id, completion.result));
-    }
-
     /// Stands down before the node stops, so that another controller is found at once.
-    pub fn resign(&self) {
+    pub(crate) fn resign(&self) {
         self.with(|state, now| state.step(now, Input::Resign));
     }
 

@@ -10,11 +10,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// How often snapshots are taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotConfig {
+pub(crate) struct SnapshotConfig {
     /// `metadata.log.max.record.bytes.between.snapshots`
-    pub bytes_max: u64,
+    pub(crate) bytes_max: u64,
     /// `metadata.log.max.snapshot.interval.ms`; `None` if age does not matter.
-    pub interval: Option<Duration>,
+    pub(crate) interval: Option<Duration>,
 }
 
 impl Default for SnapshotConfig {

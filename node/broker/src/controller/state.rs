@@ -4,7 +4,6 @@ use super::files::Files;
 use super::telling::Teller;
 use super::vote_file::{self, VoteState};
 use super::{NotController, snapshot};
-use crate::storage::disk::OpId;
 use crate::storage::log::LogError;
 use highwater_core::cell::quorum::{self, QuorumCell, Taking};
 use highwater_core::ids::{BrokerId, Offset};
@@ -85,20 +84,6 @@ impl State {
     pub(super) fn propose(&mut self, now: Now, records: Vec<Record>) -> After {
         let (_, after) = self.cell.propose(now, &mut self.files, records);
         self.noted(after)
-    }
-
-    /// The disk told the outcome of a pending append.
-    pub(super) fn completed(&mut self, now: Now, id: OpId, result: io::Result<()>) -> After {
-        if self.files.log.pending() != Some(id) {
-            return After::default();
-        }
-        match self.files.log.complete(id, result) {
-            Ok(_) => {
-                let after = self.cell.appended(now, &mut self.files);
-                self.noted(after)
-            }
-            Err(error) => After { halt: Some(error.to_string()), ..After::default() },
-        }
     }
 
     /// Whether the log is to be flushed now. One that has failed never is again (ST-01), and no flush reaches what waits

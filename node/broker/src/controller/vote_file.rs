@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 
 /// The file's name in the data directory.
-pub const QUORUM_STATE_FILE: &str = "quorum-state";
+pub(crate) const QUORUM_STATE_FILE: &str = "quorum-state";
 
 const MAGIC: [u8; 4] = *b"HWQS";
 const VERSION: u8 = 0;

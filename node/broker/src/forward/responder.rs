@@ -128,13 +128,13 @@ impl Responder {
     }
 
     /// The same, throttled by the time that its handler takes.
-    pub fn timed(self, handler_time: Option<Arc<HandlerTime>>) -> Self {
+    pub(crate) fn timed(self, handler_time: Option<Arc<HandlerTime>>) -> Self {
         Self { handler_time, ..self }
     }
 
     /// How long the client is to wait for the handler time that this request took. Asked once, by whoever sends a
     /// frame that it encodes itself.
-    pub fn handler_throttle(&self) -> Duration {
+    pub(crate) fn handler_throttle(&self) -> Duration {
         self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.throttle())
     }
 
@@ -178,7 +178,7 @@ impl Responder {
     }
 
     /// Answers at once and mutes the connection for `throttle` (KIP-219), which the body must carry itself.
-    pub fn send_throttled(self, body: &(impl Message + Clone), throttle: Duration) {
+    pub(crate) fn send_throttled(self, body: &(impl Message + Clone), throttle: Duration) {
         let by_time = self.handler_throttle();
         if by_time <= throttle {
             let frame = self.header.frame(body);
@@ -191,7 +191,7 @@ impl Responder {
     }
 
     /// Answers with a whole frame, its length first.
-    pub fn send_frame(self, frame: Result<Bytes, EncodeError>, throttle: Duration) {
+    pub(crate) fn send_frame(self, frame: Result<Bytes, EncodeError>, throttle: Duration) {
         match frame {
             Ok(frame) => {
                 self.send_whole(frame.slice(LENGTH_BYTES..), throttle);
@@ -202,7 +202,7 @@ impl Responder {
     }
 
     /// Answers with `head` (response header and the body's beginning, without the length) and what follows it.
-    pub fn send_parts(self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
+    pub(crate) fn send_parts(self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
         match self.target {
             Target::Client { replies, slot } => {
                 replies.reply(slot, Reply::with_parts(head, parts).throttled(throttle));

@@ -15,7 +15,8 @@ mod transactions;
 mod waiter;
 
 pub use highwater_core::cell::{FollowChange, IsrProposal};
-pub use open::{OpenError, Opened, Opening, Snapshot, Tail};
+pub(crate) use open::{OpenError, Opened, Opening};
+pub use open::{Snapshot, Tail};
 pub use replicate::LeaderView;
 pub use rolled::Rolled;
 pub use transactions::TransactionPost;
@@ -434,12 +435,16 @@ impl Partition {
     }
 
     /// Answers OffsetForLeaderEpoch (KIP-320).
-    pub fn epoch_end(&self, asked: LeaderEpoch, current: Option<LeaderEpoch>) -> Result<EpochEnd, ErrorCode> {
+    pub(crate) fn epoch_end(
+        &self,
+        asked: LeaderEpoch,
+        current: Option<LeaderEpoch>,
+    ) -> Result<EpochEnd, ErrorCode> {
         self.cell.lock()?.cell.replica().epoch_end(asked, current)
     }
 
     /// Answers DescribeProducers (KIP-664).
-    pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, ErrorCode> {
+    pub(crate) fn active_producers(&self) -> Result<Vec<ActiveProducer>, ErrorCode> {
         self.cell.lock()?.cell.replica().active_producers()
     }
 
@@ -466,7 +471,7 @@ impl Partition {
     }
 
     /// Uses the log under the cell's lock, for housekeeping that changes no record.
-    pub fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellBroken> {
+    pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellBroken> {
         let mut state = self.cell.lock()?;
         Ok(use_log(&mut state.storage.log))
     }
@@ -487,13 +492,13 @@ impl Partition {
     }
 
     /// Whether the log has grown since this was last asked: then a checkpoint is worth its bytes.
-    pub fn take_snapshot_due(&self) -> bool {
+    pub(crate) fn take_snapshot_due(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return false };
         state.take_snapshot_due()
     }
 
     /// Ends the partition: everyone who waits is answered with `error`.
-    pub fn resign(&self) {
+    pub(crate) fn resign(&self) {
         let _ = self.step(|state, now| state.cell.resign(now));
     }
 
@@ -513,7 +518,7 @@ impl Partition {
     }
 
     /// As [`Partition::ask`], for a request of any kind, such as one that another broker sent.
-    pub fn coordinate<C: Coordinator>(
+    pub(crate) fn coordinate<C: Coordinator>(
         &self,
         request: C::Request,
         then: impl FnOnce(C::Reply) + Send + 'static,

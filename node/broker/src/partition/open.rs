@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 
 /// Why a partition cannot be opened. It stays offline, its files untouched; the node goes on without it.
 #[derive(Debug)]
-pub enum OpenError {
+pub(crate) enum OpenError {
     /// The log does not open.
     Log(LogError),
     /// Its batches contradict each other.
@@ -29,7 +29,7 @@ pub enum OpenError {
 
 impl OpenError {
     /// Whether what the log holds is wrong, so that another copy of it is the cure; not the device that it is on.
-    pub const fn is_corruption(&self) -> bool {
+    pub(crate) const fn is_corruption(&self) -> bool {
         matches!(self, Self::Corrupt(_) | Self::Log(LogError::Corrupt(_)))
     }
 }
@@ -143,44 +143,44 @@ impl Snapshot {
 
 /// What it takes to open a partition.
 #[derive(Debug)]
-pub struct Opening<'a> {
+pub(crate) struct Opening<'a> {
     /// Where the logs are.
-    pub data_dir: &'a DataDir,
+    pub(crate) data_dir: &'a DataDir,
     /// What cells use.
-    pub shell: &'a Arc<Shell>,
+    pub(crate) shell: &'a Arc<Shell>,
     /// This node.
-    pub broker: BrokerId,
+    pub(crate) broker: BrokerId,
     /// The topic's name.
-    pub topic: Arc<str>,
+    pub(crate) topic: Arc<str>,
     /// Topic id and number.
-    pub id: TopicPartition,
+    pub(crate) id: TopicPartition,
     /// The topic's effective settings.
-    pub config: Arc<TopicConfig>,
+    pub(crate) config: Arc<TopicConfig>,
     /// The broker's effective settings.
-    pub broker_config: Arc<BrokerConfig>,
+    pub(crate) broker_config: Arc<BrokerConfig>,
     /// The last checkpoint, if the store had one.
-    pub snapshot: Option<Snapshot>,
+    pub(crate) snapshot: Option<Snapshot>,
     /// The coordinators that live on the partition, for an internal topic.
-    pub coordinators: Coordinators<()>,
+    pub(crate) coordinators: Coordinators<()>,
     /// Whether the log is to be served although it is corrupt: there is no other copy.
-    pub keeps_damaged: bool,
+    pub(crate) keeps_damaged: bool,
 }
 
 /// An open partition, and what it took.
 #[derive(Debug)]
-pub struct Opened {
+pub(crate) struct Opened {
     /// The partition.
-    pub partition: Arc<Partition>,
+    pub(crate) partition: Arc<Partition>,
     /// What recovery did to its log.
-    pub report: RecoveryReport,
+    pub(crate) report: RecoveryReport,
     /// The bytes of those batches whose headers were read to rebuild what the replica derives from them; the records
     /// themselves are not read.
-    pub replayed_bytes: u64,
+    pub(crate) replayed_bytes: u64,
 }
 
 impl Opening<'_> {
     /// Opens the log, or makes it, and rebuilds what the replica derives from it.
-    pub fn open(self) -> Result<Opened, OpenError> {
+    pub(crate) fn open(self) -> Result<Opened, OpenError> {
         let now = self.shell.clock.now();
         let log_config = settings::log_config(&self.config, self.id);
         let (mut log, mut report) = match self.keeps_damaged {

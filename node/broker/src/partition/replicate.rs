@@ -43,18 +43,18 @@ impl Partition {
     }
 
     /// Takes which of the replicas' brokers are fenced or about to stop.
-    pub fn inactive(&self, brokers: Vec<BrokerId>) -> Result<(), CellBroken> {
+    pub(crate) fn inactive(&self, brokers: Vec<BrokerId>) -> Result<(), CellBroken> {
         self.step(|state, now| state.cell.input(now, Input::Inactive(brokers)))
     }
 
     /// Takes the controller's answer to a proposed ISR.
-    pub fn isr_answered(&self, answer: Input) {
+    pub(crate) fn isr_answered(&self, answer: Input) {
         // A broken cell leads nothing.
         let _ = self.step(|state, now| state.cell.input(now, answer));
     }
 
     /// Who may serve a consumer at `offset`, with the end that each has (KIP-392).
-    pub fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
+    pub(crate) fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         self.cell.lock().map(|state| state.cell.replica().read_replicas(offset)).unwrap_or_default()
     }
 }

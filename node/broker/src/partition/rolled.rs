@@ -20,7 +20,7 @@ impl Rolled {
     }
 
     /// What wakes the housekeeper.
-    pub const fn bell(&self) -> &Bell {
+    pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 const PREALLOCATE_BYTES: u32 = 16 << 20;
 
 /// The time-outs of the metadata quorum, which only file, environment and command line can set.
-pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
+pub(crate) fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     let defaults = QuorumConfig::default();
     let millis = |name: &str, default: Duration| {
         let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
@@ -37,7 +37,7 @@ pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
 }
 
 /// When snapshots of the metadata are taken, which only file, environment and command line can set.
-pub fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
+pub(crate) fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
     let value = |name: &str| {
         let default = BROKER.definition(name).and_then(|definition| definition.default);
         let text = fixed.get(name).map(String::as_str).or(default);
@@ -51,13 +51,13 @@ pub fn snapshot_config(fixed: &ConfigMap) -> SnapshotConfig {
 }
 
 /// The rules for batches of a request of this version that arrive now.
-pub fn batch_rules(topic: &TopicConfig, now: Timestamp, produce_version: i16) -> Rules {
+pub(crate) fn batch_rules(topic: &TopicConfig, now: Timestamp, produce_version: i16) -> Rules {
     // zstd came with version 7 (KIP-110)
     Rules { takes_zstd: produce_version >= 7, ..topic.batch_rules(now) }
 }
 
 /// The settings of a partition's log.
-pub fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogConfig {
+pub(crate) fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogConfig {
     let compact = topic.cleanup_policy.compact;
     let lag_ms_max = topic.compaction_lag_ms_max.unwrap_or(i64::MAX);
     let segment_ms = if compact { topic.segment_ms.min(lag_ms_max) } else { topic.segment_ms };
@@ -81,7 +81,7 @@ pub fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogConfig {
 }
 
 /// The settings that the replica machine itself follows.
-pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
+pub(crate) fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
     replica::Settings {
         min_isr: usize::try_from(topic.insync_replicas_min).unwrap_or(1),
         acks_durable: topic.acks_durable,
@@ -95,7 +95,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
 }
 
 /// What the coordinators on an internal topic are set to.
-pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> CoordinatorConfig {
+pub(crate) fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> CoordinatorConfig {
     let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let append_bytes_max = usize::try_from(topic.message_bytes_max).unwrap_or(0);
     let group = GroupConfig {

@@ -33,7 +33,7 @@ impl Partition {
     }
 
     /// As [`Partition::produce`], for the marker of an operator.
-    pub fn write_marker(
+    pub(crate) fn write_marker(
         &self,
         producer: Producer,
         marker: Marker,

@@ -165,7 +165,7 @@ impl Peers {
     }
 
     /// Where a peer that has called says that it listens.
-    pub fn caller(&self, peer: BrokerId) -> Option<PeerAddress> {
+    pub(crate) fn caller(&self, peer: BrokerId) -> Option<PeerAddress> {
         self.dispatch.callers.lock().get(&peer).cloned()
     }
 
@@ -185,7 +185,8 @@ impl Peers {
     }
 
     /// Frames of kinds that nobody handled.
-    pub fn unhandled(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn unhandled(&self) -> u64 {
         self.dispatch.unhandled.load(Relaxed)
     }
 }

@@ -27,7 +27,7 @@ use std::time::Duration;
 const REFUSED_SHARE: u32 = 3;
 
 /// Where the brokers of a cluster speak to its active controller.
-pub struct BrokerRegistrar {
+pub(crate) struct BrokerRegistrar {
     id: BrokerId,
     me: Weak<Self>,
     shell: Arc<Shell>,
@@ -45,7 +45,7 @@ impl fmt::Debug for BrokerRegistrar {
 
 impl BrokerRegistrar {
     /// A desk at which nobody sits until this node is the active controller.
-    pub fn new(
+    pub(crate) fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
         controller: Arc<ControllerCell>,
@@ -68,7 +68,7 @@ impl BrokerRegistrar {
     }
 
     /// Who the active controller is may have changed: sessions begin afresh, or end.
-    pub fn controller_changed(&self) {
+    pub(crate) fn controller_changed(&self) {
         let image = self.view.image();
         let sits = self.controller.is_active() && !is_alone(&image, self.id);
         if self.cell.lock().is_ok_and(|seat| sits == seat.is_taken()) {
@@ -94,7 +94,7 @@ impl BrokerRegistrar {
     }
 
     /// Metadata were applied: `before` is the image that they changed.
-    pub fn applied(&self, before: &MetadataImage, committed: &Committed) {
+    pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
         for record in &committed.records {
             match record {
                 Record::RegisterBroker { id, registration } if *id != self.id => {
@@ -114,7 +114,7 @@ impl BrokerRegistrar {
     }
 
     /// The image at the start: where everybody is.
-    pub fn started(&self, image: &MetadataImage) {
+    pub(crate) fn started(&self, image: &MetadataImage) {
         for (id, registration) in image.brokers().filter(|(id, _)| *id != self.id) {
             if let Some(address) = peer_address(registration) {
                 self.shell.peers.set_address(id, Some(address));

@@ -113,12 +113,12 @@ impl Membership {
     }
 
     /// Whether this node is a broker at all.
-    pub const fn is_member(&self) -> bool {
+    pub(crate) const fn is_member(&self) -> bool {
         self.is_member
     }
 
     /// Whether an image is as new as this process.
-    pub fn is_known(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn is_known(&self, image: &MetadataImage) -> bool {
         image.knows_process(self.id, self.incarnation)
     }
 
@@ -177,7 +177,7 @@ impl Membership {
     }
 
     /// Asks the controller for the next block of producer ids, if it is time.
-    pub fn refill_producer_ids(&self) {
+    pub(crate) fn refill_producer_ids(&self) {
         if !self.producer_ids.wants_block() {
             return;
         }
@@ -199,17 +199,17 @@ impl Membership {
     }
 
     /// The log of a replica here has failed: somebody else is to lead it, and to count it out.
-    pub fn log_failed(&self, partition: TopicPartition) {
+    pub(crate) fn log_failed(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Health { partition, is_failed: true });
     }
 
     /// A replica whose log failed was made anew: once it has caught up it may be in the ISR.
-    pub fn log_mended(&self, partition: TopicPartition) {
+    pub(crate) fn log_mended(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Health { partition, is_failed: false });
     }
 
     /// A replica is here no more.
-    pub fn replica_removed(&self, partition: TopicPartition) {
+    pub(crate) fn replica_removed(&self, partition: TopicPartition) {
         self.drive(|_| true, Input::Removed(partition));
     }
 

@@ -13,7 +13,7 @@ mod membership;
 pub mod producer_ids;
 mod report;
 
-pub use desk::BrokerRegistrar;
+pub(crate) use desk::BrokerRegistrar;
 pub(crate) use desk::session_limits;
 pub(crate) use membership::remember;
 pub use membership::{Beginning, Membership};

@@ -40,7 +40,7 @@ impl ProducerIds {
     }
 
     /// Whether a block is to be asked for now. Says so once per block.
-    pub fn wants_block(&self) -> bool {
+    pub(crate) fn wants_block(&self) -> bool {
         let mut inner = self.inner.lock();
         let left: i64 = inner.blocks.iter().map(|(next, end)| end - next).sum();
         let wants = left < LEFT_MIN && !inner.is_asked;

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The replicas of this broker. See the [module](self).
 #[derive(Debug)]
-pub struct LocalReplicas {
+pub(crate) struct LocalReplicas {
     shell: Arc<Shell>,
     view: Arc<View>,
     data_dir: Arc<DataDir>,
@@ -39,7 +39,7 @@ pub struct LocalReplicas {
 
 impl LocalReplicas {
     /// None is open yet.
-    pub const fn new(
+    pub(crate) const fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
         data_dir: Arc<DataDir>,
@@ -71,7 +71,7 @@ impl LocalReplicas {
     }
 
     /// Whether the logs are open: not before the metadata are as new as this process.
-    pub fn are_open(&self) -> bool {
+    pub(crate) fn are_open(&self) -> bool {
         self.are_open.load(Ordering::Acquire)
     }
 

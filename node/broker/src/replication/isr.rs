@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 /// The way to the active controller.
-pub trait IsrChannel: Send + Sync {
+pub(crate) trait IsrChannel: Send + Sync {
     /// Asks for these changes, soon; the outcomes go to [`super::Replication::isr_answered`]. Changes may be lost.
     fn alter_partitions(&self, items: Vec<AlterPartition>);
 

@@ -20,7 +20,7 @@ mod leader;
 mod report;
 mod throttle;
 
-pub use isr::IsrChannel;
+pub(crate) use isr::IsrChannel;
 
 use crate::partition::{FollowChange, IsrProposal, Partition, ReplicaWatcher};
 use crate::peers::{FrameHandler, LinkWatcher, Peers};
@@ -122,7 +122,7 @@ impl Replication {
     }
 
     /// The reads that wait for a device; the worker that does them is the node's to start.
-    pub const fn cold_reads(&self) -> &Arc<Jobs> {
+    pub(crate) const fn cold_reads(&self) -> &Arc<Jobs> {
         &self.cold
     }
 
@@ -172,12 +172,12 @@ impl Replication {
     }
 
     /// Through whom proposals reach the controller. Those made before are made again in time.
-    pub fn set_isr_channel(&self, channel: Weak<dyn IsrChannel>) {
+    pub(crate) fn set_isr_channel(&self, channel: Weak<dyn IsrChannel>) {
         self.isr.set_channel(channel);
     }
 
     /// What became of a proposal.
-    pub fn isr_answered(
+    pub(crate) fn isr_answered(
         &self,
         item: AlterPartition,
         result: Result<AlteredPartition, AlterPartitionRefusal>,
@@ -188,7 +188,7 @@ impl Replication {
     }
 
     /// The ISR of a partition that this broker leads is another.
-    pub fn isr_changed(&self, partition: TopicPartition, before: &[BrokerId], after: &[BrokerId]) {
+    pub(crate) fn isr_changed(&self, partition: TopicPartition, before: &[BrokerId], after: &[BrokerId]) {
         if let Some(view) = self.view() {
             self.isr.changed(&view, &self.counters, partition, before, after);
         }

@@ -24,12 +24,12 @@ impl Caller {
     }
 
     /// Who it is, as Kafka writes it.
-    pub fn principal(&self) -> &str {
+    pub(crate) fn principal(&self) -> &str {
         &self.principal
     }
 
     /// The user whose quotas hold: the principal without its type.
-    pub fn user(&self) -> &str {
+    pub(crate) fn user(&self) -> &str {
         self.principal.split_once(':').map_or(&*self.principal, |(_, user)| user)
     }
 
@@ -48,7 +48,7 @@ impl Caller {
     }
 
     /// Counts bytes, and says how long the client is to wait.
-    pub fn charge(&self, kind: QuotaKind, bytes: u64) -> Duration {
+    pub(crate) fn charge(&self, kind: QuotaKind, bytes: u64) -> Duration {
         self.throttles.bytes(kind, self.client(), bytes)
     }
 
@@ -77,7 +77,7 @@ impl Caller {
     }
 
     /// Whether the client may make so many partitions come and go now (KIP-599); if not, when.
-    pub fn admit_mutations(&self, partitions: i32) -> Result<(), Duration> {
+    pub(crate) fn admit_mutations(&self, partitions: i32) -> Result<(), Duration> {
         self.throttles.admit_mutations(self.client(), f64::from(partitions))
     }
 

@@ -68,7 +68,7 @@ impl Throttles {
     }
 
     /// Counts a new connection of an address; one that comes too soon is to be closed after the time in the error.
-    pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
+    pub(crate) fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
         if !self.are_any() {
             return Ok(());
         }
@@ -76,7 +76,7 @@ impl Throttles {
     }
 
     /// Whether anybody has a limit of handler time (`request_percentage`): only then requests are timed.
-    pub fn are_requests_timed(&self) -> bool {
+    pub(crate) fn are_requests_timed(&self) -> bool {
         self.are_requests_timed.load(Ordering::Relaxed)
     }
 
@@ -86,7 +86,7 @@ impl Throttles {
     }
 
     /// Whether a client may make so many partitions come and go now (KIP-599); if not, when.
-    pub fn admit_mutations(&self, client: Client<'_>, partitions: f64) -> Result<(), Duration> {
+    pub(crate) fn admit_mutations(&self, client: Client<'_>, partitions: f64) -> Result<(), Duration> {
         if !self.are_any() {
             return Ok(());
         }

@@ -45,7 +45,7 @@ impl Bell {
     }
 
     /// Wakes the worker, now or when it next rests.
-    pub fn ring(&self) {
+    pub(crate) fn ring(&self) {
         let had_rung = std::mem::replace(&mut *self.0.has_rung.lock(), true);
         if !had_rung {
             self.0.thread.notify_one();

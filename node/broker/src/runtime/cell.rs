@@ -43,7 +43,7 @@ impl<T> CellLock<T> {
     }
 
     /// A lock around one of many: a panic takes this cell offline, and the node goes on with the others.
-    pub const fn spare(value: T) -> Self {
+    pub(crate) const fn spare(value: T) -> Self {
         Self { inner: Mutex::new(value), is_spare: true }
     }
 

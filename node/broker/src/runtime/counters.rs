@@ -52,14 +52,14 @@ impl Default for Counters {
 
 impl Counters {
     /// Counts a request.
-    pub fn count_request(&self, key: ApiKey) {
+    pub(crate) fn count_request(&self, key: ApiKey) {
         if let Some(counter) = usize::try_from(key.code()).ok().and_then(|at| self.requests.get(at)) {
             counter.fetch_add(1, Relaxed);
         }
     }
 
     /// Counts dead letters that are stored.
-    pub fn count_dead_letters(&self, letters: u64) {
+    pub(crate) fn count_dead_letters(&self, letters: u64) {
         self.dead_letters.fetch_add(letters, Relaxed);
     }
 

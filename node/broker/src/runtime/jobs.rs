@@ -28,7 +28,7 @@ impl Jobs {
     }
 
     /// What wakes the worker.
-    pub const fn bell(&self) -> &Bell {
+    pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 

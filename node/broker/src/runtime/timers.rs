@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 const DUE_PER_TURN_MAX: usize = 256;
 
 /// Something that waits for deadlines: a cell, a waiting fetch.
-pub trait Timed: Send + Sync {
+pub(crate) trait Timed: Send + Sync {
     /// The deadline armed as `at` has passed. Called without any lock held; may arm again.
     fn due(&self, at: Instant);
 }
@@ -80,7 +80,7 @@ impl Timers {
     }
 
     /// Calls `owner.due(at)` when `at` has passed, if the owner is still there.
-    pub fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
+    pub(crate) fn arm(&self, at: Instant, owner: Weak<dyn Timed>) {
         let mut heap = self.heap.lock();
         let first = heap.entries.peek().map(|Reverse(e)| e.at);
         heap.sequence += 1;

@@ -27,7 +27,7 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const STREAMS_VERSION: &str = "streams.version";
 
 /// What a new cluster begins with. One that is there is given newer levels by its operator, once all its nodes know them.
-pub const FINALIZED: &[(&str, i16)] = &[
+pub(crate) const FINALIZED: &[(&str, i16)] = &[
     ("metadata.version", METADATA_VERSION),
     (FORMAT_FEATURE, FORMAT_NEWEST),
     (SHARE_VERSION, 1),
@@ -48,7 +48,7 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
 
 /// What a broker announces that does not play the role of a controller: it cannot be made a voter. No feature that
 /// could be finalized.
-pub const OBSERVES_ONLY: &str = "highwater.observes.only";
+pub(crate) const OBSERVES_ONLY: &str = "highwater.observes.only";
 
 /// What this node can serve, as it announces itself to the controller.
 pub fn supported(roles: Roles) -> Vec<FeatureRange> {

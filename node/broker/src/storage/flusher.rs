@@ -101,7 +101,7 @@ impl Flusher {
     }
 
     /// What wakes the flusher.
-    pub const fn bell(&self) -> &Bell {
+    pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
@@ -117,7 +117,7 @@ impl Flusher {
     }
 
     /// Has a cell's log start noted, which is told once it is.
-    pub fn keep_start(&self, cell: Arc<dyn Flush>) {
+    pub(crate) fn keep_start(&self, cell: Arc<dyn Flush>) {
         self.starts.lock().0.push(cell);
         self.bell.ring();
     }

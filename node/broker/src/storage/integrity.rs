@@ -21,7 +21,7 @@ pub struct Integrity {
 
 impl Integrity {
     /// These offsets of a partition cannot be read here; none if all can.
-    pub fn lost_are(&self, partition: TopicPartition, ranges: &[LostRange]) {
+    pub(crate) fn lost_are(&self, partition: TopicPartition, ranges: &[LostRange]) {
         if ranges.is_empty() {
             self.lost.lock().remove(&partition);
         } else {
@@ -35,7 +35,7 @@ impl Integrity {
     }
 
     /// A pass over all finished segments has ended.
-    pub fn pass_ended(&self, at: Timestamp) {
+    pub(crate) fn pass_ended(&self, at: Timestamp) {
         self.scrubbed_at.store(at.0, Relaxed);
     }
 

@@ -38,7 +38,7 @@ pub struct House {
 
 /// The worker.
 #[derive(Debug)]
-pub struct Housekeeper {
+pub(crate) struct Housekeeper {
     house: House,
     state: Mutex<State>,
 }
@@ -62,7 +62,7 @@ struct State {
 
 impl Housekeeper {
     /// A worker for `house`.
-    pub fn new(house: House) -> Self {
+    pub(crate) fn new(house: House) -> Self {
         Self { house, state: Mutex::default() }
     }
 }

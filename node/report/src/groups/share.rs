@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 };
 
 /// The type and protocol of share groups. Their committed offset is the first that is not done, and more may be done behind it.
-pub const SHARE: &str = "share";
+pub(crate) const SHARE: &str = "share";
 
 /// How far a share group is in a partition.
 #[derive(Clone, Debug)]

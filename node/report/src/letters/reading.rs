@@ -186,13 +186,13 @@ impl Selection {
 }
 
 /// The partitions of a topic.
-pub async fn places_of(cluster: &Client, topic: &str) -> Result<Vec<Place>, CliError> {
+pub(crate) async fn places_of(cluster: &Client, topic: &str) -> Result<Vec<Place>, CliError> {
     let found = topic_of(cluster, topic).await?;
     Ok(found.partitions.keys().map(|index| Place::new(topic, index.0)).collect())
 }
 
 /// A topic of dead letters.
-pub async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>, CliError> {
+pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>, CliError> {
     cluster.topic(topic).await.map_err(|error| match error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(
             "there is no topic {topic}: the first dead letter creates it\n  `highwater dlq list` shows which groups keep any"

@@ -54,7 +54,7 @@ pub struct HeldBy {
 
 impl Hold {
     /// Whether it belongs to this transaction of a coordinator.
-    pub fn is_of(&self, transaction: &Transaction) -> bool {
+    pub(crate) fn is_of(&self, transaction: &Transaction) -> bool {
         self.producer_id == transaction.producer_id
             && transaction.partitions.binary_search(&self.place).is_ok()
     }
@@ -154,7 +154,7 @@ pub async fn hanging(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, Cl
 }
 
 /// The transactions that lie ahead of a group and have been open for a while: the first of each partition.
-pub async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Result<Vec<HeldBy>, CliError> {
+pub(crate) async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Result<Vec<HeldBy>, CliError> {
     let late = partitions.iter().filter(|partition| partition.lag != Some(0));
     let late: SortedMap<_, _> =
         late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();

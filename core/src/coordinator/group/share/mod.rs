@@ -62,7 +62,7 @@ pub struct ShareGroupDurable {
 
 /// A share group as it is now.
 #[derive(Clone, Debug, Default)]
-pub struct ShareGroup {
+pub(crate) struct ShareGroup {
     epoch: i32,
     members: SortedMap<String, ShareMember>,
     topics: Topics,
@@ -106,11 +106,6 @@ impl ShareGroup {
             topics: Topics { hash: metadata.metadata_hash, ..Topics::default() },
             history: History::default(),
         }
-    }
-
-    /// Rises with each change of members or topics.
-    pub const fn epoch(&self) -> i32 {
-        self.epoch
     }
 
     fn state(&self) -> &'static str {

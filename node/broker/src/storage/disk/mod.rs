@@ -17,7 +17,7 @@ mod real;
 mod spare;
 mod writeback;
 
-pub use passing::passing;
+pub(crate) use passing::passing;
 pub use real::RealDisk;
 pub use spare::{SPARE_ROOM_FILE, SpareBytes, SpareRoom, is_full};
 pub use writeback::Writeback;

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 /// The file for a reader in the background: see [`DiskFile::read_passing_at`]. It is to have a descriptor of its own.
-pub fn passing(file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+pub(crate) fn passing(file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
     Arc::new(Passing(file))
 }
 

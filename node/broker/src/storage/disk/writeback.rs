@@ -89,7 +89,7 @@ impl Writeback {
     }
 
     /// What wakes the worker.
-    pub const fn bell(&self) -> &Bell {
+    pub(crate) const fn bell(&self) -> &Bell {
         &self.bell
     }
 
@@ -102,7 +102,7 @@ impl Writeback {
     }
 
     /// Remembers a range to be written when there is need.
-    pub fn offer(&self, file: &Arc<dyn DiskFile>, from: u64, len: u64) {
+    pub(crate) fn offer(&self, file: &Arc<dyn DiskFile>, from: u64, len: u64) {
         let mut ranges = self.ranges();
         if ranges.len() >= RANGES_MAX {
             ranges.pop_front();
@@ -111,7 +111,7 @@ impl Writeback {
     }
 
     /// The time that so many bytes are worth: a producer that brings more in less time is to pause.
-    pub fn worth(&self, bytes: u64) -> Duration {
+    pub(crate) fn worth(&self, bytes: u64) -> Duration {
         match self.kib_nanos.load(Relaxed) {
             0 => Duration::ZERO,
             nanos => Duration::from_nanos(nanos.saturating_mul(bytes) >> 10),

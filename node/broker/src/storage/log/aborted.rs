@@ -25,7 +25,7 @@ pub struct AbortedFile {
 
 impl Log {
     /// Writes the files whose entries have changed. Returns what a checkpoint needs to trust them.
-    pub fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<AbortedFile>, LogError> {
+    pub(crate) fn save_aborted(&mut self, index: &AbortedIndex) -> Result<Vec<AbortedFile>, LogError> {
         let mut files = Vec::new();
         for at in 0..self.segments.len() {
             let segment = &self.segments[at];
@@ -65,7 +65,7 @@ impl Log {
     }
 
     /// Reads what [`Log::save_aborted`] wrote; `None` if any of it is lost or damaged.
-    pub fn load_aborted(&mut self, files: &[AbortedFile]) -> Option<AbortedIndex> {
+    pub(crate) fn load_aborted(&mut self, files: &[AbortedFile]) -> Option<AbortedIndex> {
         let mut entries = Vec::new();
         for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {
             let at = self.segments.binary_search_by_key(&expected.segment, |segment| segment.base).ok()?;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The file's name within the data directory.
-pub const RECOVERY_POINTS_FILE: &str = "recovery-points";
+pub(crate) const RECOVERY_POINTS_FILE: &str = "recovery-points";
 
 const MAGIC: &[u8; 8] = b"HWPOINTS";
 /// Version 2 added the broker epoch at the end.
@@ -131,13 +131,13 @@ impl RecoveryPoints {
     /// Every log was opened, and cut where a power cut tore it: from the next write on the file may say that it was
     /// this page cache they were written to. Not before: a crash in the middle of recovery leaves torn logs behind,
     /// which the next start must not take for corruption.
-    pub fn logs_are_recovered(&self) {
+    pub(crate) fn logs_are_recovered(&self) {
         self.content.lock().page_cache_id.clone_from(&self.page_cache_id);
     }
 
     /// Remembers the registration of the process that writes here from now on. On the device once this returns; a
     /// process that dies before has stopped uncleanly.
-    pub fn remember_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
+    pub(crate) fn remember_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), LogError> {
         if self.content.lock().broker_epoch.replace(epoch) == Some(epoch) {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl RecoveryPoints {
     }
 
     /// What is known of a log; `None` if it was made after the last write.
-    pub fn point(&self, tp: TopicPartition) -> Option<RecoveryPoint> {
+    pub(crate) fn point(&self, tp: TopicPartition) -> Option<RecoveryPoint> {
         self.content.lock().points.get(&tp).copied()
     }
 

@@ -310,29 +310,24 @@ impl Copy {
 impl Cleaning {
     /// Tells the pass about the log's transactions, before its first step.
     #[must_use]
-    pub fn with_transactions(self, transactions: CleanedTransactions) -> Self {
+    pub(crate) fn with_transactions(self, transactions: CleanedTransactions) -> Self {
         Self { transactions, ..self }
     }
 
     /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
     /// the producer's records until a marker that never comes.
-    pub fn take_emptied(&mut self) -> SortedSet<Offset> {
+    pub(crate) fn take_emptied(&mut self) -> SortedSet<Offset> {
         std::mem::take(&mut self.transactions.emptied)
     }
 
     /// Whether the log has more dirty keys than this pass remembers: another pass is to follow.
-    pub const fn is_partial(&self) -> bool {
+    pub(crate) const fn is_partial(&self) -> bool {
         self.is_partial
     }
 
     /// Ends a pass that failed, or whose log is gone: what it had copied takes no disk any longer.
-    pub fn abandon(self) -> Result<(), LogError> {
+    pub(crate) fn abandon(self) -> Result<(), LogError> {
         self.copy.map_or(Ok(()), |copy| copy.discard(&self.context))
-    }
-
-    /// Which log this is about.
-    pub const fn topic_partition(&self) -> TopicPartition {
-        self.tp
     }
 
     /// Goes on until about `bytes_max` bytes have been read, a copy is ready or everything is done.

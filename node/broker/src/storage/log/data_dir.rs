@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The version of the directory's layout that this build writes and reads.
-pub const FORMAT_VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 
 /// The lock against a second process.
 pub(super) const LOCK_FILE: &str = ".lock";
@@ -364,7 +364,7 @@ impl DataDir {
 
     /// As [`DataDir::open_log`], for a log that did not open because it is corrupt, and of which there is no other copy: the
     /// report tells which offsets are lost.
-    pub fn open_damaged_log(
+    pub(crate) fn open_damaged_log(
         &self,
         topic: &str,
         tp: TopicPartition,
@@ -461,14 +461,14 @@ impl DataDir {
     }
 
     /// As [`DataDir::close`], for a directory whose lock others still hold on to.
-    pub fn mark_clean(&self) -> Result<(), LogError> {
+    pub(crate) fn mark_clean(&self) -> Result<(), LogError> {
         // Not with what follows: a crash could keep that, and lose the name of a log.
         self.sync_names()?;
         self.points.write_clean()
     }
 
     /// Makes the names of all logs durable.
-    pub fn sync_names(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_names(&self) -> Result<(), LogError> {
         self.disk().sync_dir(&self.path).now().map_err(LogError::io("sync", &self.path))
     }
 }

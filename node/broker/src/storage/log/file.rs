@@ -245,7 +245,7 @@ impl FileRegion {
     }
 
     /// Whether [`FileRegion::check`] would have nothing to do.
-    pub fn is_checked(&self) -> bool {
+    pub(crate) fn is_checked(&self) -> bool {
         self.file.is_checked(&self.range())
     }
 

@@ -48,7 +48,7 @@ impl SyncTarget {
     }
 
     /// Syncs it, if it needs it, and waits.
-    pub fn sync_now(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) fn sync_now(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
             Self::File(file) => file.to_sync()?.map_or(Ok(()), |handle| handle.sync_now()),
             Self::Dir(path) => disk.sync_dir(path).now(),
@@ -253,17 +253,17 @@ impl Log {
     }
 
     /// The log start that the recovery points hold once they are written; see [`Log::is_start_kept`].
-    pub const fn start_note(&self) -> StartNote {
+    pub(crate) const fn start_note(&self) -> StartNote {
         StartNote { start: self.log_start, cuts: self.flush.cuts }
     }
 
     /// Whether a note that was written since is still about this log: cutting it may have lowered its start.
-    pub const fn is_start_kept(&self, note: &StartNote) -> bool {
+    pub(crate) const fn is_start_kept(&self, note: &StartNote) -> bool {
         note.cuts == self.flush.cuts && !self.is_deleted
     }
 
     /// What the recovery points hold of this log once they are written.
-    pub const fn recovery_point(&self) -> RecoveryPoint {
+    pub(crate) const fn recovery_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             log_start: self.log_start,
             flushed: self.flush.through,

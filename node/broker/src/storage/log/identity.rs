@@ -63,7 +63,7 @@ pub fn decode(text: &[u8]) -> Option<TopicId> {
 }
 
 /// Reads what [`TopicId`] prints: URL-safe base64 without padding.
-pub fn parse_topic_id(text: &str) -> Option<TopicId> {
+pub(crate) fn parse_topic_id(text: &str) -> Option<TopicId> {
     if text.len() != 22 {
         return None;
     }

@@ -11,7 +11,7 @@ use highwater_core::sorted::SortedSet;
 
 /// What one pass knows of the log's transactions.
 #[derive(Debug, Default)]
-pub struct CleanedTransactions {
+pub(crate) struct CleanedTransactions {
     pub(super) aborted: AbortedBatches,
     drops_markers: bool,
     /// Producers of which the pass has met a batch since their last marker.
@@ -22,7 +22,7 @@ pub struct CleanedTransactions {
 
 impl CleanedTransactions {
     /// `drops_markers` only while all replicas are in sync: another one may have the records, and still need their marker.
-    pub fn new(aborted: &[Aborted], drops_markers: bool) -> Self {
+    pub(crate) fn new(aborted: &[Aborted], drops_markers: bool) -> Self {
         Self { aborted: AbortedBatches::of(aborted), drops_markers, ..Self::default() }
     }
 

@@ -49,28 +49,28 @@ mod segment;
 mod trust;
 
 pub use aborted::AbortedFile;
-pub use checkpoint::{LastRun, RECOVERY_POINTS_FILE, RecoveryPlace, RecoveryPoint, RecoveryPoints};
+pub(crate) use checkpoint::RECOVERY_POINTS_FILE;
+pub use checkpoint::{LastRun, RecoveryPlace, RecoveryPoint, RecoveryPoints};
 pub use cleaner::{Cleaning, CleaningRules, CleaningStats, CleaningStep};
 pub use config::LogConfig;
 pub use damage::Damage;
-pub use data_dir::{DataDir, DataDirConfig, DataDirError, FORMAT_VERSION, FoundLog};
+pub use data_dir::{DataDir, DataDirConfig, DataDirError, FoundLog};
 pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushNote, FlushScope, StartNote, SyncTarget};
-pub use markers::CleanedTransactions;
+pub(crate) use markers::CleanedTransactions;
 // The command line is no part of a simulated node.
 pub use index::{FoundIndex, IndexFile};
 
-pub use identity::{
-    METADATA_FILE, decode as decode_partition_metadata, dir_name, parse_dir_name, parse_topic_id,
-};
-pub use newest_keys::KEY_BYTES;
+pub(crate) use identity::parse_topic_id;
+pub use identity::{METADATA_FILE, decode as decode_partition_metadata, dir_name, parse_dir_name};
+pub(crate) use newest_keys::KEY_BYTES;
 pub use owner::{FoundOwner, read_owner};
 pub use read::{BatchesFrom, ReadPlan, TimestampOffset};
 pub use recovery::{CutTail, RecoveryReport};
 pub use removal::DeletedLog;
 pub use scan::{Fault, Headers, Located};
-pub use scrub::Scrub;
+pub(crate) use scrub::Scrub;
 pub use search::{BatchSearch, Searched};
 pub use segment::{LogContext, SegmentStats};
 
@@ -143,7 +143,7 @@ struct PendingAppend {
 
 impl Log {
     /// The topic id and partition.
-    pub const fn topic_partition(&self) -> TopicPartition {
+    pub(crate) const fn topic_partition(&self) -> TopicPartition {
         self.tp
     }
 
@@ -194,7 +194,7 @@ impl Log {
     }
 
     /// Whether it was deleted, and only those who read it already still do.
-    pub const fn is_deleted(&self) -> bool {
+    pub(crate) const fn is_deleted(&self) -> bool {
         self.is_deleted
     }
 
@@ -275,7 +275,7 @@ impl Log {
     }
 
     /// Takes the outcome of an append that was `Pending`.
-    pub fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
+    pub(crate) fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
         let pending = self.pending.take().expect("only a pending append has an outcome to come");
         assert_eq!(pending.id, id, "the outcome is that of the pending append");
         if result.is_err() {
@@ -490,7 +490,7 @@ impl Log {
     }
 
     /// Whether segments have left the log whose files are still there.
-    pub fn has_doomed(&self) -> bool {
+    pub(crate) fn has_doomed(&self) -> bool {
         !self.doomed.is_empty()
     }
 

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hasher};
 
 /// The memory that a key takes.
-pub const KEY_BYTES: usize = size_of::<Entry>();
+pub(crate) const KEY_BYTES: usize = size_of::<Entry>();
 
 /// Two keys that share these bits would be taken for one, as in Kafka.
 type Hash = [u64; 2];

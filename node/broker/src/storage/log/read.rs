@@ -39,7 +39,7 @@ impl ReadPlan {
     }
 
     /// Whether [`ReadPlan::check`] would have nothing to do.
-    pub fn is_checked(&self) -> bool {
+    pub(crate) fn is_checked(&self) -> bool {
         self.regions.iter().all(FileRegion::is_checked)
     }
 
@@ -183,7 +183,10 @@ impl Log {
     /// As [`Log::batches_from`], without the batches whose offsets the disk has damaged. Their first reader reports them.
     ///
     /// Only a batch that does not join its neighbours is read and checked: compaction leaves such gaps, too.
-    pub fn placed_batches_from(&self, from: Offset) -> impl Iterator<Item = Result<Located, LogError>> {
+    pub(crate) fn placed_batches_from(
+        &self,
+        from: Offset,
+    ) -> impl Iterator<Item = Result<Located, LogError>> {
         let mut batches = self.batches_from(from);
         let with_segment =
             move || Some((batches.next()?, batches.headers.as_ref().map(|(segment, _)| *segment)));
@@ -215,7 +218,7 @@ impl Log {
     }
 
     /// The header of the batch that ends right before `end`, if there is one.
-    pub fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, LogError> {
+    pub(crate) fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, LogError> {
         let Some(batch) = self.batches_from(end.plus(-1)).next() else { return Ok(None) };
         Ok(Some(batch?.header).filter(|header| header.next_offset() == end))
     }

@@ -45,7 +45,7 @@ impl DataDir {
     }
 
     /// As [`DataDir::delete_log`], for a directory that nobody has opened: a stray one, whose topic is gone.
-    pub fn delete_stray(&self, found: &FoundLog) -> Result<(), LogError> {
+    pub(crate) fn delete_stray(&self, found: &FoundLog) -> Result<(), LogError> {
         let from = self.path().join(dir_name(&found.topic, found.partition));
         let tp = TopicPartition { topic_id: found.topic_id.unwrap_or_default(), partition: found.partition };
         self.recovery_points().forget(tp);
@@ -211,7 +211,7 @@ impl Log {
     }
 
     /// Another log is to take this one's place. Nothing of it is written or noted any more.
-    pub fn retire(&mut self, why: &str) {
+    pub(crate) fn retire(&mut self, why: &str) {
         self.poisoned.get_or_insert_with(|| why.to_owned());
         self.is_deleted = true;
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A finished segment that is read again.
 #[derive(Debug)]
-pub struct Scrub {
+pub(crate) struct Scrub {
     disk: Arc<dyn Disk>,
     file: Arc<SegmentFile>,
     spans: Option<SavedSpans>,
@@ -27,7 +27,7 @@ pub struct Scrub {
 
 impl Log {
     /// The first finished segment that begins at `from` or behind it.
-    pub fn scrub(&self, from: Offset) -> Option<Scrub> {
+    pub(crate) fn scrub(&self, from: Offset) -> Option<Scrub> {
         let (_, finished) = self.segments.split_last()?;
         let segment = finished.iter().find(|segment| segment.base >= from)?;
         Some(Scrub {
@@ -44,12 +44,12 @@ impl Log {
 
 impl Scrub {
     /// Where the next segment begins.
-    pub const fn next(&self) -> Offset {
+    pub(crate) const fn next(&self) -> Offset {
         self.next
     }
 
     /// Whether all is read.
-    pub const fn is_done(&self) -> bool {
+    pub(crate) const fn is_done(&self) -> bool {
         self.at >= self.size
     }
 
@@ -57,7 +57,7 @@ impl Scrub {
     ///
     /// # Errors
     /// As [`ReadPlan::check`](super::ReadPlan::check). The rest of the segment is left for the next pass.
-    pub fn step(&mut self, bytes_max: u64) -> Result<u64, LogError> {
+    pub(crate) fn step(&mut self, bytes_max: u64) -> Result<u64, LogError> {
         let wanted = self.at..self.size.min(self.at + bytes_max.max(1));
         let check = Check {
             wanted,
