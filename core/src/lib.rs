@@ -26,7 +26,11 @@
 //! | [`config`] | which value a setting has |
 //! | [`quota`], [`retention`] | how long a client has to wait, and which segments are deleted |
 //! | [`transport`], [`client`] | what nodes send each other, and what our own client sends |
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
 pub mod cell;

@@ -5,6 +5,10 @@
 //! node that is alone and `cluster` to several; `machine` starts and breaks a node, `workload`
 //! is what clients do, `history` what they saw, `check` what must be true of it, `sweep` runs many seeds. All of these exist under
 //! `cfg(madsim)` only; the simulated disk and store are tested in the normal build, too.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
 pub mod census;

@@ -18,7 +18,11 @@
 //!
 //! This is the only code that walks over every record, so it is a crate of its own, which the compiler optimises for speed.
 //! [`ids`] and [`time`] are here because batches need them. `highwater-core` offers all of it under its own name.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
 pub mod ids;

@@ -2,7 +2,11 @@
 //!
 //! No networking and no policy: what a message means is decided elsewhere. Each message is one version-free struct
 //! in [`messages`], with everything the wire needs beside its fields; the derive macro makes the rest from that.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
 extern crate self as highwater_protocol;

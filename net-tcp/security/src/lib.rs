@@ -8,6 +8,10 @@
 //! let cluster = highwater_client::Cluster::new(dial, "localhost:9092", Default::default())?;
 //! # Ok(()) }
 //! ```
+//!
+//! **This crate is internal.** `docs/stability.md` offers only [`SecureDial`]. Its other items are public only so that
+//! Highwater's crates can reach each other, and they change without notice. So rustdoc hides them, unless `RUSTDOCFLAGS`
+//! has `--cfg internal_docs`.
 
 #![forbid(unsafe_code)]
 
@@ -21,12 +25,16 @@ mod socket;
 mod store;
 mod tls;
 
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use authority::Authority;
 pub use dial::{CLIENT_SETTINGS, SecureDial};
 pub use highwater_core::config::ConfigMap;
 pub use highwater_core::security::SecurityProtocol;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use oauth::Jwks;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use socket::Socket;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use tls::{Nodes, Renewable, Role, Tls};
 
 use std::io::Read;

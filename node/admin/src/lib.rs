@@ -2,6 +2,11 @@
 //!
 //! It is served from the moment its listener is bound, so that a long recovery shows as "not ready" and not as a dead
 //! process. Not a way to administer the cluster: that is Kafka's protocol.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod health;
 mod label;

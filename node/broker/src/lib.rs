@@ -1,22 +1,45 @@
 //! The broker: request handlers, cells, storage and replication. A process and the simulator run the same code.
+//!
+//! **This crate is internal.** `docs/stability.md` offers only what starts a [`broker::Broker`]. Its other items are public
+//! only so that Highwater's crates can reach each other, and they change without notice. So rustdoc hides them, unless
+//! `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod api;
 pub mod broker;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod config;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod controller;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod forward;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod node;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peers;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod registration;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod registry;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod replicas;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod replication;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod requests;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod runtime;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod security;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod share;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod start;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod storage;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod upkeep;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod view;

@@ -1,4 +1,9 @@
 //! What a real process lends the broker where the simulator lends its own: sockets and the store on sled.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod clients;
 mod door;

@@ -1,6 +1,11 @@
 //! What both the command line and the page tell of a cluster: groups, their lag, transactions, records and dead letters.
 //!
 //! It asks the brokers as any client does. The commands make tables of it, and `highwater-admin` makes views.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 pub mod client;
 pub mod datetime;
