@@ -171,9 +171,13 @@ fn handlers_do_not_know_the_node() {
 
 #[test]
 fn crates_that_are_not_optimised_start_no_server() {
-    let is_unoptimised = |s: &Source| s.path.starts_with("node/src/") || production(s, &["node/admin", "node/cli-common"]);
+    let is_unoptimised =
+        |s: &Source| s.path.starts_with("node/src/") || production(s, &["node/admin", "node/cli-common"]);
     let found = offences(is_unoptimised, &["Broker::start", ".also_serve("]);
-    assert_none("the server would be compiled without optimisation: see node/platform/src/clients.rs", &found);
+    assert_none(
+        "the server would be compiled without optimisation: see node/platform/src/clients.rs",
+        &found,
+    );
 }
 
 #[test]
