@@ -27,14 +27,16 @@ impl Marker {
     pub fn batch(
         self,
         (id, epoch): (ProducerId, ProducerEpoch),
-        serial: TransactionNumber,
+        transaction_number: TransactionNumber,
         now: Timestamp,
     ) -> ValidBatch {
         let [high, low] = if self == Self::Commit { COMMIT } else { ABORT }.to_be_bytes();
         let mut value = [0; 6];
-        value[2..].copy_from_slice(&serial.coordinator_epoch.0.to_be_bytes());
-        let mut builder =
-            Builder::new(Codec::None).idempotent(id, epoch, serial.number).transactional().control();
+        value[2..].copy_from_slice(&transaction_number.coordinator_epoch.0.to_be_bytes());
+        let mut builder = Builder::new(Codec::None)
+            .idempotent(id, epoch, transaction_number.number)
+            .transactional()
+            .control();
         builder.push(now, Some(&[0, 0, high, low]), Some(&value), &[]);
         builder.build()
     }
@@ -107,13 +109,15 @@ mod tests {
 
     #[test]
     fn serials_are_ordered_by_coordinator_and_then_across_the_wrap() {
-        let serial = |epoch, number| TransactionNumber {
+        let transaction_number = |epoch, number| TransactionNumber {
             coordinator_epoch: LeaderEpoch(epoch),
             number: Sequence(number),
         };
-        for (earlier, later) in
-            [(serial(1, 4), serial(1, 5)), (serial(1, 9), serial(2, 3)), (serial(1, i32::MAX), serial(1, 0))]
-        {
+        for (earlier, later) in [
+            (transaction_number(1, 4), transaction_number(1, 5)),
+            (transaction_number(1, 9), transaction_number(2, 3)),
+            (transaction_number(1, i32::MAX), transaction_number(1, 0)),
+        ] {
             assert!(
                 later.follows(earlier) && !earlier.follows(later) && !later.follows(later),
                 "{earlier:?} {later:?}"

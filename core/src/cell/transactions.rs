@@ -225,9 +225,9 @@ impl<W, L: 'static> Cell<W, L> {
     /// Takes a message of a coordinator, or one for the coordinator that lives here.
     pub fn transaction_message(&mut self, now: Now, message: TxnMessage) {
         match message {
-            TxnMessage::AddPartition(enlist) => self.coordinators.enlist(now, enlist),
-            TxnMessage::Enlisted(asking, answer) => {
-                self.enlisted(
+            TxnMessage::AddPartition(message) => self.coordinators.add_partition(now, message),
+            TxnMessage::PartitionAdded(asking, answer) => {
+                self.partition_added(
                     now,
                     asking,
                     answer
@@ -236,7 +236,13 @@ impl<W, L: 'static> Cell<W, L> {
             }
             TxnMessage::Mark(decision, _) => {
                 let token = self.token();
-                self.write_marker(now, token, decision.producer, decision.marker, decision.serial);
+                self.write_marker(
+                    now,
+                    token,
+                    decision.producer,
+                    decision.marker,
+                    decision.transaction_number,
+                );
                 self.remember(token, Waiting::Marker(Box::new(decision)));
             }
             TxnMessage::Marked(decision, partition) => {
@@ -249,12 +255,15 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    fn enlisted(&mut self, now: Now, asking: Asking, answer: Result<TransactionNumber, ErrorCode>) {
+    fn partition_added(&mut self, now: Now, asking: Asking, answer: Result<TransactionNumber, ErrorCode>) {
         let producer = asking.producer;
         let is_final = match answer {
-            Ok(serial) => {
+            Ok(transaction_number) => {
                 let last = self.replica.producers().last_marker(producer.id);
-                guard!(TransactionStillOpen, last.is_none_or(|last| serial.follows(last.serial)))
+                guard!(
+                    TransactionStillOpen,
+                    last.is_none_or(|last| transaction_number.follows(last.transaction_number))
+                )
             }
             Err(error) => !error.is_coordinator_missing() && error != ErrorCode::ConcurrentTransactions,
         };
@@ -301,13 +310,15 @@ impl<W, L: 'static> Cell<W, L> {
         token: Token,
         producer: Producer,
         marker: Marker,
-        serial: TransactionNumber,
+        transaction_number: TransactionNumber,
     ) {
         if self.coordinators.get::<GroupCoordinator>().is_some_and(|groups| groups.appends_for(producer.id)) {
             return self.refuse_batch(token, ErrorCode::ConcurrentTransactions.into());
         }
-        let (batch, before) =
-            (marker.batch((producer.id, producer.epoch), serial, now.wall), self.replica.next_offset());
+        let (batch, before) = (
+            marker.batch((producer.id, producer.epoch), transaction_number, now.wall),
+            self.replica.next_offset(),
+        );
         self.input(now, Input::Produce { token, batch, acks: Acks::All, leader_epoch: None });
         if self.replica.next_offset() > before {
             self.coordinators.see_marker(now, self.replica.next_offset(), marker, producer);

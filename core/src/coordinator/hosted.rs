@@ -137,8 +137,8 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// Asks the transaction coordinator for the leader of a partition, who gets the answer by way of [`Asked::Send`].
-    pub(crate) fn enlist(&mut self, now: Now, enlist: AddPartition) {
-        let (request, answer) = enlist.into_request();
+    pub(crate) fn add_partition(&mut self, now: Now, message: AddPartition) {
+        let (request, answer) = message.into_request();
         self.ask::<TransactionCoordinator>(now, request, Box::new(|reply| Asked::Send(answer(reply))));
     }
 

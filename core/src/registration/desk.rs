@@ -18,7 +18,7 @@ use crate::metadata::{
 use crate::time::{Alarm, Instant};
 use crate::transport::LinkEvent;
 
-/// The active controller's seat at the desk: what it knows of living brokers, and what it does in time. Nobody sits there on
+/// What the active controller knows of living brokers, and what it must do at which time. It is empty on
 /// other nodes.
 #[derive(Debug, Default)]
 pub struct Seat {

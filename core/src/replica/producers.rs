@@ -95,7 +95,7 @@ pub(crate) struct LastMarker {
     /// Where it lies.
     pub(crate) offset: Offset,
     /// Who wrote it, and for which transaction.
-    pub(crate) serial: TransactionNumber,
+    pub(crate) transaction_number: TransactionNumber,
 }
 
 /// A transaction that a marker has ended.
@@ -233,18 +233,18 @@ impl Producers {
     ) -> Result<Verdict, SequenceError> {
         self.check(batch)?;
         let Some(last) = self.last_marker(batch.producer_id) else { return Ok(Verdict::Append) };
-        if !guard!(MarkerCoordinatorEpoch, coordinator_epoch >= last.serial.coordinator_epoch) {
+        if !guard!(MarkerCoordinatorEpoch, coordinator_epoch >= last.transaction_number.coordinator_epoch) {
             return Err(SequenceError::StaleCoordinator);
         }
-        let serial = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
-        if coordinator_epoch != last.serial.coordinator_epoch
-            || guard!(MarkerOnce, serial.follows(last.serial))
+        let transaction_number = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
+        if coordinator_epoch != last.transaction_number.coordinator_epoch
+            || guard!(MarkerOnce, transaction_number.follows(last.transaction_number))
         {
             return Ok(Verdict::Append);
         }
         Ok(Verdict::Duplicate(RetainedBatch {
-            base_sequence: serial.number,
-            last_sequence: serial.number,
+            base_sequence: transaction_number.number,
+            last_sequence: transaction_number.number,
             base_offset: last.offset,
             last_offset: last.offset,
             timestamp: Timestamp::NONE,
@@ -348,8 +348,8 @@ impl Producers {
         }
         let Content::Marker(marker, coordinator_epoch) = content else { return None };
         let (producer_id, last_offset) = (batch.producer_id, batch.last_offset());
-        let serial = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
-        self.markers.insert(producer_id, LastMarker { offset: last_offset, serial });
+        let transaction_number = TransactionNumber { coordinator_epoch, number: batch.base_sequence };
+        self.markers.insert(producer_id, LastMarker { offset: last_offset, transaction_number });
         let first_offset = first_offset?;
         if marker == Marker::Abort {
             let stable_offset = self.first_unstable_offset().unwrap_or(batch.next_offset());

@@ -295,7 +295,7 @@ impl Replica {
             coordinator_epoch: self
                 .producers
                 .last_marker(id)
-                .map_or(LeaderEpoch::NONE, |marker| marker.serial.coordinator_epoch),
+                .map_or(LeaderEpoch::NONE, |marker| marker.transaction_number.coordinator_epoch),
         });
         Ok(active.collect())
     }

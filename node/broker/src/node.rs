@@ -63,14 +63,14 @@ pub struct Node {
     applied: watch::Sender<Offset>,
     controller: Arc<ControllerCell>,
     membership: Arc<Membership>,
-    desk: Arc<BrokerRegistrar>,
+    registrar: Arc<BrokerRegistrar>,
     fetches: Arc<FetchHub>,
     scratches: Scratches,
     forwarder: Arc<Forwarder>,
     shares: Arc<Shares>,
     creations: Arc<Creations>,
     throttles: Arc<Throttles>,
-    gate: Arc<NodeSecurity>,
+    security: Arc<NodeSecurity>,
     counters: Arc<Counters>,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
@@ -107,7 +107,7 @@ impl Node {
         node.start_workers(&control);
         node.ask_bootstrap_servers(&control, knows_nobody);
         let image = node.image();
-        node.desk.started(&image);
+        node.registrar.started(&image);
         node.membership.applied(&image);
         node.membership.refill_producer_ids();
         if node.controller.is_active() {
@@ -165,7 +165,12 @@ impl Node {
             let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
             Self {
                 me: me.clone(),
-                desk: BrokerRegistrar::new(shell.clone(), view.clone(), controller.clone(), counters.clone()),
+                registrar: BrokerRegistrar::new(
+                    shell.clone(),
+                    view.clone(),
+                    controller.clone(),
+                    counters.clone(),
+                ),
                 shares: Shares::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed),
                 replicas: LocalReplicas::new(
                     shell.clone(),
@@ -178,7 +183,7 @@ impl Node {
                 fetches: FetchHub::new(sessions, seed),
                 scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
-                gate: NodeSecurity::new(view.clone(), counters.clone()),
+                security: NodeSecurity::new(view.clone(), counters.clone()),
                 random: AtomicU64::new(seed),
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
@@ -351,7 +356,7 @@ impl Node {
 
     /// Whether a feature is on, or the metadata are too old to say that it is off. A refusal would end a client for good.
     pub(crate) fn may_have(&self, feature: &str) -> bool {
-        let is_informed = self.gate.is_informed();
+        let is_informed = self.security.is_informed();
         self.image().level(feature) > 0 || !(is_informed || self.controller.is_active())
     }
 
@@ -371,8 +376,8 @@ impl Node {
     }
 
     /// Logins and ACLs.
-    pub const fn gate(&self) -> &Arc<NodeSecurity> {
-        &self.gate
+    pub const fn security(&self) -> &Arc<NodeSecurity> {
+        &self.security
     }
 
     /// Client quotas.
@@ -555,7 +560,7 @@ impl Host for Node {
         if changes.are_quotas || changes.are_settings {
             self.throttles.configure(image);
         }
-        self.desk.applied(&before, committed);
+        self.registrar.applied(&before, committed);
         self.membership.applied(image);
         self.applied.send_replace(image.offset());
         self.forwarder.applied();
@@ -570,7 +575,7 @@ impl Host for Node {
     }
 
     fn controller_changed(&self) {
-        self.desk.controller_changed();
+        self.registrar.controller_changed();
         self.membership.controller_changed();
         self.forwarder.controller_changed();
     }

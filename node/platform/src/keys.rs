@@ -118,7 +118,7 @@ impl Keys {
             return Ok(());
         }
         for (listener, jwks) in &self.bearers {
-            node.gate().check_bearers(listener, jwks.clone());
+            node.security().check_bearers(listener, jwks.clone());
         }
         self.certified().for_each(|certified| certified.announce());
         if let Some(((_, certified), at)) =

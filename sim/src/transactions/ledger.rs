@@ -173,11 +173,14 @@ fn markers_divide_transactions(read: &Read) -> Result<(), (&'static str, String)
             return Err(("O29", format!("the batch at {at} is of an epoch that had ended")));
         }
         if let Content::Marker(_, coordinator_epoch) = Content::of(&header, &bytes) {
-            let serial = TransactionNumber { coordinator_epoch, number: header.base_sequence };
-            if let Some(before) = marker.replace(serial).filter(|before| {
-                (before.coordinator_epoch, before.number) >= (coordinator_epoch, serial.number)
+            let transaction_number = TransactionNumber { coordinator_epoch, number: header.base_sequence };
+            if let Some(before) = marker.replace(transaction_number).filter(|before| {
+                (before.coordinator_epoch, before.number) >= (coordinator_epoch, transaction_number.number)
             }) {
-                return Err(("O28", format!("the marker at {at} is {serial:?}, and follows {before:?}")));
+                return Err((
+                    "O28",
+                    format!("the marker at {at} is {transaction_number:?}, and follows {before:?}"),
+                ));
             }
             *open = None;
         } else if let Some(record) = batch::records(&bytes).ok().and_then(|mut records| records.next()?.ok())

@@ -314,11 +314,11 @@ impl Coordinator for GroupCoordinator {
         {
             groups.get_or_create(group_id, || ClassicGroup::new(group_id));
         }
-        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
-        turn.arm_expiry();
-        turn.resume_assigned(&mut groups);
-        groups.of_type_mut().for_each(|group| turn.resume(group));
-        groups.of_type().for_each(|(group_id, group)| turn.resume_share_group(group_id, group));
+        let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
+        planner.arm_expiry();
+        planner.resume_assigned(&mut groups);
+        groups.of_type_mut().for_each(|group| planner.resume(group));
+        groups.of_type().for_each(|(group_id, group)| planner.resume_share_group(group_id, group));
         GroupVolatile { groups }
     }
 
@@ -337,45 +337,47 @@ impl Coordinator for GroupCoordinator {
         {
             return plan.reply_now(token, reply::refusal(request, error));
         }
-        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
+        let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
         match request {
-            GroupRequest::JoinGroup(context, request) => turn.join(groups, token, &context, request),
-            GroupRequest::SyncGroup(version, request) => turn.sync(groups, token, version, request),
-            GroupRequest::Heartbeat(request) => turn.heartbeat(groups, token, &request),
-            GroupRequest::LeaveGroup(version, request) => turn.leave(groups, token, version, request),
+            GroupRequest::JoinGroup(context, request) => planner.join(groups, token, &context, request),
+            GroupRequest::SyncGroup(version, request) => planner.sync(groups, token, version, request),
+            GroupRequest::Heartbeat(request) => planner.heartbeat(groups, token, &request),
+            GroupRequest::LeaveGroup(version, request) => planner.leave(groups, token, version, request),
             GroupRequest::OffsetCommit(version, request) => {
-                turn.commit_offsets(groups, token, version, &request);
+                planner.commit_offsets(groups, token, version, &request);
             }
-            GroupRequest::OffsetFetch(request) => turn.fetch_offsets(groups, token, request),
+            GroupRequest::OffsetFetch(request) => planner.fetch_offsets(groups, token, request),
             GroupRequest::TxnOffsetCommit(producer, version, request) => {
-                turn.hold_offsets(groups, token, producer, version, &request);
+                planner.hold_offsets(groups, token, producer, version, &request);
             }
-            GroupRequest::StableOffsetFetch(request) => turn.fetch_stable_offsets(groups, token, request),
-            GroupRequest::OffsetDelete(request) => turn.delete_offsets(groups, token, &request),
+            GroupRequest::StableOffsetFetch(request) => planner.fetch_stable_offsets(groups, token, request),
+            GroupRequest::OffsetDelete(request) => planner.delete_offsets(groups, token, &request),
             GroupRequest::DescribeGroups(version, image, request) => {
-                turn.describe(groups, token, version, &image, request);
+                planner.describe(groups, token, version, &image, request);
             }
-            GroupRequest::ListGroups(request) => turn.list(groups, token, &request),
-            GroupRequest::DeleteGroups(asked) => turn.delete(groups, token, asked),
-            GroupRequest::TopicsDeleted(topics) => turn.delete_offsets_of_topics(token, &topics),
+            GroupRequest::ListGroups(request) => planner.list(groups, token, &request),
+            GroupRequest::DeleteGroups(asked) => planner.delete(groups, token, asked),
+            GroupRequest::TopicsDeleted(topics) => planner.delete_offsets_of_topics(token, &topics),
             GroupRequest::ShareHeartbeat(context, request) => {
-                turn.share_heartbeat(groups, token, &context, request);
+                planner.share_heartbeat(groups, token, &context, request);
             }
             GroupRequest::ConsumerHeartbeat(context, request) => {
-                turn.consumer_heartbeat(groups, token, &context, request);
+                planner.consumer_heartbeat(groups, token, &context, request);
             }
             GroupRequest::StreamsHeartbeat(context, request) => {
-                turn.streams_heartbeat(groups, token, &context, &request);
+                planner.streams_heartbeat(groups, token, &context, &request);
             }
             GroupRequest::ConsumerDescribe(image, ids) => {
-                turn.describe_consumer_groups(groups, token, &image, &ids);
+                planner.describe_consumer_groups(groups, token, &image, &ids);
             }
-            GroupRequest::StreamsDescribe(ids) => turn.describe_streams_groups(groups, token, &ids),
-            GroupRequest::ShareGroupDescribe(request) => turn.describe_share_groups(groups, token, request),
-            GroupRequest::ShareMembers(group_id) => turn.count_share_members(groups, token, &group_id),
-            GroupRequest::ShareCreate(group_id) => turn.create_share_group(groups, token, &group_id),
-            GroupRequest::Skip(time) => turn.skip(token, time),
-            GroupRequest::Expire(group_id, member_id) => turn.expire(groups, token, &group_id, &member_id),
+            GroupRequest::StreamsDescribe(ids) => planner.describe_streams_groups(groups, token, &ids),
+            GroupRequest::ShareGroupDescribe(request) => {
+                planner.describe_share_groups(groups, token, request);
+            }
+            GroupRequest::ShareMembers(group_id) => planner.count_share_members(groups, token, &group_id),
+            GroupRequest::ShareCreate(group_id) => planner.create_share_group(groups, token, &group_id),
+            GroupRequest::Skip(time) => planner.skip(token, time),
+            GroupRequest::Expire(group_id, member_id) => planner.expire(groups, token, &group_id, &member_id),
         }
     }
 
@@ -388,9 +390,9 @@ impl Coordinator for GroupCoordinator {
         plan: &mut Plan<Self>,
     ) {
         let groups = &mut volatile.groups;
-        let mut turn = GroupPlanner { config: &self.config, now, durable, plan };
+        let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
         let group_id = match &timer {
-            GroupTimer::OffsetExpiry => return turn.expire_offsets(groups),
+            GroupTimer::OffsetExpiry => return planner.expire_offsets(groups),
             GroupTimer::Session { group_id, .. }
             | GroupTimer::Release { group_id, .. }
             | GroupTimer::Join { group_id }
@@ -398,21 +400,21 @@ impl Coordinator for GroupCoordinator {
         };
         let Some(group) = groups.any_mut(group_id) else { return };
         match (group, &timer) {
-            (Group::Assigned(group), timer) => turn.assigned_timeout(group, timer),
+            (Group::Assigned(group), timer) => planner.assigned_timeout(group, timer),
             (Group::Classic(group), GroupTimer::Session { member_id, .. }) => {
-                turn.session_expired(group, member_id);
+                planner.session_expired(group, member_id);
             }
-            (Group::Classic(group), GroupTimer::Join { .. }) => turn.join_expired(group),
-            (Group::Classic(group), GroupTimer::Sync { .. }) => turn.sync_expired(group),
+            (Group::Classic(group), GroupTimer::Join { .. }) => planner.join_expired(group),
+            (Group::Classic(group), GroupTimer::Sync { .. }) => planner.sync_expired(group),
             (Group::Share(group), GroupTimer::Session { member_id, .. }) => {
-                turn.share_session_expired(group, group_id, member_id);
+                planner.share_session_expired(group, group_id, member_id);
             }
             // The deadline of an earlier group with this id.
             (Group::Share(_), GroupTimer::Join { .. } | GroupTimer::Sync { .. })
             | (_, GroupTimer::Release { .. }) => {}
             (_, GroupTimer::OffsetExpiry) => unreachable!("returned above"),
         }
-        turn.forget_unused(groups, group_id);
+        planner.forget_unused(groups, group_id);
     }
 
     fn abandon(volatile: GroupVolatile, error: ErrorCode) -> Vec<(Token, GroupReply)> {

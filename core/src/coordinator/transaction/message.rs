@@ -1,8 +1,8 @@
 //! The messages between the coordinator of a transaction and the leaders of its partitions.
 //!
 //! ```text
-//!  leader ──Enlist──▶ coordinator ──Enlisted──▶ leader        before the first write of a transaction
-//!  coordinator ──Mark──▶ leader ──Marked──▶ coordinator       after its end
+//!  leader ──AddPartition──▶ coordinator ──PartitionAdded──▶ leader    before the first write of a transaction
+//!  coordinator ──Mark──▶ leader ──Marked──▶ coordinator               after its end
 //! ```
 //!
 //! Each may be lost, late or doubled: the sender repeats it, and a [`TransactionNumber`] tells what is outdated. The bytes are postcard.
@@ -24,7 +24,7 @@ pub struct Decision {
     /// In whose name the markers go.
     pub producer: Producer,
     /// Which transaction, and who says so.
-    pub serial: TransactionNumber,
+    pub transaction_number: TransactionNumber,
     /// Commit or abort.
     pub marker: Marker,
     /// A partition that metadata of this offset or a later one lack was deleted.
@@ -67,7 +67,8 @@ impl AddPartition {
     /// The request to the coordinator, and what makes a message of its reply.
     pub(crate) fn into_request(self) -> (TransactionRequest, impl FnOnce(TransactionReply) -> TxnMessage) {
         let Self { asking, transactional_id, addition } = self;
-        let answer = move |reply| TxnMessage::Enlisted(asking, Add::answer(reply).map_err(ErrorCode::code));
+        let answer =
+            move |reply| TxnMessage::PartitionAdded(asking, Add::answer(reply).map_err(ErrorCode::code));
         (Add(transactional_id, addition).into_request(), answer)
     }
 }
@@ -78,7 +79,7 @@ pub enum TxnMessage {
     /// A producer wants to write.
     AddPartition(AddPartition),
     /// The transaction that has the partition, or Kafka's number of an error.
-    Enlisted(Asking, Result<TransactionNumber, i16>),
+    PartitionAdded(Asking, Result<TransactionNumber, i16>),
     /// The partition is to get a marker.
     Mark(Decision, TopicPartition),
     /// It needs that marker no longer.
@@ -109,7 +110,7 @@ impl TxnMessage {
             {
                 return Self::Marked(decision.clone(), *at).route(image);
             }
-            Self::Mark(_, partition) | Self::Enlisted(Asking { partition, .. }, _) => *partition,
+            Self::Mark(_, partition) | Self::PartitionAdded(Asking { partition, .. }, _) => *partition,
             Self::Marked(decision, _) => TRANSACTIONS.partition_of(image, &decision.transactional_id)?,
         };
         Some((image.partition(to)?.leader?, Route { to, message: self }))

@@ -7,14 +7,14 @@
 //! The `Prepare…` record is the decision. Once it is committed, this coordinator and each successor send markers until every
 //! partition has one. Requests for the next transaction wait here meanwhile, where Kafka has the client ask again.
 //!
-//! `turn` decides, `state` is what the log says, `message` is what passes between the coordinator and partitions.
+//! `planner` decides, `state` is what the log says, `message` is what passes between the coordinator and partitions.
 
 mod describe;
 mod event;
 mod message;
+mod planner;
 pub mod questions;
 mod state;
-mod turn;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::ids::{ProducerEpoch, Token, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
-use turn::TransactionPlanner;
+use planner::TransactionPlanner;
 
 pub use describe::{ListFilter, id_pattern};
 pub use event::TransactionEvent;

@@ -237,7 +237,7 @@ impl Access {
     }
 
     pub(super) fn has_acls(&self) -> bool {
-        self.node.gate().has_acls()
+        self.node.security().has_acls()
     }
 
     pub(super) fn uuid(&self) -> [u8; 16] {
@@ -308,7 +308,7 @@ impl<'a> Call<'a> {
     /// Refuses the whole request unless the node has delegation tokens.
     pub(super) fn tokens(self) -> Option<(Self, Metadata<'a>, TokenSettings)> {
         let (metadata, node) = (self.metadata(), &self.broker.node);
-        match TokenSettings::of(node.gate().settings(&node.image(), self.listener())) {
+        match TokenSettings::of(node.security().settings(&node.image(), self.listener())) {
             Some(settings) => return Some((self, metadata, settings)),
             None => {
                 self.refuse(ErrorCode::DelegationTokenAuthDisabled, "delegation.token.secret.key is not set");

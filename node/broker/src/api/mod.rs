@@ -101,7 +101,7 @@ impl ConnState {
     }
 
     fn identify(&mut self, node: &Node, conn: &ConnInfo, principal: Arc<str>) {
-        self.rights = node.gate().rights(&principal, conn.peer.ip());
+        self.rights = node.security().rights(&principal, conn.peer.ip());
         self.principal = principal;
     }
 
@@ -201,7 +201,7 @@ impl NodeService {
         let timed = caller.begin();
         let responder = Responder::new(replies, slot, shape).timed(timed.clone());
         if conn.state.rights.is_some()
-            && !self.node.gate().is_informed()
+            && !self.node.security().is_informed()
             && conn.state.session.as_ref().is_none_or(|session| session.proven().is_some())
         {
             return responder.refuse(UNINFORMED);
@@ -297,7 +297,7 @@ impl Service for NodeService {
             return ConnState::of(&self.node, conn, NODE);
         }
         ConnState {
-            session: Session::begin(self.node.gate(), conn),
+            session: Session::begin(self.node.security(), conn),
             ..ConnState::of(&self.node, conn, ANONYMOUS)
         }
     }

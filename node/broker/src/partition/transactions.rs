@@ -37,10 +37,13 @@ impl Partition {
         &self,
         producer: Producer,
         marker: Marker,
-        serial: TransactionNumber,
+        transaction_number: TransactionNumber,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Produced, ProduceError>> {
-        self.append(|cell, now, token| cell.write_marker(now, token, producer, marker, serial), waiter)
+        self.append(
+            |cell, now, token| cell.write_marker(now, token, producer, marker, transaction_number),
+            waiter,
+        )
     }
 
     /// As [`Partition::ask`], for the offsets of a transaction.

@@ -8,15 +8,15 @@
 //! The only node of a cluster has nobody to speak to: it registers itself in the flush with which it starts, and both
 //! cells are still until another broker registers.
 
-mod desk;
 mod membership;
 pub mod producer_ids;
+mod registrar;
 mod report;
 
-pub(crate) use desk::BrokerRegistrar;
-pub(crate) use desk::session_limits;
 pub(crate) use membership::remember;
 pub use membership::{Beginning, Membership};
+pub(crate) use registrar::BrokerRegistrar;
+pub(crate) use registrar::session_limits;
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerRegistration, MetadataImage};

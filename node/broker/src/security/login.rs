@@ -33,7 +33,7 @@ enum Stage {
 /// The logins of one connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    gate: Arc<NodeSecurity>,
+    security: Arc<NodeSecurity>,
     conn: ConnInfo,
     phase: LoginPhase,
     stage: Stage,
@@ -42,14 +42,20 @@ pub(crate) struct Session {
 
 impl Session {
     /// `None` on a listener without SASL.
-    pub(crate) fn begin(gate: &Arc<NodeSecurity>, conn: &ConnInfo) -> Option<Box<Self>> {
-        let image = gate.view.image();
-        let settings = gate.settings(&image, &conn.listener);
+    pub(crate) fn begin(security: &Arc<NodeSecurity>, conn: &ConnInfo) -> Option<Box<Self>> {
+        let image = security.view.image();
+        let settings = security.settings(&image, &conn.listener);
         settings.protocol().has_sasl.then(|| {
             let frame_bytes_max =
                 usize::try_from(settings.number("sasl.server.max.receive.size")).unwrap_or(0);
             let phase = LoginPhase { frame_bytes_max, is_bare: false };
-            Box::new(Self { gate: gate.clone(), conn: conn.clone(), phase, stage: Stage::New, proven: None })
+            Box::new(Self {
+                security: security.clone(),
+                conn: conn.clone(),
+                phase,
+                stage: Stage::New,
+                proven: None,
+            })
         })
     }
 
@@ -103,15 +109,15 @@ impl Session {
         let wanted = SaslHandshakeRequest::decode(&mut Reader::new(body), header.version)
             .unwrap_or_default()
             .mechanism;
-        let image = self.gate.view.image();
-        let mut enabled = Vec::from_iter(self.gate.settings(&image, &self.conn.listener).mechanisms());
+        let image = self.security.view.image();
+        let mut enabled = Vec::from_iter(self.security.settings(&image, &self.conn.listener).mechanisms());
         enabled.retain(|mechanism| self.proven.as_ref().is_none_or(|(first, _)| first == mechanism));
         let names = Vec::from_iter(enabled.iter().map(|mechanism| mechanism.name().to_owned()));
         let answer =
             |error_code| reply(header, &SaslHandshakeResponse { error_code, mechanisms: names.clone() });
         match enabled.into_iter().find(|mechanism| mechanism.name() == wanted) {
             None => {
-                self.gate.counters.logins_failed.fetch_add(1, Relaxed);
+                self.security.counters.logins_failed.fetch_add(1, Relaxed);
                 let why = format!(
                     "login failed: the client asks for the mechanism {}, and can have {}",
                     quoted(&wanted),
@@ -121,7 +127,7 @@ impl Session {
             }
             Some(_) if header.version == 0 && self.proven.is_some() => answer(ErrorCode::IllegalSaslState)
                 .then_close("a second login needs version 1 of SaslHandshake"),
-            Some(Mechanism::Scram(_)) if !self.gate.is_informed() => Reply::close(UNINFORMED),
+            Some(Mechanism::Scram(_)) if !self.security.is_informed() => Reply::close(UNINFORMED),
             Some(mechanism) => {
                 self.phase.is_bare = header.version == 0;
                 self.stage = Stage::Proving(Box::new(Exchange::new(mechanism)));
@@ -136,10 +142,14 @@ impl Session {
         header: ResponseHeader,
         body: &Bytes,
     ) -> (Reply, Duration) {
-        let (gate, listener, mechanism) = (self.gate.clone(), self.conn.listener.clone(), exchange.mechanism);
-        let (image, now, bearers) =
-            (gate.view.image(), gate.view.clock().now(), gate.bearers.lock().get(&*listener).cloned());
-        let settings = gate.settings(&image, &listener).with(mechanism);
+        let (security, listener, mechanism) =
+            (self.security.clone(), self.conn.listener.clone(), exchange.mechanism);
+        let (image, now, bearers) = (
+            security.view.image(),
+            security.view.clock().now(),
+            security.bearers.lock().get(&*listener).cloned(),
+        );
+        let settings = security.settings(&image, &listener).with(mechanism);
         let realm = Realm {
             settings,
             security: image.security(),
@@ -169,7 +179,7 @@ impl Session {
             Err(failure) => Err(failure),
         };
         let delays =
-            gate.attempts.lock().delays(now.mono, self.conn.peer.ip(), &exchange.user, verdict.is_err());
+            security.attempts.lock().delays(now.mono, self.conn.peer.ip(), &exchange.user, verdict.is_err());
         let delay = Duration::from_millis(
             settings.number("connection.failed.authentication.delay.ms").unsigned_abs(),
         ) * delays;
@@ -206,7 +216,7 @@ impl Session {
     }
 
     fn fail(&self, header: ResponseHeader, exchange: &Exchange, failure: &Failure) -> Reply {
-        self.gate.counters.logins_failed.fetch_add(1, Relaxed);
+        self.security.counters.logins_failed.fetch_add(1, Relaxed);
         let mechanism = exchange.mechanism.name();
         let user = if exchange.user.is_empty() {
             String::new()

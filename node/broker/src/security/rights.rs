@@ -16,7 +16,7 @@ const DECISION_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Rights {
-    gate: Arc<NodeSecurity>,
+    security: Arc<NodeSecurity>,
     authorizer: Arc<Authorizer>,
     principal: Arc<str>,
     host: IpAddr,
@@ -34,12 +34,12 @@ struct Cache {
 
 impl Rights {
     pub(super) fn new(
-        gate: Arc<NodeSecurity>,
+        security: Arc<NodeSecurity>,
         authorizer: Arc<Authorizer>,
         principal: Arc<str>,
         host: IpAddr,
     ) -> Self {
-        Self { gate, authorizer, principal, host, cache: Mutex::default() }
+        Self { security, authorizer, principal, host, cache: Mutex::default() }
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -48,7 +48,7 @@ impl Rights {
 
     /// Decides by the present rules.
     pub(crate) fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let image = self.gate.view.image();
+        let image = self.security.view.image();
         let (acls, mut cache) = (&image.security().acls, self.cache.lock());
         let is_current = planted!(DecisionOfPresentRules, true, cache.acls.as_ptr() == Arc::as_ptr(acls));
         if !is_current || cache.bytes > CACHE_BYTES_MAX {
@@ -65,12 +65,12 @@ impl Rights {
     }
 
     pub(crate) fn allow_writing_somewhere(&self) -> bool {
-        self.authorizer.allows_writing_somewhere(&self.gate.view.image().security().acls, self.subject())
+        self.authorizer.allows_writing_somewhere(&self.security.view.image().security().acls, self.subject())
     }
 
     /// Counts a refusal, and logs it unless the same one was logged lately.
     pub(crate) fn report(&self, request: ApiKey, operation: Operation, resource: Resource<'_>) {
-        let NodeSecurity { view, counters, refusals, .. } = &*self.gate;
+        let NodeSecurity { view, counters, refusals, .. } = &*self.security;
         counters.access_denials.fetch_add(1, Relaxed);
         let what = format!(
             "{} at {} lacks the right {} on {resource}",

@@ -129,11 +129,13 @@ fn write_marker(
         return Err(ErrorCode::InvalidProducerEpoch);
     }
     let marker = if asked.transaction_result { Marker::Commit } else { Marker::Abort };
-    let serial = TransactionNumber {
+    let transaction_number = TransactionNumber {
         coordinator_epoch: LeaderEpoch(asked.coordinator_epoch),
         number: TransactionNumber::UNNUMBERED,
     };
-    Ok(partition.write_marker(producer, marker, serial, waiter).map_or(ErrorCode::RequestTimedOut, code_of))
+    Ok(partition
+        .write_marker(producer, marker, transaction_number, waiter)
+        .map_or(ErrorCode::RequestTimedOut, code_of))
 }
 
 fn code_of(result: Result<Produced, ProduceError>) -> ErrorCode {

@@ -70,7 +70,7 @@ impl<'a> TransactionPlanner<'a> {
         self.plan.arm(TransactionTimer::Of(self.id.to_owned()), self.now.mono + after);
     }
 
-    fn serial(&self, transaction: &Transaction) -> TransactionNumber {
+    fn transaction_number(&self, transaction: &Transaction) -> TransactionNumber {
         TransactionNumber { coordinator_epoch: self.plan.epoch(), number: transaction.number }
     }
 
@@ -113,7 +113,7 @@ impl<'a> TransactionPlanner<'a> {
             (_, TransactionReply::Add(Ok(_))) if planted!(TransactionLogged, true, false) => {
                 self.plan.reply_now(token, reply);
             }
-            // The partition tells an outdated answer by its serial.
+            // The partition tells an outdated answer by its transaction number.
             (TransactionRequest::Add(_, addition), TransactionReply::Add(Ok(_)))
                 if addition.kind != AdditionKind::Announced =>
             {
@@ -210,7 +210,7 @@ impl<'a> TransactionPlanner<'a> {
             return Err(BUSY);
         }
         if addition.partitions.iter().all(|(at, _)| current.includes(*at)) {
-            return Ok(self.serial(current));
+            return Ok(self.transaction_number(current));
         }
         if addition.kind == AdditionKind::Verified {
             return Err(ErrorCode::TransactionAbortable);
@@ -234,9 +234,9 @@ impl<'a> TransactionPlanner<'a> {
             next.number = next.number.plus(1);
             self.arm(self.time_left(&next));
         }
-        let serial = self.serial(&next);
+        let transaction_number = self.transaction_number(&next);
         self.store(next);
-        Ok(serial)
+        Ok(transaction_number)
     }
 
     fn end(
@@ -334,14 +334,19 @@ impl<'a> TransactionPlanner<'a> {
     /// One round: markers for the partitions that have not answered, and an answer for whoever has waited long enough.
     fn send_markers(&mut self) {
         let Some(current) = self.stored.as_ref().or(self.logged) else { return };
-        let serial = self.serial(current);
+        let transaction_number = self.transaction_number(current);
         let (Status::Prepare(marker), Some(ending)) = (current.status, self.volatile.ending.get_mut(self.id))
         else {
             return;
         };
         let Transaction { producer, metadata_offset, .. } = *current;
-        let decision =
-            Decision { producer, serial, marker, metadata_offset, transactional_id: self.id.to_owned() };
+        let decision = Decision {
+            producer,
+            transaction_number,
+            marker,
+            metadata_offset,
+            transactional_id: self.id.to_owned(),
+        };
         self.plan.send_markers(decision, ending.unmarked.iter().copied().collect());
         while let Some(held) = ending.held.pop_front_if(|held| held.until <= self.now.mono) {
             self.plan.reply_now(held.token, TransactionCoordinator::refuse(held.request, BUSY));
@@ -363,7 +368,8 @@ impl<'a> TransactionPlanner<'a> {
         let is_awaited = self.current().is_some_and(|current| {
             guard!(
                 MarkedThisTransaction,
-                (current.producer, self.serial(current)) == (decision.producer, decision.serial)
+                (current.producer, self.transaction_number(current))
+                    == (decision.producer, decision.transaction_number)
             )
         });
         if let Some(ending) = self.volatile.ending.get_mut(self.id).filter(|_| is_awaited) {

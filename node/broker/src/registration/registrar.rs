@@ -39,19 +39,19 @@ pub(crate) struct BrokerRegistrar {
 
 impl fmt::Debug for BrokerRegistrar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Desk").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("BrokerRegistrar").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
 impl BrokerRegistrar {
-    /// A desk at which nobody sits until this node is the active controller.
+    /// It registers no broker until this node is the active controller.
     pub(crate) fn new(
         shell: Arc<Shell>,
         view: Arc<View>,
         controller: Arc<ControllerCell>,
         counters: Arc<Counters>,
     ) -> Arc<Self> {
-        let desk = Arc::new_cyclic(|me: &Weak<Self>| Self {
+        let registrar = Arc::new_cyclic(|me: &Weak<Self>| Self {
             id: view.id(),
             me: me.clone(),
             shell,
@@ -60,11 +60,11 @@ impl BrokerRegistrar {
             counters,
             cell: CellLock::new(Seat::default()),
         });
-        let handler: Weak<dyn FrameHandler> = desk.me.clone();
-        desk.shell.peers.handle(FrameKind::BrokerRequest, handler);
-        let watcher: Weak<dyn LinkWatcher> = desk.me.clone();
-        desk.shell.peers.watch_links(watcher);
-        desk
+        let handler: Weak<dyn FrameHandler> = registrar.me.clone();
+        registrar.shell.peers.handle(FrameKind::BrokerRequest, handler);
+        let watcher: Weak<dyn LinkWatcher> = registrar.me.clone();
+        registrar.shell.peers.watch_links(watcher);
+        registrar
     }
 
     /// Who the active controller is may have changed: sessions begin afresh, or end.
