@@ -15,8 +15,10 @@ pub struct PatternLimits {
 }
 
 impl PatternLimits {
-    /// For a pattern that arrives in a request.
+    /// For the subscription of a consumer.
     pub(crate) const CLIENT: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
+    /// For a filter of transactional ids or of client metrics.
+    pub(crate) const FILTER: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
     /// For a pattern in a node's settings.
     pub const OPERATOR: Self = Self { text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 }
@@ -41,7 +43,7 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-/// A compiled pattern. Compiling and matching may be slow, so neither happens under a lock.
+/// A compiled pattern. Compiling and matching may be slow, so callers should hold no lock meanwhile.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     anywhere: Regex,

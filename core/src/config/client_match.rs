@@ -21,7 +21,7 @@ pub(super) fn check(word: &str) -> Result<(), String> {
     if !PARAMETERS.contains(&parameter.trim()) {
         return illegal(&format!("the parameter is none of {}", PARAMETERS.join(", ")));
     }
-    match Pattern::compile(pattern.trim(), PatternLimits::CLIENT) {
+    match Pattern::compile(pattern.trim(), PatternLimits::FILTER) {
         Ok(_) => Ok(()),
         Err(error) => illegal(&error.to_string()),
     }

@@ -100,7 +100,7 @@ pub fn id_pattern(pattern: Option<&str>) -> Result<impl Fn(&str) -> bool + use<>
     let pattern = match pattern {
         None | Some("") => None,
         Some(text) => Some(
-            Pattern::compile(text, PatternLimits::CLIENT).map_err(|_| ErrorCode::InvalidRegularExpression)?,
+            Pattern::compile(text, PatternLimits::FILTER).map_err(|_| ErrorCode::InvalidRegularExpression)?,
         ),
     };
     Ok(move |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(id)))
