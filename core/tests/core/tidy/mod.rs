@@ -243,16 +243,16 @@ fn files_stay_readable() {
 }
 
 #[test]
-fn every_code_is_in_the_glossary() {
-    let glossary = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/glossary.md");
-    let glossary = fs::read_to_string(glossary).expect("the glossary");
-    let explained: BTreeSet<&str> = codes(&glossary).collect();
+fn every_code_is_explained() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/codes.md");
+    let page = fs::read_to_string(page).expect("the page of codes");
+    let explained: BTreeSet<&str> = codes(&page).collect();
     let mut found = Vec::new();
     for source in sources() {
         let unknown: BTreeSet<&str> = codes(&source.text).filter(|code| !explained.contains(code)).collect();
         found.extend(unknown.into_iter().map(|code| format!("{}: {code}", source.path)));
     }
-    assert_none("docs/glossary.md says what the codes of oracles and bugs mean", &found);
+    assert_none("docs/codes.md says what the codes of oracles and bugs mean", &found);
 }
 
 /// The codes in a text: O7 and L2 of oracles, CQ-11 of known bugs.
