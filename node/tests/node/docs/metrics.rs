@@ -2,10 +2,12 @@
 
 use super::markdown::{code, prose, table};
 use super::subjects::{Subjects, subject};
-use crate::broker::harness::Serve;
+use crate::broker::harness::{PATIENCE, Serve};
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 const SUBJECTS: Subjects = &[
     (
@@ -23,7 +25,7 @@ const SUBJECTS: Subjects = &[
         "highwater_active highwater_brokers highwater_leaderless highwater_unclean highwater_reassigned \
          highwater_preferred highwater_quorum highwater_metadata",
     ),
-    ("Security", "highwater_tls highwater_logins highwater_access"),
+    ("Security", "highwater_tls highwater_logins highwater_access highwater_certificate"),
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),
@@ -36,6 +38,7 @@ const OPEN_LABELS: [&str; 4] = ["api", "group", "topic", "version"];
 
 pub(crate) fn part() -> String {
     let metrics = read(&page());
+    assert_complete(&metrics);
     let mut part = String::new();
     for (title, _) in SUBJECTS {
         let of_subject = metrics.iter().filter(|metric| metric.subject() == *title).map(Metric::row);
@@ -43,6 +46,20 @@ pub(crate) fn part() -> String {
         write!(part, "\n### {title}\n{rows}").expect("text takes everything");
     }
     part
+}
+
+/// A broker does not show a metric whose condition it does not meet, so this compares with the names in the source.
+fn assert_complete(metrics: &[Metric]) {
+    let source = super::root().join("node/admin/src/metrics.rs");
+    let source = std::fs::read_to_string(source).expect("the source can be read");
+    let is_in_name = |c: char| c.is_ascii_lowercase() || c == '_';
+    let is_name = |text: &&str| text.starts_with("highwater_") && text.chars().all(is_in_name);
+    let names: Vec<_> = source.split('"').filter(is_name).collect();
+    assert!(!names.is_empty(), "the metrics have moved to another file");
+    // A counter is shown with `_total` behind its name.
+    let is_shown = |name: &str| metrics.iter().any(|metric| metric.name.starts_with(name));
+    let missing: Vec<_> = names.into_iter().filter(|name| !is_shown(name)).collect();
+    assert!(missing.is_empty(), "let the broker in `page` meet the conditions of these metrics: {missing:?}");
 }
 
 /// One metric as the page shows it.
@@ -109,27 +126,41 @@ fn read(page: &str) -> Vec<Metric> {
     metrics
 }
 
-/// What a broker shows that has a topic and a group, without which some metrics would have no labels.
+/// What a broker shows that has a topic, groups, a certificate and a finished check of its segments. Without these, some
+/// metrics would have no labels, and others would be absent.
 fn page() -> String {
-    let broker =
-        Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).set("group.initial.rebalance.delay.ms=0").start();
-    let address = broker.address().to_string();
-    run(&["topic", "create", "docs", "--bootstrap", &address]);
-    run(&["produce", "docs", "--bootstrap", &address, "--raw", "--file", "Cargo.toml"]);
-    run(&["consume", "docs", "--bootstrap", &address, "--group", "readers", "--from", "earliest"]);
-    let cooks =
-        ["work", "docs", "--bootstrap", &address, "--group", "cooks", "--from-beginning", "--", "sleep", "5"];
+    let dir = tempfile::tempdir().expect("a directory can be made");
+    let dir = dir.path();
+    succeed(&mut command(dir, "secure init ."));
+    let settings = dir.join("node-1.properties").display().to_string();
+    let broker = Serve::at(&dir.join("data"))
+        .args([&settings, "--admin", "127.0.0.1:0"])
+        .set("group.initial.rebalance.delay.ms=0")
+        .set("highwater.scrub.initial.delay.ms=0")
+        .start();
+    let client = |words: &str| {
+        let mut client = command(dir, words);
+        client.env("HIGHWATER_BOOTSTRAP", broker.address().to_string());
+        client.env("HIGHWATER_COMMAND_CONFIG", "admin.properties");
+        client
+    };
+    succeed(&mut client("topic create docs"));
+    succeed(&mut client("produce docs --raw --file ca.pem"));
+    succeed(&mut client("consume docs --group readers --from earliest"));
     let mut cooks =
-        Command::new(env!("CARGO_BIN_EXE_highwater")).args(cooks).spawn().expect("the command starts");
+        client("work docs --group cooks --from-beginning -- sleep 5").spawn().expect("the command starts");
+    let deadline = Instant::now() + PATIENCE;
     let page = loop {
         let (status, page) = broker.page("/metrics");
         assert_eq!(status, 200, "{page}");
         // While they work, there are figures of their group.
-        if page.contains("highwater_share_group_in_flight_records{") {
+        let are_working = page.contains("highwater_share_group_in_flight_records{");
+        if are_working && page.contains("highwater_scrub_last_pass") {
             break page;
         }
         assert!(cooks.try_wait().expect("it is our child").is_none(), "they have ended");
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        assert!(Instant::now() < deadline, "some metrics do not appear:\n{page}");
+        std::thread::sleep(Duration::from_millis(50));
     };
     cooks.kill().expect("it was running");
     cooks.wait().expect("it is our child");
@@ -137,9 +168,13 @@ fn page() -> String {
     page
 }
 
-/// Runs a command of the program in the crate's directory.
-fn run(args: &[&str]) {
+/// A command of the program that runs in this directory.
+fn command(dir: &Path, words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-    let status = command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).status();
-    assert!(status.expect("the command starts").success(), "{args:?}");
+    command.args(words.split(' ')).current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());
+    command
+}
+
+fn succeed(command: &mut Command) {
+    assert!(command.status().expect("the command starts").success(), "{command:?}");
 }

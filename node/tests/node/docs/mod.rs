@@ -6,6 +6,7 @@
 
 mod commands;
 mod configuration;
+mod links;
 mod markdown;
 #[cfg(target_os = "linux")]
 mod metrics;
@@ -59,8 +60,19 @@ fn check_part(name: &str, part: &str) {
     check(name, &[before, PART_BEGINS, part, PART_ENDS, after].concat());
 }
 
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace is around the crate")
+}
+
 fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)
+    root().join("docs").join(name)
+}
+
+/// All pages in `docs/`.
+fn manual() -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(root().join("docs")).expect("docs/ can be listed");
+    let paths = entries.map(|entry| entry.expect("docs/ can be listed").path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
 /// Writes a page, or fails if it differs from what would be written.

@@ -2,6 +2,7 @@
 //!
 //! The lines that begin with `cargo` install and test the project itself; `.ci/run` runs those.
 
+use super::root;
 use crate::ports::cluster_ports;
 use std::path::Path;
 use std::process::Command;
@@ -49,10 +50,6 @@ fn the_integration_script_runs_what_the_readme_has_of_cargo() {
         let command = line.split('#').next().unwrap_or(line).trim();
         assert!(script.contains(command), ".ci/run does not run `{command}`");
     }
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace is around the crate")
 }
 
 /// The text of each block that is marked as shell commands.
