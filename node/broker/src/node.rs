@@ -16,6 +16,7 @@ use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
 use crate::requests::creation::Creations;
 use crate::requests::fetches::FetchHub;
+use crate::requests::presence::Presence;
 use crate::requests::scratches::Scratches;
 use crate::requests::throttle::Throttles;
 use crate::runtime::Runtime;
@@ -65,6 +66,7 @@ pub struct Node {
     membership: Arc<Membership>,
     registrar: Arc<BrokerRegistrar>,
     fetches: Arc<FetchHub>,
+    presence: Presence,
     scratches: Scratches,
     forwarder: Arc<Forwarder>,
     shares: Arc<Shares>,
@@ -103,6 +105,7 @@ impl Node {
         let node = Self::build(foundation, disk, runtime.workers);
         node.replication.configure(&node.broker_config());
         node.membership.carry_isr_changes();
+        node.note_presence(&node.image());
         node.replicas.start()?;
         node.start_workers(&control);
         node.ask_bootstrap_servers(&control, knows_nobody);
@@ -181,6 +184,7 @@ impl Node {
                     replication.clone(),
                 ),
                 fetches: FetchHub::new(sessions, seed),
+                presence: Presence::default(),
                 scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
                 security: NodeSecurity::new(view.clone(), counters.clone()),
@@ -332,6 +336,17 @@ impl Node {
     /// The fetch sessions.
     pub const fn fetches(&self) -> &Arc<FetchHub> {
         &self.fetches
+    }
+
+    /// Whether this broker serves clients yet, and since when others are away.
+    pub(crate) const fn presence(&self) -> &Presence {
+        &self.presence
+    }
+
+    /// Comes before the metadata are published, so that whoever finds this broker active in them finds it serving, too.
+    fn note_presence(&self, image: &MetadataImage) {
+        let is_active = image.broker(self.id()).is_some_and(|own| own.is_active());
+        self.presence.note(self.clock().mono(), image, is_active && self.membership.is_known(image));
     }
 
     /// Memory for checking compressed batches.
@@ -529,6 +544,7 @@ impl Host for Node {
     /// The image is published first, so that nobody looks for a partition that it does not have.
     fn apply(&self, committed: &Committed) {
         let (before, image) = (self.image(), &committed.image);
+        self.note_presence(image);
         self.view.publish(image.clone());
         for record in &committed.records {
             match record {

@@ -12,6 +12,7 @@ use crate::partition::Partition;
 use crate::requests::creation::OnBehalf;
 use crate::requests::fetches::FetchHub;
 use crate::requests::left::ask_left;
+use crate::requests::presence::Presence;
 use crate::requests::scratches::Scratches;
 use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
@@ -214,6 +215,10 @@ impl Access {
 
     pub(super) fn fetches(&self) -> &Arc<FetchHub> {
         self.node.fetches()
+    }
+
+    pub(super) fn presence(&self) -> &Presence {
+        self.node.presence()
     }
 
     pub(super) fn scratches(&self) -> &Scratches {

@@ -1,16 +1,18 @@
 //! Metadata (3) and DescribeTopicPartitions (75): which topics there are and who leads them.
 
-use super::Call;
+use super::{Call, librdkafka};
 use crate::api::doors::Access;
 use crate::api::doors::Operation::{Create, Describe};
-use highwater_core::metadata::{MetadataAnswer, answer_metadata, answer_topic_partitions, is_internal};
+use highwater_core::metadata::{
+    MetadataAnswer, MetadataImage, answer_metadata, answer_topic_partitions, is_internal,
+};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest as TopicRequest,
-    DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponseTopic, MetadataRequest,
-    MetadataResponseTopic,
+    DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponseTopic, MetadataRequest, MetadataResponse,
+    MetadataResponseBroker, MetadataResponseTopic,
 };
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
@@ -18,8 +20,15 @@ const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 /// Serves Metadata. Topics that are created by being asked for are waited for, but not for long.
 pub(super) fn handle(call: Call<'_>, request: MetadataRequest) {
     let version = call.responder.version();
-    let MetadataAnswer { mut response, auto_create } =
-        answer(call.broker, call.listener(), &request, version);
+    let is_librdkafka = librdkafka::is_librdkafka(call.conn.state.software.as_ref());
+    let MetadataAnswer { mut response, mut auto_create } =
+        answer(call.broker, call.listener(), &request, version, is_librdkafka);
+    if call.is_of_client() && !call.broker.presence().is_let_in() {
+        // Only our own client gets here. The empty list tells it that the broker is starting.
+        response.brokers.clear();
+        doubt_missing_topics(&mut response);
+        auto_create.clear();
+    }
     if call.conn.state.software.as_ref().is_some_and(|(name, _)| name == "apache-kafka-java") {
         // A consumer with a pattern asks by id. If a deleted topic has no name, Java's throws, and never asks for metadata again.
         response.topics.iter_mut().for_each(|topic| _ = topic.name.get_or_insert_default());
@@ -30,13 +39,61 @@ pub(super) fn handle(call: Call<'_>, request: MetadataRequest) {
     let (broker, listener) = (call.broker.clone(), call.conn.info.listener.clone());
     // What is not there by then is told as missing.
     call.create_then(auto_create, move |responder| {
-        responder.send(&answer(&broker, &listener, &request, version).response);
+        responder.send(&answer(&broker, &listener, &request, version, is_librdkafka).response);
     });
 }
 
-fn answer(broker: &Access, listener: &str, request: &MetadataRequest, version: i16) -> MetadataAnswer {
+/// A broker that is not let in yet cannot know that a topic is missing. Clients ask again after this error.
+fn doubt_missing_topics(response: &mut MetadataResponse) {
+    for topic in &mut response.topics {
+        if matches!(topic.error_code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) {
+            topic.error_code = ErrorCode::LeaderNotAvailable;
+        }
+    }
+}
+
+/// Adds brokers that are not active to the list, where a client would not survive their absence.
+fn add_absent_brokers(
+    broker: &Access,
+    image: &MetadataImage,
+    listener: &str,
+    is_librdkafka: bool,
+    listed: &mut Vec<MetadataResponseBroker>,
+) {
+    let mut absent = Vec::new();
+    if is_librdkafka {
+        absent = broker.presence().away_for_less_than(librdkafka::STILL_LISTED, broker.clock().mono());
+    }
+    if listed.is_empty() {
+        // All brokers are fenced or stopping. A client that is told of none forgets where to ask again (librdkafka#5301).
+        absent.push(broker.id());
+    }
+    for id in absent {
+        let Some(registration) = image.broker(id) else { continue };
+        let Some(endpoint) = registration.endpoint(listener) else { continue };
+        if let Err(place) = listed.binary_search_by_key(&id.0, |known| known.node_id) {
+            let (host, port) = (endpoint.host.clone(), i32::from(endpoint.port));
+            listed.insert(
+                place,
+                MetadataResponseBroker { node_id: id.0, host, port, rack: registration.rack.clone() },
+            );
+        }
+    }
+}
+
+fn answer(
+    broker: &Access,
+    listener: &str,
+    request: &MetadataRequest,
+    version: i16,
+    is_librdkafka: bool,
+) -> MetadataAnswer {
     let metadata = broker.metadata();
-    let mut answer = answer_metadata(&metadata.image(), metadata.asker(listener), request, version);
+    let image = metadata.image();
+    let mut answer = answer_metadata(&image, metadata.asker(listener), request, version);
+    if broker.presence().is_let_in() {
+        add_absent_brokers(broker, &image, listener, is_librdkafka, &mut answer.response.brokers);
+    }
     if request.include_age {
         answer.response.age_ms = i64::try_from(metadata.age().as_millis()).unwrap_or(i64::MAX);
     }

@@ -12,6 +12,7 @@ mod doors;
 mod fetch;
 mod groups;
 mod leaders;
+mod librdkafka;
 mod log_dirs;
 mod metadata;
 mod offsets;
@@ -23,6 +24,7 @@ mod quorum;
 mod quotas;
 mod security;
 mod share;
+mod starting;
 mod topics;
 mod transactions;
 
@@ -65,6 +67,8 @@ pub struct ConnState {
     session: Option<Box<Session>>,
     /// The client's own name and version (KIP-511), if it told.
     pub software: Option<(String, String)>,
+    /// Whether the client is stuck in sending offsets to its transaction.
+    offsets_watch: librdkafka::OffsetsWatch,
     /// What the client has produced while the device could not keep up.
     pace: Pace,
     /// Whether the client pauses when it is served too fast.
@@ -84,6 +88,7 @@ impl Default for ConnState {
             rights: None,
             session: None,
             software: None,
+            offsets_watch: librdkafka::OffsetsWatch::default(),
             pace: Pace::default(),
             fetch_pace: fetch::FetchPace::default(),
             fetches: Vec::new(),
@@ -154,6 +159,11 @@ impl Call<'_> {
         self.responder.refuse_all(&self.raw.body, &forward::RequestRefusal::new(code, why));
     }
 
+    /// Whether the request came in on a listener for clients of this node.
+    fn is_of_client(&self) -> bool {
+        self.responder.is_client() && self.listener() != PEER_LISTENER
+    }
+
     /// The listener on which the request came: addresses in the answer are those of the same one.
     pub(crate) fn listener(&self) -> &str {
         &self.conn.info.listener
@@ -206,6 +216,8 @@ impl NodeService {
         {
             return responder.refuse(UNINFORMED);
         }
+        let ConnState { offsets_watch, software, .. } = &mut conn.state;
+        offsets_watch.note((self.node.presence(), self.node.timers()), key, software.as_ref(), replies);
         serve(&self.node, conn, caller, &Raw { header, body }, received_at, responder);
         if let Some(timed) = timed {
             timed.end();
@@ -253,6 +265,9 @@ fn serve(
                 // librdkafka has sent a byte too many; Kafka tolerates it as well.
                 let bytes = reader.remaining();
                 tracing::debug!(api = key.name(), version, bytes, "bytes after the request");
+            }
+            if !node.presence().is_let_in() && call.is_of_client() && !starting::is_answered(key, &body) {
+                return call.responder.refuse(starting::reason(node.controller().active_controller()));
             }
             if (is_planned(key) || key == ApiKey::DescribeConfigs)
                 && let Some(refusal) = bounds::refusal(node, &body)

@@ -6,5 +6,6 @@ pub mod fetches;
 pub(crate) mod gathering;
 pub mod left;
 pub(crate) mod listing;
+pub(crate) mod presence;
 pub(crate) mod scratches;
 pub mod throttle;

@@ -54,6 +54,13 @@ pub async fn listing(
 ) -> Result<Vec<ListedGroup>, CliError> {
     let states_filter = state.map(str::to_owned).into_iter().collect();
     let request = ListGroupsRequest { states_filter, ..Default::default() };
+    if cluster.brokers().is_empty() {
+        // A broker that is starting names none. That does not mean that there are no groups, and this call says why.
+        cluster
+            .refresh(None)
+            .await
+            .map_err(|error| CliError::call("the brokers cannot be listed", &error))?;
+    }
     let asked = AtomicI32::new(NOBODY);
     let listed = cluster.retry(|| list(cluster, &request, &asked)).await;
     let mut groups = listed.map_err(|error| match asked.load(Relaxed) {

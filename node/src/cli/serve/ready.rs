@@ -13,8 +13,11 @@ use std::time::Duration;
 /// How often a node looks, while it starts, whether its metadata tell what the controller does already.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a node waits for its cluster before it says so, and between two such lines.
-const WAIT_TOLD_AFTER: Duration = Duration::from_secs(10);
+/// How long a node waits for its cluster before it says for what. That is usual while the other nodes start.
+const WAIT_NOTED_AFTER: Duration = Duration::from_millis(1500);
+
+/// How much longer it waits before it warns, and between two such lines.
+const WAIT_TOLD_AFTER: Duration = Duration::from_millis(8500);
 const WAIT_TOLD_AGAIN: Duration = Duration::from_secs(60);
 
 /// Waits until the cluster counts on this node: at once if it is the cluster.
@@ -27,6 +30,11 @@ pub(super) async fn registered(node: &Node) {
 }
 
 async fn tell_of_waiting(node: &Node) -> Infallible {
+    tokio::time::sleep(WAIT_NOTED_AFTER).await;
+    match node.controller().active_controller() {
+        Some(controller) => tracing::info!("waiting for controller {controller} to let this node in"),
+        None => tracing::info!("waiting for a majority of the controllers to elect an active one"),
+    }
     tokio::select! {
         biased;
         () = other_cluster_answers(node) => {}

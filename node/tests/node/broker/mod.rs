@@ -39,6 +39,7 @@ mod security;
 mod serving;
 mod share_consumer;
 mod sharing;
+mod starting;
 mod transactions;
 mod waiting;
 mod working;

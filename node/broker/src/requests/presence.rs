@@ -1,0 +1,96 @@
+//! Which brokers clients are told of, over time: whether this one serves them yet, and since when others are away.
+
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// What a node remembers of the brokers that come and go.
+#[derive(Debug, Default)]
+pub(crate) struct Presence {
+    is_let_in: AtomicBool,
+    departures: Mutex<Departures>,
+}
+
+#[derive(Debug, Default)]
+struct Departures {
+    /// The registered brokers that are not active, and when this process first saw them so.
+    away_since: SortedMap<BrokerId, Instant>,
+    latest: Option<Instant>,
+}
+
+impl Presence {
+    /// Takes note of metadata before they are published. `is_own_active` says that they show this process as an active broker.
+    pub(crate) fn note(&self, now: Instant, image: &MetadataImage, is_own_active: bool) {
+        let was_let_in = self.is_let_in();
+        if !was_let_in && !is_own_active {
+            return;
+        }
+        let brokers = image.brokers().map(|(id, registration)| (id, registration.is_active()));
+        self.departures.lock().note(now, brokers.collect(), !was_let_in);
+        self.is_let_in.store(true, Ordering::Release);
+    }
+
+    /// Whether the controller has let this process in. Until then its metadata may be as old as its disk. It stays true if the broker
+    /// is fenced later.
+    pub(crate) fn is_let_in(&self) -> bool {
+        self.is_let_in.load(Ordering::Acquire)
+    }
+
+    /// The brokers that have been away for less than `time`.
+    pub(crate) fn away_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
+        self.departures.lock().away_for_less_than(time, now)
+    }
+
+    /// When a broker last left the active ones, even if it is back.
+    pub(crate) fn latest_departure(&self) -> Option<Instant> {
+        self.departures.lock().latest
+    }
+}
+
+impl Departures {
+    /// `brokers` are all that are registered, and whether each is active.
+    fn note(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
+        if is_first && brokers.len() > 1 {
+            // The others have told their clients that this broker was away.
+            self.latest = Some(now);
+        }
+        self.away_since.retain(|id, _| brokers.get(id) == Some(&false));
+        for (id, is_active) in brokers {
+            if !is_active && !self.away_since.contains_key(&id) {
+                self.away_since.insert(id, now);
+                self.latest = Some(now);
+            }
+        }
+    }
+
+    fn away_for_less_than(&self, time: Duration, now: Instant) -> Vec<BrokerId> {
+        self.away_since.iter().filter(|(_, since)| now < **since + time).map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_absence_counts_from_its_beginning_and_ends_with_the_return() {
+        let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
+        let two = |is_active| SortedMap::from([(BrokerId(1), true), (BrokerId(2), is_active)]);
+        let (mut departures, nine) = (Departures::default(), Duration::from_secs(9));
+        departures.note(at(0), SortedMap::from([(BrokerId(1), true)]), true);
+        departures.note(at(1), two(true), false);
+        assert_eq!(departures.latest, None);
+        departures.note(at(10), two(false), false);
+        departures.note(at(15), two(false), false);
+        assert_eq!(departures.away_for_less_than(nine, at(18)), [BrokerId(2)]);
+        assert_eq!(departures.away_for_less_than(nine, at(19)), []);
+        departures.note(at(20), two(true), false);
+        assert_eq!(departures.latest, Some(at(10)));
+        departures.note(at(21), two(false), false);
+        assert_eq!(departures.away_for_less_than(nine, at(22)), [BrokerId(2)]);
+    }
+}
