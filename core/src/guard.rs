@@ -140,6 +140,10 @@ guards! {
     LogStartInsideBatch,
     /// A fetch that stops before lost records waits for news at the partition's end, not at the gap (L12).
     WatchBehindGap,
+    /// A follower's log start moves only with its leader's (O13).
+    RetentionOnLeader,
+    /// Nothing is deleted for its age by a wall clock that has just jumped (O1, O15).
+    ClockJumpWaits,
     // -- peers
     /// Nodes of different clusters do not speak to each other.
     PeerClusterId,
@@ -220,6 +224,8 @@ guards! {
     MarkerOutlivesRecords,
     /// Compaction keeps each batch that its producer may send again, not only the newest (ST-10).
     RetainedBatchesStay,
+    /// Compaction keeps tombstones while a replica is out of sync, which may hold what they delete (O36).
+    TombstoneWaitsForAll,
 
     // -- quorum
     /// A vote, a voter and an announcement mean a disk, not only a node id (CQ-09, KIP-853).

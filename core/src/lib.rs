@@ -25,6 +25,7 @@
 //! | [`registration`] | how a broker joins its cluster and leaves it |
 //! | [`config`] | which value a setting has |
 //! | [`quota`], [`retention`] | how long a client has to wait, and which segments are deleted |
+//! | [`ageing`] | how old things are when the wall clock has jumped |
 //! | [`transport`], [`client`] | what nodes send each other, and what our own client sends |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -33,6 +34,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
+pub mod ageing;
 pub mod cell;
 pub mod client;
 pub mod config;

@@ -43,7 +43,7 @@ use crate::replica::{
     Acks, CutReason, Effect, FetchPosition, Input, Leadership, Offline, Producers, Replica, Reply, Role,
 };
 use crate::sorted::SortedMap;
-use crate::time::{Alarm, Instant, Now};
+use crate::time::{Alarm, Instant, Now, Timestamp};
 use transactions::{Verifications, is_marked};
 
 pub use deliveries::{Deliveries, Delivery, FollowChange, IsrProposal};
@@ -246,11 +246,13 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// The deadline `at` has passed; stale ones do nothing.
-    pub fn due(&mut self, now: Now, at: Instant) {
+    /// The deadline `at` has passed; stale ones do nothing. Producers, offsets and transactional ids expire by `ageing_time`
+    /// ([`crate::ageing`]).
+    pub fn due(&mut self, now: Now, ageing_time: Timestamp, at: Instant) {
         self.alarm.fired(at);
-        self.replica.handle_timeout(now, &mut self.outbox);
-        self.coordinators.handle_timeout(now);
+        // The replica stamps nothing at a deadline.
+        self.replica.handle_timeout(Now { wall: ageing_time, ..now }, &mut self.outbox);
+        self.coordinators.handle_timeout(now, ageing_time);
         self.verifications_due(now);
     }
 

@@ -104,6 +104,8 @@ pub struct BrokerConfig {
     pub upkeep: UpkeepConfig,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i32,
+    /// `producer.id.expiration.check.interval.ms`
+    pub producer_id_check_interval_ms: i32,
 
     /// The classic group coordinator's limits.
     pub group: GroupLimits,
@@ -183,6 +185,8 @@ pub struct UpkeepConfig {
     pub cleaner_step_bytes: u32,
     /// `highwater.cleaner.steps.per.turn`
     pub cleaner_steps_per_turn: u32,
+    /// `highwater.clock.jump.wait.ms`
+    pub clock_jump_wait: Duration,
     /// `highwater.disk.full.check.interval.ms`
     pub full_disk_check_interval: Duration,
     /// `highwater.disk.spare.bytes`
@@ -289,6 +293,7 @@ impl BrokerConfig {
             scrub_bytes_per_second: read.long("highwater.scrub.bytes.per.second"),
             upkeep: UpkeepConfig::resolve(&read),
             producer_id_expiration_ms: read.int("producer.id.expiration.ms"),
+            producer_id_check_interval_ms: read.int("producer.id.expiration.check.interval.ms"),
             group: GroupLimits::resolve(&read),
             offsets: OffsetsConfig::resolve(&read),
             share: ShareLimits::resolve(&read),
@@ -352,6 +357,7 @@ impl UpkeepConfig {
             ),
             cleaner_step_bytes: read.int("highwater.cleaner.step.bytes").unsigned_abs(),
             cleaner_steps_per_turn: read.int("highwater.cleaner.steps.per.turn").unsigned_abs(),
+            clock_jump_wait: Duration::from_millis(read.long("highwater.clock.jump.wait.ms").unsigned_abs()),
             full_disk_check_interval: Duration::from_millis(
                 read.long("highwater.disk.full.check.interval.ms").unsigned_abs(),
             ),

@@ -212,8 +212,8 @@ impl<H: 'static> Coordinators<H> {
     }
 
     /// A deadline has passed.
-    pub fn handle_timeout(&mut self, now: Now) {
-        self.kinds.iter_mut().for_each(|kind| kind.handle_timeout(now));
+    pub fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
+        self.kinds.iter_mut().for_each(|kind| kind.handle_timeout(now, ageing_time));
     }
 
     /// Their next deadline.
@@ -264,7 +264,7 @@ trait Kind<H>: fmt::Debug + Send {
     fn load_finished(&mut self, now: Now, reading: Reading, end: Offset);
     fn load_failed(&mut self, now: Now, reading: Reading);
     fn appended(&mut self, now: Now, append: OwnAppend, result: Result<Produced, ProduceError>);
-    fn handle_timeout(&mut self, now: Now);
+    fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp);
     fn next_timeout(&self) -> Option<Instant>;
     fn waiting(&self) -> usize;
     fn leads_in(&self) -> Option<LeaderEpoch>;
@@ -407,8 +407,8 @@ impl<C: Coordinator, H: 'static> Kind<H> for Hosted<C, H> {
         self.input(now, input);
     }
 
-    fn handle_timeout(&mut self, now: Now) {
-        self.shard.handle_timeout(now, &mut self.outbox);
+    fn handle_timeout(&mut self, now: Now, ageing_time: Timestamp) {
+        self.shard.time_out(now, ageing_time, &mut self.outbox);
     }
 
     fn next_timeout(&self) -> Option<Instant> {

@@ -138,6 +138,11 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
         plan: &mut Plan<Self>,
     );
 
+    /// Whether this deadline deletes what is old. It then gets the time of [`crate::ageing`] as the wall clock.
+    fn expires(_timer: &Self::Timer) -> bool {
+        false
+    }
+
     /// Answers every token that the volatile state keeps, as it is about to be dropped.
     fn abandon(volatile: Self::Volatile, error: ErrorCode) -> Vec<(Token, Self::Reply)>;
 

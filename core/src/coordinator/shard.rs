@@ -546,6 +546,34 @@ impl<C: Coordinator> Active<C> {
     }
 }
 
+impl<C: Coordinator> CoordinatorShard<C> {
+    /// As [`Machine::handle_timeout`], but what is old expires by `ageing_time` ([`crate::ageing`]).
+    pub(super) fn time_out(&mut self, now: Now, ageing_time: Timestamp, out: &mut Outbox<Effect<C>>) {
+        if let Role::Failed { epoch, retry_at } = self.role
+            && retry_at <= now.mono
+        {
+            self.load(epoch, out);
+        }
+        // a deadline that is armed again for right now has its turn at the next call
+        for _ in 0..self.timers_len() {
+            let Role::Active(active) = &mut self.role else { break };
+            let Some(timer) = active.timers.pop_due(now.mono) else { break };
+            let mut plan = Plan { epoch: active.epoch, ..Plan::default() };
+            let told = if C::expires(&timer) { Now { wall: ageing_time, ..now } } else { now };
+            self.coordinator.plan_timeout(told, &mut active.volatile, &active.durable, timer, &mut plan);
+            self.carry_out(now, plan, out);
+        }
+        while let Role::Active(active) = &mut self.role
+            && active.held.front().is_some_and(|held| held.deadline <= now.mono)
+        {
+            let held = active.held.pop_front().expect("the front was looked at");
+            // Kafka's REQUEST_TIMED_OUT of an append; the records may still be committed
+            let reply = C::fail(held.reply, append_error(ErrorCode::RequestTimedOut));
+            out.push(Effect::Reply { token: held.token, reply });
+        }
+    }
+}
+
 impl<C: Coordinator> Machine for CoordinatorShard<C> {
     type Input = Input<C>;
     type Effect = Effect<C>;
@@ -568,27 +596,7 @@ impl<C: Coordinator> Machine for CoordinatorShard<C> {
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox<Effect<C>>) {
-        if let Role::Failed { epoch, retry_at } = self.role
-            && retry_at <= now.mono
-        {
-            self.load(epoch, out);
-        }
-        // a deadline that is armed again for right now has its turn at the next call
-        for _ in 0..self.timers_len() {
-            let Role::Active(active) = &mut self.role else { break };
-            let Some(timer) = active.timers.pop_due(now.mono) else { break };
-            let mut plan = Plan { epoch: active.epoch, ..Plan::default() };
-            self.coordinator.plan_timeout(now, &mut active.volatile, &active.durable, timer, &mut plan);
-            self.carry_out(now, plan, out);
-        }
-        while let Role::Active(active) = &mut self.role
-            && active.held.front().is_some_and(|held| held.deadline <= now.mono)
-        {
-            let held = active.held.pop_front().expect("the front was looked at");
-            // Kafka's REQUEST_TIMED_OUT of an append; the records may still be committed
-            let reply = C::fail(held.reply, append_error(ErrorCode::RequestTimedOut));
-            out.push(Effect::Reply { token: held.token, reply });
-        }
+        self.time_out(now, now.wall, out);
     }
 
     fn next_timeout(&self) -> Option<Instant> {

@@ -95,7 +95,7 @@ pub enum Input {
         /// The first offset that stays.
         before: Offset,
     },
-    /// Retention chose a new log start; see [`crate::retention`].
+    /// Retention chose a new log start; see [`crate::retention`]. A follower ignores it.
     Retain {
         /// The first offset that stays.
         log_start: Offset,

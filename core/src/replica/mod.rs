@@ -24,6 +24,7 @@
 mod damage;
 pub mod epochs;
 mod exchange;
+mod expiry;
 mod fetcher;
 mod follower;
 mod isr;
@@ -68,11 +69,7 @@ use crate::machine::{Machine, Outbox};
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 use producers::Verdict;
-use std::time::Duration;
 use transactions::Ending;
-
-/// How often silent producers are looked for, as Kafka's `producer.id.expiration.check.interval.ms`.
-const PRODUCER_EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What this replica is. Each state has only what belongs to it.
 ///
@@ -225,7 +222,7 @@ impl Replica {
             ));
         }
         if !self.producers.is_empty() {
-            self.producers_expire_at.get_or_insert(now.mono + PRODUCER_EXPIRY_INTERVAL);
+            self.producers_expire_at.get_or_insert(now.mono + self.settings.producer_check_interval);
         }
         self.flush_rest(now, out);
         self.advance(out);
@@ -395,7 +392,7 @@ impl Replica {
             self.ending.push(ended);
         }
         if batch.header.has_producer_id() {
-            self.producers_expire_at.get_or_insert(now.mono + PRODUCER_EXPIRY_INTERVAL);
+            self.producers_expire_at.get_or_insert(now.mono + self.settings.producer_check_interval);
         }
     }
 
@@ -645,7 +642,7 @@ impl Machine for Replica {
                 self.watch_replica(token, end_beyond, high_watermark_beyond, out);
             }
             Input::DeleteRecords { token, before } => self.delete_records(token, before, out),
-            Input::Retain { log_start } => self.advance_log_start(log_start, out),
+            Input::Retain { log_start } => self.retain(log_start, out),
             Input::LogStartKept { through } => {
                 self.log.start_kept = self.log.start_kept.max(through.min(self.log.start));
             }
@@ -678,9 +675,7 @@ impl Machine for Replica {
             self.log.unflushed_since = (self.log.end < self.log.next).then_some(now.mono);
         }
         if self.producers_expire_at.is_some_and(|at| at <= now.mono) {
-            self.producers.expire(now.wall, self.settings.producer_expiration_ms);
-            self.producers_expire_at =
-                (!self.producers.is_empty()).then(|| now.mono + PRODUCER_EXPIRY_INTERVAL);
+            self.expire_producers(now);
         }
         self.propose_isr(now, out);
     }

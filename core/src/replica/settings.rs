@@ -20,6 +20,8 @@ pub struct Settings {
     pub timestamp_type: TimestampType,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
+    /// `producer.id.expiration.check.interval.ms`.
+    pub producer_check_interval: Duration,
     /// `replica.lag.time.max.ms`: a follower that lacked something for longer leaves the ISR.
     pub lag_max: Duration,
     /// Whether `cleanup.policy` has `delete`, so that records may be deleted by request.
@@ -36,6 +38,7 @@ impl Default for Settings {
             flush_interval: None,
             timestamp_type: TimestampType::CreateTime,
             producer_expiration_ms: 86_400_000,
+            producer_check_interval: Duration::from_secs(600),
             lag_max: Duration::from_millis(30_000),
             deletes: true,
         }

@@ -1,5 +1,6 @@
 //! The machines from outside, and the rules for the sources of the whole workspace (`tidy`).
 
+mod ageing;
 mod batch;
 mod cell;
 mod controller;

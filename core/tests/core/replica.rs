@@ -73,6 +73,7 @@ impl<'a> Command<'a> {
             },
             deletes: !self.has("compact"),
             lag_max: Duration::from_millis(self.or("lag_ms", 30_000) as u64),
+            producer_check_interval: Duration::from_millis(self.or("expiry_check_ms", 600_000) as u64),
             ..Settings::default()
         }
     }

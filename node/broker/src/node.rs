@@ -236,6 +236,7 @@ impl Node {
         let housekeeper = Arc::new(Housekeeper::new(House {
             shell: shell.clone(),
             view: self.view.clone(),
+            membership: self.membership.clone(),
             data_dir: self.data_dir.clone(),
             checkpoints: self.checkpoints.clone(),
         }));

@@ -57,6 +57,8 @@ const SILENT: &[Reason] = &[
             Guard::IndexSpan,
             Guard::MarkerOutlivesRecords,
             Guard::LostTailEndsLife,
+            Guard::RetentionOnLeader,
+            Guard::TombstoneWaitsForAll,
         ],
     ),
     (
@@ -115,6 +117,7 @@ const SILENT: &[Reason] = &[
         "a disk is lost only where a scenario says so",
         &[Guard::QuorumDirectoryId, Guard::RegistrationNotDuplicate],
     ),
+    ("wall clocks jump only where a scenario says so", &[Guard::ClockJumpWaits]),
     ("of three voters, one vote beside the own is a majority", &[Guard::QuorumMajority]),
     (
         "voters change only where a scenario reshapes them",

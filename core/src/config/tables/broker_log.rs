@@ -37,6 +37,10 @@ definitions! {
     "highwater.cleaner.steps.per.turn", Int, Some("32"), Valid::Between(1, 1024), Low, ClusterWide, Implemented,
         "Steps of compaction after which the broker does other work that is due, such as retention. \
          A broker that stops waits for so many steps at most.";
+    "highwater.clock.jump.wait.ms", Long, Some("3600000"), Valid::AtLeast(0), Low, ClusterWide, Implemented,
+        "Milliseconds for which a node waits after its wall clock has jumped by more than a minute, before \
+         records, tombstones, producers and offsets expire by the new time. A stop of more than about ten \
+         minutes counts as a jump. 0 turns the wait off.";
     "highwater.disk.free.bytes.min", Long, Some("1073741824"),
         Valid::AtLeast(0), Medium, ReadOnly, Implemented,
         "Bytes of free disk space below which the broker logs a warning; 0 turns the warning off.";
@@ -192,8 +196,8 @@ definitions! {
     "num.recovery.threads.per.data.dir", Int, Some("2"), Valid::AtLeast(1), High, ClusterWide, Accepted,
         "Threads with which Kafka recovers the logs of a data directory at its start.";
     "producer.id.expiration.check.interval.ms", Int, Some("600000"),
-        Valid::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds between two checks for producer ids that Kafka can forget.";
+        Valid::AtLeast(1), Low, ReadOnly, Implemented,
+        "Milliseconds between two checks for producers that were silent for producer.id.expiration.ms.";
     "producer.id.expiration.ms", Int, Some("86400000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds for which a partition remembers an idempotent producer that sends nothing. After \
          that it no longer recognises a batch that the producer sends again.";

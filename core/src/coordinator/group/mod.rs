@@ -417,6 +417,10 @@ impl Coordinator for GroupCoordinator {
         planner.forget_unused(groups, group_id);
     }
 
+    fn expires(timer: &GroupTimer) -> bool {
+        *timer == GroupTimer::OffsetExpiry
+    }
+
     fn abandon(volatile: GroupVolatile, error: ErrorCode) -> Vec<(Token, GroupReply)> {
         let waiting = volatile.groups.into_groups().filter_map(|group| match group {
             Group::Classic(group) => Some(group.into_waiting()),

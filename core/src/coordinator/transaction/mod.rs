@@ -203,6 +203,10 @@ impl Coordinator for TransactionCoordinator {
         }
     }
 
+    fn expires(timer: &TransactionTimer) -> bool {
+        *timer == TransactionTimer::Expiry
+    }
+
     fn abandon(volatile: TransactionVolatile, error: ErrorCode) -> Vec<(Token, TransactionReply)> {
         let held = volatile.ending.into_values().flat_map(|ending| ending.held);
         held.map(|held| (held.token, Self::refuse(held.request, error))).collect()

@@ -462,11 +462,12 @@ impl Partition {
     /// Lets retention move the log start. Whether something went.
     pub fn retain(&self, now: Timestamp) -> Result<bool, CellBroken> {
         self.step(|state, step_now| {
+            let before = state.cell.replica().log_start();
             let cut = state.storage.log.retention_cut(state.cell.replica().high_watermark(), now);
             if let Some(log_start) = cut {
                 state.cell.input(step_now, Input::Retain { log_start });
             }
-            cut.is_some()
+            state.cell.replica().log_start() > before
         })
     }
 
@@ -592,7 +593,7 @@ impl Partition {
 impl Timed for Partition {
     fn due(&self, at: Instant) {
         // A broken cell has no deadlines.
-        let _ = self.step(|state, now| state.cell.due(now, at));
+        let _ = self.step(|state, now| state.cell.due(now, self.shell.clock.ageing_time(), at));
     }
 }
 

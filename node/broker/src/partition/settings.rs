@@ -89,6 +89,9 @@ pub(crate) fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> re
         flush_interval: topic.flush_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
         timestamp_type: topic.timestamp_type,
         producer_expiration_ms: i64::from(broker.producer_id_expiration_ms),
+        producer_check_interval: Duration::from_millis(
+            broker.producer_id_check_interval_ms.unsigned_abs().into(),
+        ),
         lag_max: Duration::from_millis(u64::try_from(broker.replica_lag_ms_max).unwrap_or(0)),
         deletes: topic.cleanup_policy.delete,
     }

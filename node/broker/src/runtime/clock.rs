@@ -4,10 +4,12 @@
 //! a [`FastForward`].
 
 use super::background::{Bell, WeakBell};
+use highwater_core::ageing::{ClockNews, ClockWatch, Jump};
 use highwater_core::sync::Mutex;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 
@@ -18,6 +20,25 @@ pub struct Clock {
     /// What advances this clock, and how far that had gone at the start. The real clock has none.
     forward: Option<(FastForward, Duration)>,
     is_steady: bool,
+    wall_error: Option<WallError>,
+    watch: Arc<Mutex<ClockWatch>>,
+}
+
+/// Makes a machine's wall clock wrong, for tests and the simulator. Unlike a [`FastForward`], it leaves the monotonic clock alone.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct WallError(Arc<AtomicI64>);
+
+impl WallError {
+    /// From now on the wall clock is ahead by so much; behind if it is negative.
+    pub fn set(&self, ahead_ms: i64) {
+        self.0.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// The same clock on a machine with this error.
+    pub fn on(&self, clock: Clock) -> Clock {
+        Clock { wall_error: Some(self.clone()), ..clock }.believed()
+    }
 }
 
 /// Advances the clocks that it has made, all by the same time. Between two skips they run as the machine's clock does.
@@ -32,7 +53,7 @@ pub struct FastForward {
 impl FastForward {
     /// A clock for a node that starts now. Its wall clock includes all earlier skips.
     pub fn clock(&self) -> Clock {
-        Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }
+        Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.believed()
     }
 
     /// Skips time. Deadlines within it fire, and background work that is due begins. Does not wait for either.
@@ -52,7 +73,13 @@ impl FastForward {
 impl Clock {
     /// The machine's clock. Its monotonic side starts now.
     pub fn start() -> Self {
-        Self { start: tokio::time::Instant::now(), forward: None, is_steady: false }
+        let watch = Arc::new(Mutex::new(ClockWatch::new(Now { mono: Instant::ZERO, wall: Self::wall() })));
+        Self { start: tokio::time::Instant::now(), forward: None, is_steady: false, wall_error: None, watch }
+    }
+
+    /// The same clock, with a watch of its own that believes what it shows now.
+    fn believed(self) -> Self {
+        Self { watch: Arc::new(Mutex::new(ClockWatch::new(self.now()))), ..self }
     }
 
     /// A clock of which only the wall clock skips. Nodes watch each other by it, so that a skip fences nobody.
@@ -67,15 +94,29 @@ impl Clock {
 
     /// The time that this clock has skipped since it started.
     pub fn skipped(&self) -> Duration {
-        self.forward
-            .as_ref()
-            .filter(|_| !self.is_steady)
-            .map_or(Duration::ZERO, |(forward, before)| forward.skipped() - *before)
+        self.since_start(self.all_skipped())
+    }
+
+    /// The time that was skipped, also before this clock started.
+    fn all_skipped(&self) -> Duration {
+        self.forward.as_ref().map_or(Duration::ZERO, |(forward, _)| forward.skipped())
+    }
+
+    /// The part of all skipped time that the monotonic side shows.
+    fn since_start(&self, all_skipped: Duration) -> Duration {
+        let forward = self.forward.as_ref().filter(|_| !self.is_steady);
+        forward.map_or(Duration::ZERO, |(_, before)| all_skipped - *before)
     }
 
     /// Both clocks at this moment.
     pub fn now(&self) -> Now {
-        Now { mono: self.mono(), wall: self.timestamp() }
+        self.now_after(self.all_skipped())
+    }
+
+    /// A skip between the two readings would look like a jump, so both take the same skipped time.
+    fn now_after(&self, all_skipped: Duration) -> Now {
+        let mono = Instant::ZERO + self.start.elapsed() + self.since_start(all_skipped);
+        Now { mono, wall: self.wall_after(all_skipped) }
     }
 
     /// The monotonic clock.
@@ -85,8 +126,41 @@ impl Clock {
 
     /// The wall clock.
     pub fn timestamp(&self) -> Timestamp {
-        let skipped = self.forward.as_ref().map_or(0, |(forward, _)| millis(forward.skipped()));
-        Timestamp(Self::wall().0.saturating_add(skipped))
+        self.wall_after(self.all_skipped())
+    }
+
+    fn wall_after(&self, all_skipped: Duration) -> Timestamp {
+        let error = self.wall_error.as_ref().map_or(0, |error| error.0.load(Ordering::Relaxed));
+        Timestamp(Self::wall().0.saturating_add(millis(all_skipped)).saturating_add(error))
+    }
+
+    /// The time by which ages are judged: the wall clock, unless that has just jumped ahead. A skip is no jump.
+    pub(crate) fn ageing_time(&self) -> Timestamp {
+        self.watch.lock().ageing_time(self.now())
+    }
+
+    /// Whether the wall clock shows the time that the node has counted.
+    pub(crate) fn is_believed(&self) -> bool {
+        self.watch.lock().believes(self.now())
+    }
+
+    /// See [`ClockWatch::look`].
+    pub(crate) fn look_for_jump(&self, wait: Duration) -> Option<ClockNews> {
+        self.watch.lock().look(self.now(), wait)
+    }
+
+    /// The counted time for the node's next process. It leaves skips out, because a skip while the node is down is no jump either.
+    pub(crate) fn time_to_recall(&self) -> Timestamp {
+        let watch = self.watch.lock();
+        let all_skipped = self.all_skipped();
+        watch.counted(self.now_after(all_skipped).mono).minus_ms(millis(all_skipped))
+    }
+
+    /// Takes the [`Clock::time_to_recall`] of the node's last process; see [`ClockWatch::recall`].
+    pub(crate) fn recall(&self, last: Timestamp, gap_max: Duration) -> Option<Jump> {
+        let all_skipped = self.all_skipped();
+        let last = Timestamp(last.0.saturating_add(millis(all_skipped)));
+        self.watch.lock().recall(self.now_after(all_skipped), last, gap_max)
     }
 
     /// The machine's wall clock, for clients and commands; before 1970 it reads 0. A node asks [`Clock::timestamp`].

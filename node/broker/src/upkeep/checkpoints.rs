@@ -3,10 +3,14 @@
 use crate::partition::{Partition, Snapshot};
 use crate::storage::meta_store::{MetaStore, Put};
 use highwater_core::ids::TopicPartition;
+use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
 /// How many checkpoints are put at once.
 const SNAPSHOTS_TOGETHER: usize = 1000;
+
+/// The key of the time at which the node last ran.
+pub const TIME_KEY: &[u8] = b"clock/counted";
 
 /// The checkpoints of a node's partitions, in its store of what can be rebuilt.
 #[derive(Clone, Debug)]
@@ -53,6 +57,23 @@ impl Checkpoints {
             if let Err(error) = self.store.put_batch(&together) {
                 tracing::warn!(%error, "checkpoints were not stored; the next start reads more of the logs");
             }
+        }
+    }
+
+    /// The time at which the node last ran, if that is known. Without it a node believes its clock.
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        let stored = self.store.get(TIME_KEY);
+        let bytes = stored
+            .inspect_err(|error| tracing::warn!(%error, "the time of the last stop is unreadable"))
+            .ok()??;
+        Some(Timestamp(i64::from_be_bytes(bytes[..].try_into().ok()?)))
+    }
+
+    /// Notes that the node runs at this time.
+    pub(crate) fn put_time(&self, time: Timestamp) {
+        let put: Put = (TIME_KEY.to_vec(), Some(time.0.to_be_bytes().to_vec()));
+        if let Err(error) = self.store.put_batch(&[put]) {
+            tracing::debug!(%error, "the time was not noted; the next start may take the stop for a long one");
         }
     }
 

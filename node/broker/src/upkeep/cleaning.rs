@@ -6,8 +6,10 @@
 use crate::partition::Partition;
 use crate::runtime::cell::CellBroken;
 use crate::storage::log::{CleanedTransactions, Cleaning, CleaningRules, CleaningStep, KEY_BYTES, LogError};
-use crate::view::View;
+use crate::upkeep::housekeeping::House;
 use highwater_core::config::BrokerConfig;
+use highwater_core::guard;
+use highwater_core::replica::{Replica, Role};
 use highwater_core::time::Timestamp;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -34,7 +36,8 @@ impl Cleaner {
     }
 
     /// Begins a round if none is under way, and does a slice of it. Whether it is to go on at once.
-    pub(crate) fn clean(&mut self, view: &View) -> bool {
+    pub(crate) fn clean(&mut self, house: &House) -> bool {
+        let view = &house.view;
         if !self.is_busy() {
             let partitions = view.registry().all().into_iter();
             let compacted = partitions.filter(|partition| partition.config().cleanup_policy.compact);
@@ -42,7 +45,7 @@ impl Cleaner {
         }
         let upkeep = view.broker_config().upkeep;
         for _ in 0..upkeep.cleaner_steps_per_turn {
-            let Some(mut pass) = self.pass.take().or_else(|| self.next_pass(view)) else { return false };
+            let Some(mut pass) = self.pass.take().or_else(|| self.next_pass(house)) else { return false };
             let Some(partition) = pass.partition.upgrade() else {
                 pass.abandon();
                 continue;
@@ -63,18 +66,12 @@ impl Cleaner {
     }
 
     /// Plans a pass over the next log that is worth it.
-    fn next_pass(&mut self, view: &View) -> Option<Pass> {
-        let keys_max = keys_max(&view.broker_config());
+    fn next_pass(&mut self, house: &House) -> Option<Pass> {
+        let keys_max = keys_max(&house.view.broker_config());
         while let Some(waiting) = self.waiting.pop_front() {
             let Some(partition) = waiting.upgrade() else { continue };
-            let are_all_in_sync = view
-                .image()
-                .partition(partition.id())
-                .is_some_and(|state| state.isr.len() == state.replicas.len());
             // A broken cell keeps its log as it is.
-            if let Ok(Some(cleaning)) =
-                partition.plan_cleaning(keys_max, are_all_in_sync, view.clock().now().wall)
-            {
+            if let Ok(Some(cleaning)) = partition.plan_cleaning(keys_max, Outlook::of(house, &partition)) {
                 return Some(Pass { partition: waiting, cleaning });
             }
         }
@@ -126,14 +123,40 @@ fn tell_failure(partition: &Partition, error: &LogError) {
     }
 }
 
+/// What the node knows when it plans a pass, beside what the replica knows.
+#[derive(Clone, Copy, Debug)]
+struct Outlook {
+    /// The metadata say that all replicas are in sync, and the node still hears the controller.
+    is_isr_whole: bool,
+    is_clock_believed: bool,
+    ageing_time: Timestamp,
+}
+
+impl Outlook {
+    fn of(house: &House, partition: &Partition) -> Self {
+        let image = house.view.image();
+        let is_isr_whole =
+            image.partition(partition.id()).is_some_and(|state| state.isr.len() == state.replicas.len());
+        Self {
+            is_isr_whole: is_isr_whole && house.membership.holds_lease(),
+            is_clock_believed: house.shell.clock.is_believed(),
+            ageing_time: house.shell.clock.ageing_time(),
+        }
+    }
+
+    /// Whether every replica has what is committed here. A leader learns of a smaller ISR before its node's metadata do.
+    fn are_all_in_sync(self, replica: &Replica) -> bool {
+        match replica.role() {
+            Role::Leader(leader) => leader.isr().len() == leader.replicas().len(),
+            Role::Follower(_) => self.is_isr_whole,
+            Role::Offline(_) => false,
+        }
+    }
+}
+
 impl Partition {
     /// Plans a pass, with the bounds that the replica knows.
-    fn plan_cleaning(
-        &self,
-        keys_max: usize,
-        are_all_in_sync: bool,
-        now: Timestamp,
-    ) -> Result<Option<Cleaning>, CellBroken> {
+    fn plan_cleaning(&self, keys_max: usize, outlook: Outlook) -> Result<Option<Cleaning>, CellBroken> {
         self.with_machines(|replica, log| {
             if !replica.lost().is_empty() {
                 // What the lost records replaced may be the newest that is left of a key.
@@ -145,10 +168,16 @@ impl Partition {
                 keys_max,
             };
             // A segment that has waited long enough is finished even if nobody appends any more.
-            let cleaning = log.plan_cleaning(rules, now)?;
+            let cleaning = log.plan_cleaning(rules, outlook.ageing_time)?;
             let aborted =
                 replica.producers().aborted().marked_within(replica.log_start(), replica.next_offset());
-            Some(cleaning.with_transactions(CleanedTransactions::new(aborted, are_all_in_sync)))
+            // A replica that is away may hold the records that a marker ends or a tombstone deletes. And a clock that has jumped
+            // can neither set a delete horizon nor tell that one has passed.
+            let are_all_in_sync = outlook.are_all_in_sync(replica);
+            let drops_markers = outlook.is_clock_believed && are_all_in_sync;
+            let drops_tombstones = outlook.is_clock_believed && guard!(TombstoneWaitsForAll, are_all_in_sync);
+            let transactions = CleanedTransactions::new(aborted, drops_markers);
+            Some(cleaning.with_transactions(transactions).dropping_tombstones(drops_tombstones))
         })
     }
 }

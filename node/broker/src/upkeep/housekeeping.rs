@@ -4,10 +4,12 @@
 //! minutes by default) has passed, as Kafka's does; in between it touches those that have something to do.
 
 use crate::partition::{Partition, Shell};
+use crate::registration::Membership;
 use crate::runtime::background::Worker;
 use crate::storage::log::{DataDir, DeletedLog};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::cleaning::Cleaner;
+use crate::upkeep::clock_jumps::{ClockJumps, note_time};
 use crate::view::View;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -30,6 +32,8 @@ pub struct House {
     pub shell: Arc<Shell>,
     /// What the node knows.
     pub view: Arc<View>,
+    /// Its registration.
+    pub membership: Arc<Membership>,
     /// Its data directory.
     pub data_dir: Arc<DataDir>,
     /// The checkpoints of its partitions.
@@ -53,6 +57,7 @@ struct State {
     deleted: Deleted,
     outdated: Outdated,
     cleaner: Cleaner,
+    clock_jumps: ClockJumps,
     is_disk_low: bool,
     /// The housekeeper is told when the disk is full.
     is_room_kept: bool,
@@ -78,23 +83,27 @@ impl State {
     fn turn(&mut self, house: &House) -> Duration {
         let config = house.view.broker_config();
         let now = house.shell.clock.mono();
+        let checkpoint_interval = millis(i64::from(config.log_flush_checkpoint_interval_ms));
+        let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
+        self.clock_jumps.look(house, checkpoint_interval);
         let initial = millis(config.log_initial_task_delay_ms);
         let retention_interval = millis(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
-            self.outdated.retain(house, now);
+            let partitions = house.view.registry().all();
+            self.outdated.retain(house, &partitions, now);
+            self.clock_jumps.tell_of_hold(house, &partitions);
             self.watch_disk(house);
             self.retention_at = Some(now + retention_interval);
         }
         let backoff = millis(config.log_cleaner_backoff_ms);
         if *self.cleaning_at.get_or_insert(now + initial) <= now {
-            let goes_on = config.log_cleaner && self.cleaner.clean(&house.view);
+            let goes_on = config.log_cleaner && self.cleaner.clean(house);
             let rest = if goes_on { Duration::ZERO } else { backoff };
             self.cleaning_at = Some(house.shell.clock.mono() + rest);
         }
-        let checkpoint_interval = millis(i64::from(config.log_flush_checkpoint_interval_ms));
-        let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
         if *self.checkpoint_at.get_or_insert(now + checkpoint_interval) <= now {
             write_points(house);
+            note_time(house);
             checkpoint(house, &house.view.registry().all());
             self.checkpoint_at = Some(now + checkpoint_interval);
         }
@@ -161,16 +170,15 @@ struct Outdated {
 
 impl Outdated {
     /// Moves log starts as retention asks.
-    fn retain(&mut self, house: &House, now: Instant) {
-        let wall = house.shell.clock.now().wall;
-        let partitions = house.view.registry().all();
+    fn retain(&mut self, house: &House, partitions: &[Arc<Partition>], now: Instant) {
+        let time = house.shell.clock.ageing_time();
         let mut has_cut = false;
-        for partition in &partitions {
+        for partition in partitions {
             // A broken cell keeps its files.
-            has_cut |= partition.retain(wall).unwrap_or(false);
+            has_cut |= partition.retain(time).unwrap_or(false);
         }
-        let has_doomed = |p: &Arc<Partition>| p.with_log(|log| log.has_doomed()).unwrap_or(false);
-        let outdated: Vec<_> = partitions.into_iter().filter(has_doomed).collect();
+        let has_doomed = |p: &&Arc<Partition>| p.with_log(|log| log.has_doomed()).unwrap_or(false);
+        let outdated: Vec<_> = partitions.iter().filter(has_doomed).cloned().collect();
         // The new log starts first: else a crash could bring back some of the segments and not others.
         if (has_cut || !outdated.is_empty()) && write_points(house) {
             (self.partitions, self.at) = (outdated, Some(now));

@@ -2,5 +2,6 @@
 
 pub mod checkpoints;
 pub(crate) mod cleaning;
+mod clock_jumps;
 pub mod housekeeping;
 pub(crate) mod scrubbing;

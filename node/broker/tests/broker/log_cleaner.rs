@@ -192,6 +192,22 @@ fn a_tombstone_removes_its_key_and_goes_itself_after_its_time() {
 }
 
 #[test]
+fn a_tombstone_neither_ages_nor_goes_while_a_replica_is_away() {
+    let root = tempfile::tempdir().unwrap();
+    let (_dir, mut log) = open(root.path(), compacted());
+    put(&mut log, Codec::None, &[("gone", Some("1"))]);
+    put(&mut log, Codec::None, &[("gone", None)]);
+    // The first pass with all replicas sets the horizon, to 6000.
+    for (now, are_all_in_sync, left) in [(0, false, 1), (5000, true, 1), (7000, false, 1), (7000, true, 0)] {
+        put(&mut log, Codec::None, &[("end", Some("x"))]);
+        log.roll(Timestamp(0)).unwrap();
+        let cleaning = log.plan_cleaning(rules(&log), Timestamp(now)).unwrap();
+        carry_out(&mut log, cleaning.dropping_tombstones(are_all_in_sync));
+        assert_eq!(contents(&log).iter().filter(|record| record.1 == "gone").count(), left, "at {now}");
+    }
+}
+
+#[test]
 fn nothing_at_or_above_the_bound_and_nothing_too_young_is_touched() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), LogConfig { compaction_lag_ms_min: 100, ..compacted() });

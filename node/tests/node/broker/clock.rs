@@ -3,7 +3,7 @@
 use super::client::{Client, FETCH_VERSION};
 use super::harness::PATIENCE;
 use highwater::broker::Broker;
-use highwater::clock::FastForward;
+use highwater::clock::{Clock, FastForward, WallError};
 use highwater::disk::RealDisk;
 use highwater::meta_store::SledMeta;
 use highwater::node::{NodeSetup, Platform};
@@ -20,6 +20,10 @@ use std::time::{Duration, Instant};
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn start(dir: &Path, time: &FastForward) -> (Broker, Client) {
+    start_on(dir, time.clock()).await
+}
+
+async fn start_on(dir: &Path, clock: Clock) -> (Broker, Client) {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (listener, address) = ("PLAINTEXT".to_owned(), socket.local_addr().expect("it is bound"));
     let setup = NodeSetup {
@@ -47,7 +51,7 @@ async fn start(dir: &Path, time: &FastForward) -> (Broker, Client) {
         move_door: None,
         control: tokio::runtime::Handle::current(),
     };
-    let runtime = Runtime { clock: time.clock(), ..Runtime::real() };
+    let runtime = Runtime { clock, ..Runtime::real() };
     let listeners = vec![(listener, TcpListen::new(socket, SocketOptions::default()))];
     let broker = Broker::start_on(runtime, setup, platform, listeners).expect("it starts");
     (broker, Client::connect(address).await)
@@ -96,5 +100,55 @@ async fn a_week_of_retention_passes_at_once() {
     .await;
     client.create_topic("later", 1, &[]).await;
     assert_eq!(client.append("t", 0, &[b"new"]).await.unwrap(), 1, "the broker goes on");
+    broker.shutdown().await.unwrap();
+}
+
+/// Lets time pass, and waits until retention has looked at all partitions: a record that is years old goes.
+async fn pass(time: &FastForward, client: &Client, by: Duration) {
+    let offset = client.append("ancient", 0, &[b"goes"]).await.unwrap();
+    time.advance(by);
+    until("retention has run", async || {
+        time.advance(Duration::from_secs(1));
+        client.fetch("ancient", 0, offset).await.error_code == ErrorCode::OffsetOutOfRange
+    })
+    .await;
+}
+
+/// Whether the record and the committed offset are there.
+async fn are_kept(client: &Client) -> (bool, bool) {
+    (client.fetch("t", 0, 0).await.error_code == ErrorCode::None, client.committed("g", "t", 0).await == 1)
+}
+
+#[tokio::test]
+async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
+    let (dir, time, error) = (tempfile::tempdir().unwrap(), FastForward::default(), WallError::default());
+    let (broker, client) = start_on(dir.path(), error.on(time.clock())).await;
+    client.create_topic("ancient", 1, &[]).await;
+    client.create_topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
+    client.append("t", 0, &[b"young"]).await.unwrap();
+    let member = client.join("g").await;
+    client.commit(&member, "t", 0, 1).await.unwrap();
+    // The member's session ends, so that its offset begins to age.
+    pass(&time, &client, HOUR).await;
+
+    error.set(30 * 24 * 3_600_000);
+    for _ in 0..2 {
+        pass(&time, &client, HOUR / 5).await;
+    }
+    assert_eq!(are_kept(&client).await, (true, true), "after a jump");
+
+    broker.shutdown().await.unwrap();
+    let (broker, client) = start_on(dir.path(), error.on(time.clock())).await;
+    assert_eq!(client.committed("g", "t", 0).await, 1);
+    for _ in 0..2 {
+        pass(&time, &client, HOUR / 5).await;
+    }
+    assert_eq!(are_kept(&client).await, (true, true), "after a start with the wrong clock");
+
+    until("the clock is believed", async || {
+        time.advance(HOUR / 5);
+        are_kept(&client).await == (false, false)
+    })
+    .await;
     broker.shutdown().await.unwrap();
 }

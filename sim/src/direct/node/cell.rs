@@ -252,7 +252,7 @@ impl Cell {
         let now = env.clock();
         let mut disk = Disk { storage: &mut self.storage, env };
         match due {
-            CellDue::Deadline => self.core.due(now, now.mono),
+            CellDue::Deadline => self.core.due(now, now.wall, now.mono),
             CellDue::Flushed { through, truncations } => match disk.flushed(through, truncations) {
                 LogResult::Done(through) => self.core.input(now, Input::Flushed { through }),
                 LogResult::Failed => self.core.input(now, Input::FlushFailed),

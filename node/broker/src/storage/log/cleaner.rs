@@ -11,7 +11,8 @@
 //! What stays whatever its keys: [markers](super::markers) that are still needed (ST-09), everything at or above the
 //! bound (high watermark, last stable offset, active segment), the last batch of each copy
 //! and the last batches of each live producer, emptied, so that end offsets and sequences are never lost (ST-10). Tombstones stay
-//! for `delete.retention.ms` behind the first pass that saw them as newest; the batch says until when (KIP-534).
+//! for `delete.retention.ms` behind the first pass that saw them as newest; the batch says until when (KIP-534). They also
+//! stay while a replica is away ([`Cleaning::dropping_tombstones`]).
 //!
 //! A copy is written as `.cleaned`, synced, renamed to `<base>-<end>.swap`; from then on a crash completes the
 //! swap, before it a crash drops the copy.
@@ -103,6 +104,7 @@ pub struct Cleaning {
     context: LogContext,
     config: LogConfig,
     transactions: CleanedTransactions,
+    drops_tombstones: bool,
     rules: CleaningRules,
     now: Timestamp,
     generation: u64,
@@ -170,6 +172,7 @@ impl Log {
             copy: None,
             stats: CleaningStats::default(),
             transactions: CleanedTransactions::default(),
+            drops_tombstones: true,
             rules,
             now,
         })
@@ -312,6 +315,12 @@ impl Cleaning {
     #[must_use]
     pub(crate) fn with_transactions(self, transactions: CleanedTransactions) -> Self {
         Self { transactions, ..self }
+    }
+
+    /// Says before the first step whether tombstones age. If not, none goes and none gets a delete horizon.
+    #[must_use]
+    pub fn dropping_tombstones(self, drops_tombstones: bool) -> Self {
+        Self { drops_tombstones, ..self }
     }
 
     /// The markers that the next swap may drop. Before it the replica has to forget their transactions: a reader would skip
@@ -521,7 +530,7 @@ impl Cleaning {
         self.stats.records_kept += kept.len() as u64;
         self.stats.records_dropped += (count - kept.len()) as u64;
         let needs_horizon = !header.attributes.has_delete_horizon()
-            && kept.iter().any(|record| is_needless_marker || record.value.is_none());
+            && kept.iter().any(|record| is_needless_marker || self.is_ageing_tombstone(record));
         if kept.len() == count && !needs_horizon && count > 0 {
             return Ok(Some((*header, bytes.clone())));
         }
@@ -543,7 +552,11 @@ impl Cleaning {
         // A record without a key has no place in a compacted log; Kafka's cleaner drops it, too.
         let Some(key) = &record.key else { return false };
         let is_newest = self.newest.offset(key).is_none_or(|newest| record.offset >= newest);
-        is_newest && !(is_expired && record.value.is_none())
+        is_newest && !(is_expired && self.is_ageing_tombstone(record))
+    }
+
+    const fn is_ageing_tombstone(&self, record: &Record) -> bool {
+        self.drops_tombstones && record.value.is_none()
     }
 }
 

@@ -499,6 +499,9 @@ impl Log {
     /// The recovery points must have been written since: else a crash could bring back some of the segments
     /// without those between them.
     pub fn remove_doomed(&mut self, now: Timestamp) -> Result<Option<Timestamp>, LogError> {
+        // A clock that was ahead when they left must not keep the files for that long.
+        let latest = Timestamp(now.0.saturating_add(self.config.file_delete_delay_ms));
+        self.doomed.iter_mut().for_each(|doomed| doomed.due = doomed.due.min(latest));
         while let Some(doomed) = self.doomed.front() {
             if doomed.due > now {
                 return Ok(Some(doomed.due));
