@@ -11,6 +11,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
+mod ageing;
 pub mod census;
 pub mod check;
 pub mod direct;

@@ -20,6 +20,7 @@ use highwater_broker::node::{Node, NodeSetup, Platform};
 use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
+use highwater_broker::runtime::clock::WallError;
 use highwater_broker::storage::log::LogError;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
@@ -89,6 +90,7 @@ pub struct Machine {
     controllers: Vec<i32>,
     /// Where it listens for other nodes. Their configurations name the first place for ever.
     peer_port: u16,
+    wall_error: WallError,
 }
 
 /// What the last incarnation left behind, as far as it was seen.
@@ -139,6 +141,7 @@ impl Machine {
             incarnation: [0; 8],
             controllers: Vec::new(),
             peer_port: PEER_PORT,
+            wall_error: WallError::default(),
         }
     }
 
@@ -210,12 +213,17 @@ impl Machine {
         self.disk.inject(faults);
     }
 
+    /// Sets the wall clock ahead by so much, or right again.
+    pub fn set_clock(&self, ahead_ms: i64) {
+        self.wall_error.set(ahead_ms);
+    }
+
     /// Starts the node and checks what it finds. Whether it runs.
     pub async fn start(&mut self) -> bool {
         self.note("start");
         let disk = self.disk.clone();
         let config = self.node_config();
-        let meta = self.meta.clone();
+        let (meta, wall_error) = (self.meta.clone(), self.wall_error.clone());
         let (is_alone, peer_port) = (self.controllers.is_empty(), self.peer_port);
         let (ip, world, slot, left) = (self.ip, self.world.clone(), self.slot.clone(), self.left.clone());
         self.machine.spawn(async move {
@@ -238,7 +246,7 @@ impl Machine {
                 move_door: None,
                 control: tokio::runtime::Handle::current(),
             };
-            let runtime = Runtime { workers: Workers::Tasks, clock: world.forward.clock() };
+            let runtime = Runtime { workers: Workers::Tasks, clock: wall_error.on(world.forward.clock()) };
             let started = match Broker::start_on(runtime, config, platform, clients) {
                 Ok(broker) => {
                     after_start(&world, broker.node(), &left);
@@ -373,6 +381,10 @@ impl Machine {
         if self.rng.happens(50) {
             self.meta.wipe();
         }
+        if !self.meta.knows_time() {
+            // A node that has lost the time of its last run has to believe its clock.
+            self.set_clock(0);
+        }
         let is_whole = how == End::Kill && !is_frozen;
         // What one of several loses, the others hold: within the budget nothing that was promised may be lost.
         let is_alone = self.world.hosts.len() == 1;
@@ -454,6 +466,7 @@ impl Machine {
         self.note("gets an empty disk");
         self.disk = SimDisk::new(self.rng.next_u64());
         self.meta = Arc::default();
+        self.set_clock(0);
         self.left = Left::default();
     }
 }

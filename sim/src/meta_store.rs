@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
+use highwater_broker::upkeep::checkpoints::TIME_KEY;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 
@@ -27,6 +28,11 @@ impl SimMetaStore {
     /// The store is lost as a whole, as after a sled that does not open.
     pub fn wipe(&self) {
         *self.state() = State::default();
+    }
+
+    /// Whether it holds the time at which its node last ran.
+    pub fn knows_time(&self) -> bool {
+        self.state().current.contains_key(TIME_KEY)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -62,6 +62,8 @@ pub struct Scenario {
     pub has_acls: bool,
     /// Whether a group changes between the classic protocol and that of KIP-848.
     pub migrates: bool,
+    /// Whether wall clocks jump and nodes stay away for long, beside the faults of the profile. Clusters only.
+    pub ages: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -148,6 +150,7 @@ impl Default for Scenario {
             transacts: false,
             has_acls: false,
             migrates: false,
+            ages: false,
             removed: None,
             expect: Vec::new(),
             durable: None,
@@ -204,6 +207,11 @@ impl Scenario {
             workload: Some(workload),
             ..Self::default()
         }
+    }
+
+    /// What a sweep of the direct driver runs: the mixed workload, with clocks that jump and nodes that stay away.
+    pub fn swept() -> Self {
+        Self { ages: true, ..Self::mixed() }
     }
 
     /// Reads a scenario's text.

@@ -52,6 +52,7 @@ fn told() -> ClusterPlan {
         has_acls: true,
         migrates: true,
         damages: true,
+        ages: true,
         ..ClusterPlan::default()
     }
 }

@@ -161,7 +161,7 @@ fn tell(outcome: &RunResult, lines_max: usize) -> std::io::Result<()> {
 }
 
 fn find(name: Option<&str>) -> Result<Scenario, Box<dyn std::error::Error>> {
-    let Some(name) = name else { return Ok(Scenario::mixed()) };
+    let Some(name) = name else { return Ok(Scenario::swept()) };
     let direct = Path::new(name);
     if direct.is_file() {
         return Ok(Scenario::read(direct)?);

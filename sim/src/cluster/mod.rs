@@ -7,6 +7,7 @@ mod budget;
 mod damage;
 mod days;
 mod liveness;
+mod replicas;
 mod run;
 mod shrink;
 mod trouble;
@@ -47,6 +48,7 @@ pub struct Cluster {
     budget: Budget,
     /// Whatever was damaged in this run.
     damaged: Vec<DamagedLog>,
+    starts: replicas::LogStarts,
     /// For nodes that come back elsewhere; none if none does.
     roaming: Option<Rng>,
 }
@@ -64,6 +66,7 @@ impl Cluster {
             truth: Truth::default(),
             budget,
             damaged: Vec::new(),
+            starts: replicas::LogStarts::default(),
             roaming: None,
         }
     }
@@ -212,6 +215,7 @@ impl Cluster {
         }
         if !self.world.history().is_deaf {
             self.truth.look(&self.world, &self.machines, self.min_isr());
+            self.starts.look(&self.world, &self.machines);
         }
         self.forgive();
     }
@@ -304,6 +308,7 @@ impl Cluster {
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
             machine.go_on();
+            machine.set_clock(0);
             machine.inject(crate::disk::DiskFaults::default());
             machine.disk().freeze_never();
             // A log that has failed stays offline until its node starts again, which somebody sees to in the end.

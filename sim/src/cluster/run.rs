@@ -2,6 +2,7 @@
 
 use super::trouble::{KINDS, Kind, Trouble};
 use super::{Cluster, liveness};
+use crate::ageing;
 use crate::client::{CLIENTS_HOST, Client, World};
 use crate::direct::{PlannedFault, Profile};
 use crate::machine::End;
@@ -86,6 +87,8 @@ pub struct ClusterPlan {
     pub has_acls: bool,
     /// Whether a group changes between the classic protocol and that of KIP-848.
     pub migrates: bool,
+    /// Whether wall clocks jump, nodes stay away for long, and keys of the compacted topic are deleted for good.
+    pub ages: bool,
     /// What is left out, to see whether it matters.
     pub without: Vec<RunPart>,
     /// Faults end after so many milliseconds at the latest.
@@ -114,6 +117,7 @@ impl ClusterPlan {
                 transacts,
                 has_acls,
                 migrates,
+                ages: scenario.ages,
                 ..Self::of(scenario.seed)
             };
         }
@@ -128,6 +132,7 @@ impl ClusterPlan {
             transacts: scenario.transacts,
             has_acls: scenario.has_acls,
             migrates: scenario.migrates,
+            ages: scenario.ages,
             clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
             ..Self::of(scenario.seed)
         }
@@ -153,6 +158,8 @@ pub enum RunPart {
     Acls,
     /// The group that changes its protocol.
     Migration,
+    /// Clocks that jump, and long absences.
+    Ageing,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -169,6 +176,7 @@ impl RunPart {
             Self::Transactions,
             Self::Acls,
             Self::Migration,
+            Self::Ageing,
         ];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
@@ -219,6 +227,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     plan.keeps &= plan.has(RunPart::Keeping);
     plan.roams &= plan.has(RunPart::Roaming);
     plan.damages &= plan.has(RunPart::Damage);
+    plan.ages &= plan.has(RunPart::Ageing);
     if !plan.has(RunPart::Reshape) {
         plan.reshape = Some(Vec::new());
     }
@@ -245,6 +254,10 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
         config.insert((*name).to_owned(), (*value).to_owned());
+    }
+    if plan.ages {
+        let check_ms = ageing::PRODUCER_CHECK_MS.to_string();
+        config.insert("producer.id.expiration.check.interval.ms".to_owned(), check_ms);
     }
     world.note(format_args!(
         "seed {}, {nodes} nodes, durable {is_durable}, resets {reset_permille}, {config:?}",
@@ -291,7 +304,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     }
     if plan.keeps {
         let mut rng = Rng::new(plan.seed ^ KEEPING);
-        workload::keep(&world, &clients, &mut rng, &mut workload).await;
+        workload::keep(&world, &clients, &mut rng, plan.ages, &mut workload).await;
     }
     if plan.transacts {
         workload::transacting::begin(&world, &clients, &mut Rng::new(!plan.seed), &mut workload).await;
@@ -309,19 +322,9 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     }
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));
-    let mut trouble = match &plan.faults {
-        Some(faults) => Trouble::planned(rng.fork(), faults, plan.lies_in_wait),
-        None => Trouble::new(rng.fork(), plan.profile),
-    };
-    trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
-    if reshape.contains(&Reshape::Voters) {
-        // Voters are taken away already.
-        trouble.leave_out(|kind| kind == Kind::EmptyDisk);
-    }
-    // In the other half of the runs all disks hold what was written.
-    let mut damage_rng = Rng::new(plan.seed ^ DAMAGE);
-    if plan.damages && damage_rng.happens(500) {
-        trouble.damage_logs(damage_rng);
+    let mut trouble = trouble_of(&plan, rng.fork(), &reshape);
+    if plan.ages && plan.faults.is_none() {
+        trouble.age(ageing::draw(plan.seed, nodes, (200, trouble_ms)));
     }
     trouble.make(&mut cluster, trouble_ms).await;
     cluster.heal().await;
@@ -334,6 +337,25 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         cluster.end(at, End::Kill);
     }
     tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
+/// The faults that a plan lists or has drawn.
+fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> Trouble {
+    let mut trouble = match &plan.faults {
+        Some(faults) => Trouble::planned(rng, faults, plan.lies_in_wait),
+        None => Trouble::new(rng, plan.profile),
+    };
+    trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
+    if reshape.contains(&Reshape::Voters) {
+        // Voters are taken away already.
+        trouble.leave_out(|kind| kind == Kind::EmptyDisk);
+    }
+    // In the other half of the runs all disks hold what was written.
+    let mut damage_rng = Rng::new(plan.seed ^ DAMAGE);
+    if plan.damages && damage_rng.happens(500) {
+        trouble.damage_logs(damage_rng);
+    }
+    trouble
 }
 
 /// After the faults: groups settle, clients end, and all that was promised to them is there.
@@ -367,6 +389,7 @@ async fn finish(
     world.go_on();
     cluster.await_equality().await;
     cluster.compare();
+    cluster.judge_compacted_replicas();
     if plan.shares {
         let leaving = clients.spawn(Leaver::new(client("leaver"), orders.clone()).run());
         cluster.watch(clients.spawn(Sharer::new(client("drain"), orders.clone(), 0).drain())).await?;

@@ -1,6 +1,7 @@
 //! What goes wrong in a cluster: a random subset of the kinds in random order, several at a time, with quiet times between.
 
 use super::Cluster;
+use crate::ageing::{Ageing, Episode};
 use crate::direct::{Fault, PlannedFault, Profile};
 use crate::disk::{DiskFaults, Operation};
 use crate::machine::End;
@@ -97,14 +98,22 @@ pub(crate) struct Trouble {
     ongoing: Vec<(u64, Undo)>,
     /// For damaged logs, and when the next one comes; none if none does.
     damage: Option<(Rng, u64)>,
+    /// Clocks that will jump, and nodes that will stay away.
+    ageing: Vec<Episode>,
+    /// Clocks that are wrong now.
+    wrong_clocks: Vec<Episode>,
 }
 
 impl Trouble {
     /// Faults as a profile draws them.
     pub(crate) fn new(mut rng: Rng, profile: Profile) -> Self {
         let kinds = kinds(profile, &mut rng);
-        let planned = VecDeque::new();
-        Self { rng, kinds, planned, lies_in_wait: false, now_ms: 0, ongoing: Vec::new(), damage: None }
+        Self { kinds, ..Self::planned(rng, &[], false) }
+    }
+
+    /// From now on clocks jump and nodes stay away, too.
+    pub(crate) fn age(&mut self, episodes: Vec<Episode>) {
+        self.ageing = episodes;
     }
 
     /// From now on logs are damaged, too.
@@ -123,8 +132,17 @@ impl Trouble {
     pub(crate) fn planned(rng: Rng, faults: &[PlannedFault], lies_in_wait: bool) -> Self {
         let mut planned = faults.to_vec();
         planned.sort_by_key(|planned| planned.at_ms);
-        let (kinds, ongoing) = (Vec::new(), Vec::new());
-        Self { rng, kinds, planned: planned.into(), lies_in_wait, now_ms: 0, ongoing, damage: None }
+        Self {
+            rng,
+            kinds: Vec::new(),
+            planned: planned.into(),
+            lies_in_wait,
+            now_ms: 0,
+            ongoing: Vec::new(),
+            damage: None,
+            ageing: Vec::new(),
+            wrong_clocks: Vec::new(),
+        }
     }
 
     /// Makes trouble for so long, of simulated time.
@@ -140,6 +158,7 @@ impl Trouble {
                 }
             }
             self.damage_if_due(cluster);
+            self.age_if_due(cluster);
             if self.now_ms >= next_at && !self.kinds.is_empty() {
                 if self.ongoing.len() < 3 {
                     let kind = *self.rng.pick(&self.kinds);
@@ -187,6 +206,33 @@ impl Trouble {
             if cluster.damage_log(at, rng) {
                 let ends_at = self.now_ms + rng.within(0, 1500);
                 self.ongoing.push((ends_at, Undo::Thaw(at, End::Kill)));
+            }
+        }
+    }
+
+    /// Begins and ends wrong clocks and long absences.
+    fn age_if_due(&mut self, cluster: &mut Cluster) {
+        let now = self.now_ms;
+        for ended in self.wrong_clocks.extract_if(.., |episode| episode.until_ms <= now) {
+            cluster.world.note(format_args!("the end of {ended:?}"));
+            cluster.machine(ended.node - 1).set_clock(0);
+        }
+        for episode in self.ageing.extract_if(.., |episode| episode.from_ms <= now) {
+            let at = episode.node - 1;
+            if !cluster.awake().contains(&at) {
+                continue;
+            }
+            cluster.world.note(format_args!("{episode:?}"));
+            match episode.kind {
+                Ageing::WrongClock { ahead_ms } => {
+                    cluster.machine(at).set_clock(ahead_ms);
+                    self.wrong_clocks.push(episode);
+                }
+                Ageing::Absence if cluster.may_die(at) => {
+                    cluster.end(at, End::Kill);
+                    self.ongoing.push((episode.until_ms, Undo::Start(at)));
+                }
+                Ageing::Absence => {}
             }
         }
     }
@@ -255,6 +301,7 @@ impl Trouble {
                 cluster.machine(place(node)).wipe();
                 cluster.lost_disk(place(node));
             }
+            Fault::SetClock { node, ahead_ms } => cluster.machine(place(node)).set_clock(ahead_ms),
             Fault::Pause { node } => cluster.machine(place(node)).stand_still(),
             Fault::Resume { node } => cluster.machine(place(node)).go_on(),
             // All clients share one machine here.

@@ -8,6 +8,7 @@ use super::oracles::truth::Truth;
 use super::queue::{MICRO, MILLI, Queue, Time};
 use super::trace::Trace;
 use crate::rng::Rng;
+use highwater_core::ageing::ClockWatch;
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::share_state::ShareStateReply;
 use highwater_core::coordinator::transaction::TxnMessage;
@@ -158,6 +159,8 @@ pub(crate) struct Env {
     pub(crate) trace: Trace,
     pub(crate) truth: Truth,
     pub(crate) disks: Vec<DiskMood>,
+    /// How far the wall clock of each node is ahead.
+    pub(crate) clock_errors_ms: Vec<i64>,
     pub(crate) hooks: Vec<Hook>,
     pub(crate) local: VecDeque<Local>,
     pub(crate) totals: Totals,
@@ -185,6 +188,7 @@ impl Env {
             trace,
             truth,
             disks: vec![DiskMood::default(); nodes],
+            clock_errors_ms: vec![0; nodes],
             hooks: Vec::new(),
             local: VecDeque::new(),
             totals: Totals::default(),
@@ -194,8 +198,19 @@ impl Env {
         }
     }
 
-    /// Both clocks; those of nodes and clients do not differ but by when their processes began.
+    /// Both clocks of the node whose step this is.
     pub(crate) fn clock(&self) -> Now {
+        let right = self.right_clock();
+        Now { wall: Timestamp(right.wall.0 + self.clock_errors_ms[self.here.node]), ..right }
+    }
+
+    /// The time by which that node judges ages. It began with a right clock, and no run lasts until it believes another.
+    pub(crate) fn ageing_time(&self) -> Timestamp {
+        ClockWatch::new(self.right_clock()).ageing_time(self.clock())
+    }
+
+    /// Both clocks as they should be, and as clients have them.
+    pub(crate) fn right_clock(&self) -> Now {
         Now {
             mono: Instant::from_nanos(self.now),
             wall: Timestamp(WALL_MS_BEGIN + (self.now / MILLI) as i64),

@@ -3,6 +3,7 @@
 //! The whole plan exists before the run begins, so that a failing one can be made smaller fault by fault.
 
 use super::network::NetworkFaults;
+use crate::ageing::{self, Ageing, Episode};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use serde::{Deserialize, Serialize};
@@ -127,6 +128,13 @@ pub enum Fault {
         /// At most so long.
         max_ms: u64,
     },
+    /// A machine's wall clock is set wrong, or right again.
+    SetClock {
+        /// Which.
+        node: usize,
+        /// How far it is ahead from now on; behind if negative.
+        ahead_ms: i64,
+    },
 }
 
 impl Fault {
@@ -154,6 +162,7 @@ impl Fault {
             | Self::Resume { node }
             | Self::Isolate { node, .. }
             | Self::SlowLinks { node, .. }
+            | Self::SetClock { node, .. }
             | Self::SlowDisk { node, .. } => [Some(node), None],
         };
         named.into_iter().flatten()
@@ -291,7 +300,10 @@ impl FaultPlan {
     /// The plan of a scenario: as it is written, or drawn.
     pub(crate) fn of(scenario: &Scenario, clients: usize, mut rng: Rng) -> Self {
         let drawn_network = scenario.profile.network(&mut rng);
-        let drawn = draw(scenario, clients, &mut rng);
+        let mut drawn = draw(scenario, clients, &mut rng);
+        if scenario.ages {
+            add_ageing(&mut drawn, scenario);
+        }
         Self {
             faults: scenario.faults.clone().unwrap_or(drawn),
             network: scenario.network.unwrap_or(drawn_network),
@@ -331,6 +343,26 @@ fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault>
     }
     faults.sort_by_key(|planned| planned.at_ms);
     faults
+}
+
+/// Adds clocks that jump and long absences. No other episode starts a node that is to stay away.
+fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
+    let episodes = ageing::draw(scenario.seed, scenario.nodes, (1500, scenario.seconds * 1000));
+    for Episode { node, from_ms, until_ms, kind } in episodes {
+        let (begin, end) = match kind {
+            Ageing::WrongClock { ahead_ms } => {
+                (Fault::SetClock { node, ahead_ms }, Fault::SetClock { node, ahead_ms: 0 })
+            }
+            Ageing::Absence => {
+                let is_within = |planned: &PlannedFault| (from_ms..until_ms).contains(&planned.at_ms);
+                faults.retain(|planned| !(is_within(planned) && planned.fault == Fault::Start { node }));
+                (Fault::Kill { node }, Fault::Start { node })
+            }
+        };
+        faults.push(PlannedFault { at_ms: from_ms, fault: begin });
+        faults.push(PlannedFault { at_ms: until_ms, fault: end });
+    }
+    faults.sort_by_key(|planned| planned.at_ms);
 }
 
 /// Damages logs in some of the runs, whatever else goes wrong there.

@@ -260,6 +260,7 @@ impl World {
                     self.env.network.set_cut(other, node, is_cut);
                 }
             }
+            Fault::SetClock { node, ahead_ms } => self.env.clock_errors_ms[node - 1] = ahead_ms,
             Fault::SlowLinks { node, factor } => self.env.network.set_slow(node - 1, factor.max(1)),
             Fault::SlowDisk { node, permille, max_ms } => {
                 self.env.disks[node - 1].slow_append_permille = permille;
@@ -283,6 +284,7 @@ impl World {
         self.is_healed = true;
         self.env.truth.transactions.is_calm = true;
         self.env.network.heal();
+        self.env.clock_errors_ms.fill(0);
         for disk in &mut self.env.disks {
             *disk = DiskMood::default();
         }

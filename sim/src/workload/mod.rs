@@ -134,8 +134,14 @@ pub fn extend(
     }
 }
 
-/// Starts producers to a compacted topic, which is read once everything is over.
-pub async fn keep(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+/// Starts producers to a compacted topic, which is read once everything is over. With `retires`, one deletes its keys for good.
+pub async fn keep(
+    world: &Arc<World>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    retires: bool,
+    workload: &mut Workload,
+) {
     let mut setup = Client::new(world, rng.fork(), "setup");
     let configs = [
         ("cleanup.policy", "compact"),
@@ -148,6 +154,10 @@ pub async fn keep(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workl
     for name in ["k1", "k2"] {
         let producer = Producer::new(Client::new(world, rng.fork(), name), places.clone(), true);
         workload.tasks.push(clients.spawn(producer.keyed(5).run()));
+    }
+    if retires {
+        let producer = Producer::new(Client::new(world, rng.fork(), "k3"), places.clone(), true);
+        workload.tasks.push(clients.spawn(producer.retiring().run()));
     }
     workload.topics.push(places);
 }

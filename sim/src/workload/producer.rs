@@ -21,6 +21,18 @@ const IN_FLIGHT_MAX: u64 = 5;
 /// Of the records with keys, every so many-th deletes its key.
 const TOMBSTONE_EVERY: u64 = 7;
 
+/// A key that is used once is deleted so many records later. The number is odd.
+const KEY_LIFE: u64 = 21;
+
+/// The keys of a producer to a compacted topic.
+#[derive(Clone, Copy, Debug)]
+enum Keys {
+    /// So many, in turn.
+    Reused(u64),
+    /// Each record with an odd number has a new key, and each other one deletes a key. No later write hides a lost tombstone.
+    Retired,
+}
+
 /// Between two windows, on average.
 const USUAL_REST: Duration = Duration::from_millis(10);
 
@@ -52,8 +64,8 @@ pub struct Producer {
     is_idempotent: bool,
     /// The time from one batch to the next, on average. If there is none, that from one window to the next is 10 ms.
     pace: Option<Duration>,
-    /// Of how many keys each record has one; if not given, all have the same. With keys, some records are tombstones.
-    keys: Option<u64>,
+    /// The keys of its records; if not given, all have the same. With keys, some records are tombstones.
+    keys: Option<Keys>,
     session: Option<Session>,
     number: u64,
 }
@@ -82,18 +94,32 @@ impl Producer {
     /// A producer to a compacted topic.
     #[must_use]
     pub fn keyed(self, keys: u64) -> Self {
-        Self { keys: Some(keys), ..self }
+        Self { keys: Some(Keys::Reused(keys)), ..self }
+    }
+
+    /// A producer to a compacted topic that writes each key once, and soon deletes it.
+    #[must_use]
+    pub fn retiring(self) -> Self {
+        Self { keys: Some(Keys::Retired), ..self.paced(Duration::from_millis(40)) }
     }
 
     fn key(&self, number: u64) -> Bytes {
         match self.keys {
-            Some(keys) => format!("{}/{}", self.client.name, number % keys).into(),
+            Some(Keys::Reused(keys)) => format!("{}/{}", self.client.name, number % keys).into(),
+            Some(Keys::Retired) => {
+                let deleted_at = if self.is_tombstone(number) { number } else { number + KEY_LIFE };
+                format!("{}/{deleted_at}", self.client.name).into()
+            }
             None => self.client.name.clone().into(),
         }
     }
 
     const fn is_tombstone(&self, number: u64) -> bool {
-        self.keys.is_some() && number.is_multiple_of(TOMBSTONE_EVERY)
+        match self.keys {
+            Some(Keys::Reused(_)) => number.is_multiple_of(TOMBSTONE_EVERY),
+            Some(Keys::Retired) => number.is_multiple_of(2),
+            None => false,
+        }
     }
 
     /// Produces until the run stops.

@@ -213,6 +213,24 @@ fn a_cleaner_that_keeps_only_a_producers_newest_batch_is_noticed() {
     found_by("RetainedBatchesStay", &ClusterPlan { keeps: true, ..plan(Profile::None, 4) }, &["O15"]);
 }
 
+/// The follower's check of retention comes before its leader's.
+#[test]
+fn a_follower_that_deletes_what_its_leader_has_is_noticed() {
+    found_by("RetentionOnLeader", &plan(Profile::None, 2), &["O13"]);
+}
+
+#[test]
+fn a_leader_that_deletes_by_a_clock_that_has_jumped_is_noticed() {
+    found_by("ClockJumpWaits", &ClusterPlan { ages: true, ..plan(Profile::None, 3) }, &["O1"]);
+}
+
+#[test]
+fn a_deleted_key_that_returns_with_a_replica_is_noticed() {
+    let faults = Some(vec![PlannedFault { at_ms: 500, fault: Fault::Kill { node: 3 } }]);
+    let base = ClusterPlan { keeps: true, ages: true, faults, ..plan(Profile::None, 6) };
+    found_by("TombstoneWaitsForAll", &base, &["O36"]);
+}
+
 /// OF-05 (KAFKA-13636).
 #[test]
 fn an_offset_that_expires_in_a_rebalance_is_noticed() {

@@ -45,7 +45,7 @@ fn a_seed_gives_one_trace_in_every_process() {
     assert_eq!(first.len(), 3);
     assert_eq!(first, hashes(&told()), "in two processes");
     let here: Vec<_> =
-        (3..6).map(|seed| format!("{:016x}", of_seed(&Scenario::mixed(), seed).trace_hash)).collect();
+        (3..6).map(|seed| format!("{:016x}", of_seed(&Scenario::swept(), seed).trace_hash)).collect();
     assert_eq!(first, here, "and in this one");
     assert!(first[0] != first[1] && first[1] != first[2], "other seeds are other runs: {first:?}");
 }

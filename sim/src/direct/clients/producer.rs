@@ -153,7 +153,7 @@ impl Producer {
             builder = builder.idempotent(self.id, ProducerEpoch(0), lane.next_sequence);
             lane.next_sequence = lane.next_sequence.plus(records);
         }
-        let wall = env.clock().wall;
+        let wall = env.right_clock().wall;
         for _ in 0..records {
             builder.push(wall, Some(&[index as u8]), Some(&value.to_be_bytes()), &[]);
         }

@@ -39,7 +39,7 @@ impl Transactor {
     }
 
     fn go_on(&mut self, env: &mut Env) {
-        let now = env.clock().wall;
+        let now = env.right_clock().wall;
         let wait = match self.actor.next(&mut env.truth.transactions, now) {
             None => return self.until = Time::MAX,
             Some(Step::Rest(ms)) => ms * MILLI,

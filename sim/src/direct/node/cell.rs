@@ -249,10 +249,10 @@ impl Cell {
 
     /// Something is due.
     pub(crate) fn due(&mut self, env: &mut Env, due: CellDue) {
-        let now = env.clock();
+        let (now, ageing_time) = (env.clock(), env.ageing_time());
         let mut disk = Disk { storage: &mut self.storage, env };
         match due {
-            CellDue::Deadline => self.core.due(now, now.wall, now.mono),
+            CellDue::Deadline => self.core.due(now, ageing_time, now.mono),
             CellDue::Flushed { through, truncations } => match disk.flushed(through, truncations) {
                 LogResult::Done(through) => self.core.input(now, Input::Flushed { through }),
                 LogResult::Failed => self.core.input(now, Input::FlushFailed),

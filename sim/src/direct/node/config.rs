@@ -2,6 +2,7 @@
 
 use super::directory_of;
 use super::here::broker_of;
+use crate::ageing::PRODUCER_CHECK_MS;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::small_scale::TRANSACTION_EPOCH_MAX;
@@ -46,6 +47,7 @@ pub(crate) struct NodeConfig {
     pub(crate) settings: ConfigMap,
     /// Whether acks=all waits for the disk.
     pub(crate) is_durable: bool,
+    producer_check_interval: Duration,
 }
 
 impl NodeConfig {
@@ -59,7 +61,17 @@ impl NodeConfig {
         set("group.initial.rebalance.delay.ms", (*rng.pick(&["0", "100"])).to_owned());
         let voter =
             |index| (broker_of(index), Voter { directory_id: directory_of(index), endpoints: Vec::new() });
-        Self { voters: VoterSet::new((0..scenario.nodes).map(voter)), settings, is_durable }
+        let producer_check_interval = if scenario.ages {
+            Duration::from_millis(PRODUCER_CHECK_MS)
+        } else {
+            Settings::default().producer_check_interval
+        };
+        Self {
+            voters: VoterSet::new((0..scenario.nodes).map(voter)),
+            settings,
+            is_durable,
+            producer_check_interval,
+        }
     }
 
     /// The settings of a topic's replicas on a broker.
@@ -70,6 +82,7 @@ impl NodeConfig {
             acks_durable: self.is_durable,
             flush_interval: Some(Duration::from_millis(200)),
             lag_max: Duration::from_millis(1500),
+            producer_check_interval: self.producer_check_interval,
             ..Settings::default()
         }
     }

@@ -1,0 +1,84 @@
+//! Oracles for what a single replica deletes or keeps. Clients would notice it only if that replica came to lead.
+
+use super::Cluster;
+use crate::check::compaction::Found;
+use crate::client::World;
+use crate::history::PartitionKey;
+use crate::machine::Machine;
+use crate::workload::producer;
+use highwater_broker::partition::Partition;
+use highwater_broker::storage::log::Log;
+use highwater_core::batch;
+use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::replica::Role;
+use highwater_core::sorted::SortedMap;
+use highwater_protocol::Uuid;
+
+fn key(partition: &Partition) -> PartitionKey {
+    (Uuid(partition.id().topic_id.0), partition.id().partition.0)
+}
+
+/// Where the log of each follower began at the last look, by partition, leader epoch and node.
+#[derive(Debug, Default)]
+pub(super) struct LogStarts(SortedMap<(PartitionKey, LeaderEpoch, i32), Offset>);
+
+impl LogStarts {
+    /// O13: a follower deletes nothing that its leader still has. What it had deleted before this leader's epoch does not count.
+    pub(super) fn look(&mut self, world: &World, machines: &[Machine]) {
+        let (mut leaders, mut followers) = (SortedMap::new(), SortedMap::new());
+        for machine in machines {
+            for partition in machine.node().into_iter().flat_map(|node| node.registry().all()) {
+                // A broken cell is complained of elsewhere.
+                let _ = partition.inspect(|replica, _| match replica.role() {
+                    Role::Leader(it) => {
+                        leaders.insert((key(&partition), it.leader_epoch), replica.log_start())
+                    }
+                    Role::Follower(it) => followers
+                        .insert((key(&partition), it.leader_epoch, machine.id()), replica.log_start()),
+                    Role::Offline(_) => None,
+                });
+            }
+        }
+        for (&(key, epoch, node), start) in &followers {
+            let has_deleted = self.0.get(&(key, epoch, node)).is_some_and(|before| before < start);
+            if let Some(leaders_start) = leaders.get(&(key, epoch)).filter(|it| has_deleted && *it < start) {
+                let what = format_args!(
+                    "{key:?}: node {node} has deleted up to {start}, and its leader only up to {leaders_start}"
+                );
+                world.history().complain("O13", what);
+            }
+        }
+        self.0 = followers;
+    }
+}
+
+impl Cluster {
+    /// O36 for every replica of a compacted topic, once all of them have caught up: no deleted key is back.
+    pub(super) fn judge_compacted_replicas(&self) {
+        for machine in &self.machines {
+            for partition in machine.node().into_iter().flat_map(|node| node.registry().all()) {
+                if !self.world.history().kept.contains_key(&key(&partition)) {
+                    continue;
+                }
+                let Ok(found) = partition.inspect(|_, log| records_of(log)) else { continue };
+                let mut history = self.world.history();
+                let verdict = found
+                    .map_err(|error| format!("the log does not read: {error}"))
+                    .and_then(|found| history.kept[&key(&partition)].judge(&found, producer::number_of));
+                history.judge("O36", verdict.map_err(|why| format!("on node {}: {why}", machine.id())));
+            }
+        }
+    }
+}
+
+fn records_of(log: &Log) -> Result<SortedMap<i64, Found>, Box<dyn std::error::Error>> {
+    let mut found = SortedMap::new();
+    for located in log.batches_from(log.log_start()) {
+        let bytes = log.read_batch(located?.header.base_offset)?.ok_or("a batch that was listed is gone")?;
+        for record in batch::records(&bytes.into())? {
+            let record = record?;
+            found.insert(record.offset.0, (record.key.unwrap_or_default(), record.value));
+        }
+    }
+    Ok(found)
+}
