@@ -29,8 +29,11 @@ pub(super) struct Look {
     /// changed since is `null` or `unknown`.
     stale_seconds: Option<f64>,
     nodes: Vec<NodeLook>,
+    /// Without internal topics.
     topics: usize,
+    /// With those of internal topics.
     partitions: usize,
+    internal_partitions: usize,
     under_replicated: Option<usize>,
     offline: Option<usize>,
     records_per_second: f64,
@@ -103,6 +106,7 @@ fn look(node: BrokerId, cluster: &Snapshot, groups: Option<&Groups>) -> Look {
         nodes: nodes.collect(),
         topics: sums.topics,
         partitions: sums.partitions,
+        internal_partitions: sums.internal_partitions,
         under_replicated: is_current.then_some(sums.under_replicated),
         offline: is_current.then_some(sums.offline),
         records_per_second: rate(|point| point.records_per_second),

@@ -17,6 +17,7 @@ use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
 use highwater_report::sought::Sought;
 use highwater_report::start::{self, From};
+use highwater_report::transactions::marks::marks;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
@@ -98,7 +99,20 @@ pub(super) struct Search {
 pub(super) async fn find(viewer: &Viewer, asked: &Asked) -> Result<Found, String> {
     let Search { records, read, next, notes } =
         search(viewer, asked, |record| Some(record.timestamp)).await?;
-    Ok(Found { records: records.iter().map(preview).collect(), read, next, notes })
+    Ok(Found { records: marked_previews(&viewer.client()?, &records).await, read, next, notes })
+}
+
+/// The previews of records. One that a reader of committed records does not get says why, under `transaction`.
+async fn marked_previews(client: &Client, records: &[ConsumedRecord]) -> Vec<Value> {
+    let mut previews = Vec::with_capacity(records.len());
+    for (record, mark) in records.iter().zip(marks(client, records).await) {
+        let mut preview = preview(record);
+        if let Some(mark) = mark {
+            preview["transaction"] = serde_json::json!(mark);
+        }
+        previews.push(preview);
+    }
+    previews
 }
 
 /// The same for records of which `time_of` tells by which time they are sorted; all others are left out.
@@ -255,6 +269,7 @@ pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i6
 #[derive(Debug)]
 pub(super) struct Tail {
     filter: Filter,
+    client: Client,
     consumer: Consumer<Route>,
     /// How many were passed over since the last look.
     skipped: usize,
@@ -282,7 +297,7 @@ impl Tail {
             skipped += usize::try_from(first - offset.0).unwrap_or(0);
             offset.0 = offset.0.max(first);
         }
-        Ok(Self { filter: asked.filter, consumer: consumer(client, &begins), skipped })
+        Ok(Self { filter: asked.filter, consumer: consumer(client.clone(), &begins), client, skipped })
     }
 }
 
@@ -300,7 +315,7 @@ impl View for Tail {
                 let skipped = records.len().saturating_sub(TAIL_RECORDS_MAX);
                 return Ok(TailLook {
                     at: positions(&self.consumer),
-                    records: records[skipped..].iter().map(preview).collect(),
+                    records: marked_previews(&self.client, &records[skipped..]).await,
                     skipped: skipped + std::mem::take(&mut self.skipped),
                 });
             }

@@ -9,7 +9,10 @@ use highwater_core::sorted::SortedMap;
 pub(super) struct Sums {
     /// Those of users.
     pub(super) topics: usize,
+    /// Of all topics.
     pub(super) partitions: usize,
+    /// Those of them that the cluster keeps for itself.
+    pub(super) internal_partitions: usize,
     pub(super) under_replicated: usize,
     pub(super) offline: usize,
     pub(super) replicas: SortedMap<BrokerId, Replicas>,
@@ -28,7 +31,11 @@ impl Sums {
     pub(super) fn of(image: &MetadataImage) -> Self {
         let mut sums = Self::default();
         for topic in image.topics() {
-            sums.topics += usize::from(!is_internal(&topic.name));
+            if is_internal(&topic.name) {
+                sums.internal_partitions += topic.partitions.len();
+            } else {
+                sums.topics += 1;
+            }
             for state in topic.partitions.values() {
                 sums.partitions += 1;
                 sums.offline += usize::from(state.leader.is_none());

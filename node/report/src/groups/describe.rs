@@ -34,7 +34,7 @@ pub struct Group {
     pub waits_for: Vec<String>,
     /// The broker that coordinates it.
     pub coordinator: i32,
-    /// Records that the group is not done with, over all partitions; `null` if that cannot be known.
+    /// Records that the group is not done with, over all partitions; `null` if nothing is committed, or that cannot be known.
     pub lag: Option<i64>,
     /// Age of the oldest of them; `null` if nothing is committed, or that cannot be known.
     pub lag_seconds: Option<f64>,
@@ -172,7 +172,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     let names = member_names(&ids);
     Ok(Group {
         group: name.to_owned(),
-        lag: lag.map_or(Some(0), |lag| lag.records),
+        lag: records_behind(lag, &partitions),
         lag_seconds: lag.and_then(|lag| lag.seconds),
         members: described
             .members
@@ -190,6 +190,19 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
         protocol: described.protocol_data,
         share: None,
     })
+}
+
+/// A group that has committed nothing may have everything before it. One that has read only deleted topics has nothing.
+pub(super) fn records_behind(sum: Option<Lag>, partitions: &[Partition]) -> Option<i64> {
+    match sum {
+        Some(sum) => sum.records,
+        None => has_commits(partitions).then_some(0),
+    }
+}
+
+/// Whether a group has committed an offset for any of these partitions.
+pub fn has_commits(partitions: &[Partition]) -> bool {
+    partitions.iter().any(|partition| partition.committed_offset.is_some())
 }
 
 fn seconds(ms: i64) -> Option<f64> {

@@ -1,6 +1,6 @@
 //! A share group in full. Its members may read the same partitions.
 
-use super::describe::{Group, Member, Partition};
+use super::describe::{Group, Member, Partition, records_behind};
 use super::lag::Lag;
 use super::names::{MemberIds, member_names};
 use super::share::{self, SHARE};
@@ -71,7 +71,7 @@ pub async fn describe(
     let dead_letters = dead_letters.flatten();
     Ok(Group {
         group: name.clone(),
-        lag: lag.map_or(Some(0), |lag| lag.records),
+        lag: records_behind(lag, &partitions),
         lag_seconds: lag.and_then(|lag| lag.seconds),
         members: members(&described.members),
         held_by: ahead_of(cluster, &partitions).await?,

@@ -1,6 +1,7 @@
 //! Transactions as their coordinators know them. [`holds`] has the view of the partitions.
 
 pub mod holds;
+pub mod marks;
 
 use crate::CliError;
 use crate::client::Client;

@@ -7,7 +7,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
-use highwater_report::groups::describe::{Group, describe};
+use highwater_report::groups::describe::{Group, describe, has_commits};
 use highwater_report::groups::lag;
 use highwater_report::transactions::holds::HeldBy;
 use highwater_report::{CliError, datetime};
@@ -95,6 +95,7 @@ fn human(group: &Group) -> String {
     let members = count(group.members.len() as u64, "member", "members");
     let behind = match group.lag {
         Some(lag) => format!("{} behind", count(lag.unsigned_abs(), "record", "records")),
+        None if !has_commits(&group.partitions) => "and has committed nothing yet".to_owned(),
         None => "its lag is unknown while partitions have no leader".to_owned(),
     };
     let mut out = format!(

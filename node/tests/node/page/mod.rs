@@ -38,6 +38,7 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     browser.until("!document.querySelector('#late ul').innerText.includes('left')");
     browser.until("document.querySelectorAll('.chart svg path.line').length === 3");
     browser.until("document.querySelector('.command code').innerText.startsWith('highwater cluster nodes')");
+    browser.until("/Topics\\s+2\\s+Partitions\\s+8 \\+ \\d+ internal/.test(document.querySelector('.figures').innerText)");
     pictures(&mut browser, "overview");
 
     browser.open(&format!("{page}#/topics"));
@@ -53,6 +54,7 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     found_by_keyboard(&mut browser, &page);
     text_of_users_is_text(&mut browser, &page);
     documents_keep_their_text(&mut browser, &page, &cluster);
+    marks_and_missing_commits_are_put_in_words(&mut browser);
     sent_from_the_page(&mut browser, &page);
     kitchen(&mut browser, &page, &cluster);
     fail_over(&mut browser, &page, &cluster);
@@ -86,6 +88,18 @@ fn found_by_keyboard(browser: &mut Browser, page: &str) {
     browser.until("document.querySelectorAll('#finder a').length === 1 && document.querySelector('#finder a').innerText.includes('billing')");
     browser.value(&format!("document.querySelector('#finder input').dispatchEvent({})", press("Enter")));
     browser.until("location.hash === '#/group/billing' && !document.querySelector('#finder').open");
+}
+
+/// The tests of transactions show that the node tells the page these things.
+fn marks_and_missing_commits_are_put_in_words(browser: &mut Browser) {
+    let record = "{ partition: 0, offset: 0, timestamp: 0, key: null, value: 'x', transaction }";
+    let tags = format!(
+        "import('/page/record.js').then(({{ entry }}) => ['open', 'aborted', undefined].map((transaction) => entry({record}).querySelector('.tag')?.textContent).join())"
+    );
+    assert_eq!(browser.value(&tags), "open transaction,aborted,");
+    let group = "{ lag: null, lag_seconds: null, partitions: [{ committed_offset: null }] }";
+    let behind = format!("import('/page/parts.js').then(({{ behind }}) => behind({group}))");
+    assert_eq!(browser.value(&behind), "It has committed nothing yet");
 }
 
 /// The cluster was started with `highwater.admin.write`.

@@ -86,6 +86,15 @@ function controller(look) {
   return look.controller === null ? figure("Controller", "none", "bad") : figure("Controller", `node ${look.controller}`, "good");
 }
 
+/**
+ * The partitions of the topics that stand beside this figure. Those of internal topics count in the table of nodes, too.
+ * @param {any} look
+ */
+function partitions({ partitions: all, internal_partitions: internal }) {
+  const more = internal > 0 && h("span", { title: "The cluster keeps the state of groups and transactions in topics of its own" }, ` + ${number(internal)} internal`);
+  return figure("Partitions", [number(all - internal), more]);
+}
+
 /** @param {any} look */
 function render(look) {
   const perSecond = (/** @type {number} */ n) => `${short(n)}/s`;
@@ -99,7 +108,7 @@ function render(look) {
       { class: "figures" },
       figure("Records", perSecond(look.records_per_second)),
       figure("Topics", number(look.topics)),
-      figure("Partitions", number(look.partitions)),
+      partitions(look),
       figure("Under-replicated", known(look.under_replicated), trouble(look.under_replicated)),
       figure("Offline", known(look.offline), trouble(look.offline)),
       controller(look),

@@ -17,16 +17,18 @@ export function staleness({ stale_seconds: seconds }) {
 
 /**
  * How far a group is behind, in a sentence.
- * @param {{ lag: number | null, lag_seconds: number | null }} group
+ * @param {{ lag: number | null, lag_seconds: number | null, partitions?: { committed_offset: number | null }[] }} group
  */
-export function behind({ lag, lag_seconds: seconds }) {
+export function behind({ lag, lag_seconds: seconds, partitions }) {
+  if (partitions?.every((partition) => partition.committed_offset === null)) return "It has committed nothing yet";
   if (lag === null) return "How far it is behind is unknown";
-  return `${seconds === null ? "An unknown time" : duration(seconds)} and ${counted(lag, "record")} behind`;
+  const records = `${counted(lag, "record")} behind`;
+  return seconds === null ? records : `${duration(seconds)} and ${records}`;
 }
 
 /**
  * @param {string} name
- * @param {import("./dom.js").Child} value
+ * @param {import("./dom.js").Child | import("./dom.js").Child[]} value
  * @param {string} [kind] `good`, `bad`, or `warn` for what is not known
  */
 export function figure(name, value, kind = "") {

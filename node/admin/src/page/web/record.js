@@ -140,6 +140,23 @@ export function unfolding(record) {
   return { content, unfold };
 }
 
+/**
+ * The tags of records that a reader of committed records does not get: their kind, their text, and what they mean.
+ * @type {Record<string, [string, string, string]>}
+ */
+const TRANSACTIONS = {
+  open: ["tag warn", "open transaction", "Its transaction was open when the page read it. With read_committed, consumers get it only after a commit."],
+  aborted: ["tag bad", "aborted", "Its transaction was aborted. With read_committed, consumers never get it."],
+  unknown: ["tag", "unknown if committed", "The partition's leader did not tell in time whether it belongs to a transaction."],
+};
+
+/** @param {any} record */
+function transaction(record) {
+  if (record.transaction === undefined) return null;
+  const [kind, name, title] = TRANSACTIONS[record.transaction];
+  return h("span", { class: kind, title }, name);
+}
+
 /** @param {any} record */
 export function entry(record) {
   const { content, unfold } = unfolding(record);
@@ -152,7 +169,7 @@ export function entry(record) {
       h("time", null, time(record.timestamp)),
       h("span", { class: "quiet place" }, `${record.partition}@${record.offset}`),
       h("b", { class: "key" }, text(record, "key")),
-      h("span", { class: "value" }, line(record)),
+      h("span", { class: "value" }, transaction(record), line(record)),
       h("span", { class: "quiet size" }, bytes(record.value_bytes)),
     ),
     content,

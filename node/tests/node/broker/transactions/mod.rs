@@ -4,6 +4,7 @@ mod coordinator;
 mod offsets;
 mod operators;
 mod readers;
+mod shown;
 
 use super::client::{Client, accept, patiently, produce_request};
 use super::harness::{Broker, PATIENCE, Serve};
