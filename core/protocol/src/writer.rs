@@ -108,13 +108,15 @@ impl Writer {
 
     /// One tagged field: its tag, its size, and what `value` writes.
     pub fn put_tagged(&mut self, tag: u32, value: impl FnOnce(&mut Self)) {
+        self.put_uvarint(tag);
         let start = self.buffer.len();
         value(self);
-        let value = self.buffer.split_off(start);
-        let size = self.or_overflow(u32::try_from(value.len()).ok());
-        self.put_uvarint(tag);
+        let end = self.buffer.len();
+        let size = self.or_overflow(u32::try_from(end - start).ok());
+        // The size is known only now, and has one to five bytes. It changes places with the value; nothing before them moves.
         self.put_uvarint(size);
-        self.put(&value);
+        let size_bytes = self.buffer.len() - end;
+        self.buffer[start..].rotate_right(size_bytes);
     }
 
     /// Writes `value` over the four bytes at `at`.
@@ -132,5 +134,25 @@ impl Writer {
     fn or_overflow<T: Default>(&mut self, fitted: Option<T>) -> T {
         self.overflowed |= fitted.is_none();
         fitted.unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tagged_field_leaves_what_was_written_before_in_its_place() {
+        let mut writer = Writer::with_capacity(1000);
+        writer.put(b"head");
+        let place = writer.buffer.as_ptr();
+        writer.put_tagged(7, |outer| outer.put_tagged(300, |inner| inner.put(&[9; 200])));
+        assert_eq!(
+            writer.buffer.as_ptr(),
+            place,
+            "a copy for each field makes long answers cost their square"
+        );
+        let expected = [b"head".as_slice(), &[7, 204, 1, 172, 2, 200, 1], &[9; 200]].concat();
+        assert_eq!(writer.finish().expect("it fits"), expected);
     }
 }
