@@ -15,7 +15,7 @@ use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
 use highwater_core::coordinator::registry::CoordinatorTopic;
 use highwater_core::security::NODE;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
@@ -141,6 +141,7 @@ impl Creations {
     pub(crate) fn create_for(self: &Arc<Self>, client: &OnBehalf<'_>, mut topics: Vec<CreatableTopic>) {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
         let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, names, &Gathering::new());
+        let new = SortedSet::from_iter(new);
         topics.retain(|topic| new.contains(&topic.name));
         if !topics.is_empty() {
             self.ask_for(client, topics);

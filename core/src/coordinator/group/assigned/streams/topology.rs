@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
 use crate::metadata::{MetadataImage, topic_name};
 use crate::sorted::{SortedMap, SortedSet};
 
-/// Bound the time of a layout, which may need one round for each subtopology.
+/// Bound the time of a layout, which runs under the coordinator's lock.
 const SUBTOPOLOGIES_MAX: usize = 1000;
 const TOPICS_MAX: usize = 10_000;
 
@@ -129,7 +129,8 @@ impl Layout {
             self.partitions.insert(topic.name.clone(), topic.partitions.max(0));
             flexible.extend((topic.partitions <= 0).then_some(&topic.name));
         }
-        while self.widen(all, &flexible) {}
+        let visits = self.widen(all, &flexible);
+        assert!(visits <= all.len(), "no subtopology is visited twice");
         for (of, group) in
             all.iter().flat_map(|of| of.copartition_groups.iter().map(move |group| (of, group)))
         {
@@ -157,18 +158,34 @@ impl Layout {
         Ok(())
     }
 
-    /// Returns whether a topic has got more partitions.
-    fn widen(&mut self, all: &[StreamsSubtopology], flexible: &SortedSet<&String>) -> bool {
-        let mut has_grown = false;
-        for of in all {
-            let count = self.most(inputs(of));
-            for name in of.repartition_sink_topics.iter().filter(|name| flexible.contains(name)) {
-                if let Some(known) = self.partitions.get_mut(name).filter(|known| **known < count) {
-                    (*known, has_grown) = (count, true);
+    /// Gives each flexible topic the partitions of the widest topic that feeds it, however indirectly. The widest topics go first, so
+    /// the first count that reaches a subtopology is its last. Returns how many subtopologies it has visited.
+    fn widen(&mut self, all: &[StreamsSubtopology], flexible: &SortedSet<&String>) -> usize {
+        let mut readers = SortedMap::<&String, Vec<usize>>::new();
+        for (place, of) in all.iter().enumerate() {
+            inputs(of).for_each(|name| readers.entry(name).or_default().push(place));
+        }
+        // The last one is the widest. What it feeds gets its count and goes on top, so they stay in order.
+        let mut waiting: Vec<(i32, &String)> =
+            readers.keys().map(|name| (self.partitions[*name], *name)).collect();
+        waiting.sort_unstable();
+        let (mut is_visited, mut visits) = (vec![false; all.len()], 0);
+        while let Some((count, name)) = waiting.pop() {
+            for reader in readers.remove(name).unwrap_or_default() {
+                if std::mem::replace(&mut is_visited[reader], true) {
+                    continue;
+                }
+                visits += 1;
+                for sink in all[reader].repartition_sink_topics.iter().filter(|name| flexible.contains(name))
+                {
+                    if let Some(known) = self.partitions.get_mut(sink).filter(|known| **known < count) {
+                        *known = count;
+                        waiting.push((count, sink));
+                    }
                 }
             }
         }
-        has_grown
+        visits
     }
 
     fn find_internal(
@@ -218,5 +235,36 @@ fn creatable(topic: &StreamsTopicInfo, num_partitions: i32) -> CreatableTopic {
         replication_factor: if topic.replication_factor > 0 { topic.replication_factor } else { -1 },
         configs: configs.collect(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_chain_is_laid_out_with_one_visit_of_each_subtopology() {
+        // Each subtopology writes for the one before it. The last reads a narrow source, and the one in the middle a wide one.
+        let link = |place: usize| StreamsSubtopology {
+            source_topics: match place {
+                500 => vec!["wide".to_owned()],
+                999 => vec!["narrow".to_owned()],
+                _ => Vec::new(),
+            },
+            repartition_source_topics: Vec::from_iter(
+                (place < 999).then(|| StreamsTopicInfo { name: format!("r{place}"), ..Default::default() }),
+            ),
+            repartition_sink_topics: Vec::from_iter(place.checked_sub(1).map(|before| format!("r{before}"))),
+            ..Default::default()
+        };
+        let all: Vec<_> = (0..1000).map(link).collect();
+        let mut layout = Layout::default();
+        layout.partitions.extend([("wide".to_owned(), 8), ("narrow".to_owned(), 3)]);
+        assert_eq!(layout.count_tasks(&all), Ok(()));
+        assert_eq!(layout.tasks, [vec![8; 501], vec![3; 499]].concat());
+
+        let flexible: SortedSet<_> = all.iter().flat_map(|of| &of.repartition_sink_topics).collect();
+        layout.partitions.extend(flexible.iter().map(|name| ((*name).clone(), 0)));
+        assert_eq!(layout.widen(&all, &flexible), all.len());
     }
 }
