@@ -21,6 +21,15 @@ pub enum TransactionEvent {
         /// The producer that had it.
         client: String,
     },
+    /// Another client ended it in its producer's name, as `highwater txn abort` does.
+    AbortedBy {
+        /// Its transactional id.
+        id: String,
+        /// Its producer.
+        client: String,
+        /// The other client.
+        by: String,
+    },
     /// A partition does not take its marker.
     Stuck {
         /// Its transactional id.
@@ -40,6 +49,10 @@ impl fmt::Display for TransactionEvent {
             Self::Fenced { id, client } => write!(
                 f,
                 "transaction {id:?} of {client:?} is aborted: another producer has taken its transactional.id"
+            ),
+            Self::AbortedBy { id, client, by } => write!(
+                f,
+                "transaction {id:?} of {client:?} is aborted by {by:?}: its producer is fenced, and has to start again"
             ),
             Self::Stuck { id, partition } => write!(
                 f,

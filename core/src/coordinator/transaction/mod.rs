@@ -11,6 +11,7 @@
 
 mod describe;
 mod event;
+mod joining;
 mod message;
 mod planner;
 pub mod questions;
@@ -25,6 +26,7 @@ use super::{Coordinator, Logged, Plan, Record, ReplayError};
 use crate::ids::{ProducerEpoch, Token, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
+use joining::Joining;
 use planner::TransactionPlanner;
 
 pub use describe::{ListFilter, id_pattern};
@@ -64,10 +66,11 @@ pub struct TransactionCoordinator {
     append_bytes_max: usize,
 }
 
-/// The transactions whose markers are on their way.
+/// The transactions whose markers are on their way, and those whose next partitions wait for one record.
 #[derive(Debug, Default)]
 pub struct TransactionVolatile {
     ending: SortedMap<String, Ending>,
+    joining: SortedMap<String, Joining>,
 }
 
 #[derive(Debug)]
@@ -94,6 +97,8 @@ struct Held {
 pub enum TransactionTimer {
     /// The time-out of this id's open transaction, or the next round of its markers.
     Of(String),
+    /// The record for the partitions that wait to join this id's transaction.
+    Joining(String),
     /// The next look for ids that nobody uses.
     Expiry,
 }
@@ -184,6 +189,9 @@ impl Coordinator for TransactionCoordinator {
             TransactionTimer::Of(id) => {
                 TransactionPlanner::new(self, now, &id, durable, volatile, plan).due();
             }
+            TransactionTimer::Joining(id) => {
+                TransactionPlanner::new(self, now, &id, durable, volatile, plan).add_joining();
+            }
             TransactionTimer::Expiry => self.expire(now, durable, plan),
         }
     }
@@ -197,6 +205,10 @@ impl Coordinator for TransactionCoordinator {
             reloaded.ending.get(id).is_some_and(|all| ending.unmarked.is_subset(&all.unmarked))
                 && is_armed(&TransactionTimer::Of(id.clone()))
         };
+        if let Some(id) = held.joining.keys().find(|id| !is_armed(&TransactionTimer::Joining((*id).clone())))
+        {
+            return Err(format!("nobody would add the partitions that wait to join {id}"));
+        }
         match held.ending.iter().find(|(id, ending)| !is_sound(id, ending)) {
             Some((id, ending)) => Err(format!("nobody would send the markers of {id} again: {ending:?}")),
             None => Ok(()),
@@ -209,7 +221,10 @@ impl Coordinator for TransactionCoordinator {
 
     fn abandon(volatile: TransactionVolatile, error: ErrorCode) -> Vec<(Token, TransactionReply)> {
         let held = volatile.ending.into_values().flat_map(|ending| ending.held);
-        held.map(|held| (held.token, Self::refuse(held.request, error))).collect()
+        let joining = volatile.joining.into_values().flat_map(|joining| joining.tokens);
+        held.map(|held| (held.token, Self::refuse(held.request, error)))
+            .chain(joining.map(|token| (token, TransactionReply::Add(Err(error)))))
+            .collect()
     }
 
     fn refuse(request: TransactionRequest, error: ErrorCode) -> TransactionReply {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 
+use super::joining::{Joining, LARGE_PARTITIONS_MIN};
 use super::questions::{Addition, AdditionKind, Applicant, NEEDS_PRODUCER_ID, TransactionResult};
 use super::state::{Cause, record};
 use super::{
@@ -75,6 +76,14 @@ impl<'a> TransactionPlanner<'a> {
     }
 
     pub(super) fn request(&mut self, token: Token, request: TransactionRequest, has_fenced: bool) {
+        match &request {
+            TransactionRequest::Add(_, addition) if self.may_wait(addition) => {
+                return self.join(token, addition);
+            }
+            // They came first, and these may end their transaction.
+            TransactionRequest::Init(..) | TransactionRequest::End(..) => self.add_joining(),
+            _ => {}
+        }
         let was_ending = self.volatile.ending.contains_key(self.id);
         let reply = match &request {
             TransactionRequest::Init(_, applicant, unused) => {
@@ -120,6 +129,39 @@ impl<'a> TransactionPlanner<'a> {
                 self.plan.reply_committed(token, reply);
             }
             _ => self.reply_confirmed(token, reply),
+        }
+    }
+
+    /// Whether a leader wants to add a partition to a large open transaction.
+    fn may_wait(&self, addition: &Addition) -> bool {
+        let Ok(current) = self.held_by(addition.producer) else { return false };
+        addition.kind == AdditionKind::Implied
+            && current.status == Status::Ongoing
+            && current.partitions().nth(LARGE_PARTITIONS_MIN - 1).is_some()
+            && addition.partitions.iter().any(|(at, _)| !current.includes(*at))
+    }
+
+    /// Lets a leader's question wait for the next ones.
+    fn join(&mut self, token: Token, addition: &Addition) {
+        let (now, current) = (self.now.mono, self.stored.as_ref().or(self.logged));
+        let begin = || Joining::begin(now, addition, current.map_or(0, |it| it.partitions().count()));
+        match self.volatile.joining.entry(self.id.to_owned()).or_insert_with(begin).take(now, token, addition)
+        {
+            Some(until) => self.plan.arm(TransactionTimer::Joining(self.id.to_owned()), until),
+            None => self.add_joining(),
+        }
+    }
+
+    /// Adds the partitions that wait, with one record, and answers their leaders.
+    pub(super) fn add_joining(&mut self) {
+        let Some(Joining { addition, tokens, .. }) = self.volatile.joining.remove(self.id) else { return };
+        self.plan.cancel(TransactionTimer::Joining(self.id.to_owned()));
+        let added = self.add(&addition);
+        for token in tokens {
+            match added {
+                Ok(_) => self.plan.reply_committed(token, TransactionReply::Add(added)),
+                Err(_) => self.reply_confirmed(token, TransactionReply::Add(added)),
+            }
         }
     }
 
@@ -173,10 +215,16 @@ impl<'a> TransactionPlanner<'a> {
             Some(current) => self.take_over(current, applicant.was)?,
         };
         self.renew_id(&mut next, unused)?;
+        let client: String = applicant.client.chars().take(CLIENT_CHARS_MAX).collect();
+        // An operator's tool acts in the producer's name, so only the client tells it from the producer.
+        let is_other_client = applicant.was.is_some() && !next.client.is_empty() && next.client != client;
+        if is_other_client && next.status == Status::Complete(Marker::Abort) {
+            let (id, by) = (self.id.to_owned(), client.clone());
+            self.plan.event(TransactionEvent::AbortedBy { id, client: next.client.clone(), by });
+        }
         next.close(Status::Empty);
         next.former = applicant.was.map(|was| (was, Cause::InitProducerId));
-        (next.timeout_ms, next.client) =
-            (applicant.timeout_ms, applicant.client.chars().take(CLIENT_CHARS_MAX).collect());
+        (next.timeout_ms, next.client) = (applicant.timeout_ms, client);
         let producer = next.producer;
         self.store(next);
         Ok(producer)
@@ -319,6 +367,7 @@ impl<'a> TransactionPlanner<'a> {
     }
 
     pub(super) fn due(&mut self) {
+        self.add_joining();
         let Some(mut next) = self.current().filter(|current| current.status == Status::Ongoing).cloned()
         else {
             return self.send_markers();

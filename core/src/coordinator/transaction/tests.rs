@@ -16,6 +16,9 @@ struct Bench {
     durable: TransactionDurable,
     volatile: TransactionVolatile,
     sent: Vec<Decision>,
+    logged_bytes: usize,
+    replies: Vec<TransactionReply>,
+    events: Vec<String>,
 }
 
 const fn producer(id: i64, epoch: i16) -> Producer {
@@ -55,6 +58,9 @@ impl Bench {
             durable: TransactionDurable::default(),
             volatile: TransactionVolatile::default(),
             sent: Vec::new(),
+            logged_bytes: 0,
+            replies: Vec::new(),
+            events: Vec::new(),
         };
         for epoch in 0..=2 {
             assert_eq!(bench.ask(init(None, Some(LAST.id))), Some(Ok(producer(1, epoch))));
@@ -73,6 +79,9 @@ impl Bench {
         plan.records.iter().for_each(|record| self.durable.replay(record).unwrap());
         self.sent.extend(plan.decisions.into_iter().map(|(decision, _)| decision));
         self.coordinator.assert_invariants(&self.volatile, &self.durable);
+        self.logged_bytes += plan.records.iter().map(Record::bytes).sum::<usize>();
+        self.events.extend(plan.events.iter().map(ToString::to_string));
+        self.replies.extend(plan.replies.iter().map(|planned| planned.reply.clone()));
         plan.replies.into_iter().next().map(|planned| planned.reply)
     }
 
@@ -185,4 +194,65 @@ fn partitions_that_no_record_can_hold_are_refused() {
         )
     }));
     assert_eq!(Bench::new().ask(many), Some(Err(ErrorCode::RecordListTooLarge)));
+}
+
+/// The leaders of further partitions have asked one by one, until the transaction would have so many.
+fn bench_with_partitions(count: i32) -> Bench {
+    let mut bench = Bench::new();
+    bench.coordinator.append_bytes_max = 1 << 20;
+    bench.replies.clear();
+    for index in 1..count {
+        let mut one = add(LAST);
+        one.1.partitions[0].0.partition = crate::ids::PartitionIndex(index);
+        bench.ask(one);
+    }
+    bench
+}
+
+#[test]
+fn the_log_grows_with_the_partitions_of_a_transaction_and_not_with_their_square() {
+    let mut bench = bench_with_partitions(3000);
+    assert!(bench.replies.len() < 2999, "the last ones wait for more");
+    bench.due(TransactionTimer::Joining(ID.to_owned()));
+    assert_eq!(
+        bench.replies.iter().filter(|reply| matches!(reply, TransactionReply::Add(Ok(_)))).count(),
+        2999
+    );
+    assert_eq!(bench.durable.transactions[ID].partitions().count(), 3000);
+    // A record takes four bytes for each partition.
+    assert!(bench.logged_bytes < 3 * 4 * 3000, "{}", bench.logged_bytes);
+}
+
+#[test]
+fn partitions_that_wait_to_join_get_a_marker_or_an_error_however_the_transaction_ends() {
+    let endings: [fn(&mut Bench); 3] = [
+        |bench| _ = bench.request(end(Marker::Abort, Some(NEXT.id)).into_request()),
+        |bench| _ = bench.request(init(None, Some(NEXT.id)).into_request()),
+        |bench| _ = bench.due(TransactionTimer::Of(ID.to_owned())),
+    ];
+    for ending in endings {
+        let mut bench = bench_with_partitions(20);
+        assert_eq!(bench.replies.len(), 15);
+        ending(&mut bench);
+        assert_eq!(bench.volatile.ending[ID].unmarked.len(), 20);
+        assert!(bench.replies[..19].iter().all(|reply| matches!(reply, TransactionReply::Add(Ok(_)))));
+    }
+    let refused =
+        TransactionCoordinator::abandon(bench_with_partitions(20).volatile, ErrorCode::NotCoordinator);
+    assert_eq!(refused, vec![(Token(0), TransactionReply::Add(Err(ErrorCode::NotCoordinator))); 4]);
+}
+
+#[test]
+fn an_abort_is_told_only_if_another_client_than_the_producer_made_it() {
+    for (client, told) in [("till@a", 0), ("operator@b", 1)] {
+        let mut bench = Bench::new();
+        bench.durable.transactions.get_mut(ID).unwrap().client = "till@a".to_owned();
+        assert_eq!(bench.ask(end(Marker::Abort, Some(NEXT.id))), Some(Ok(NEXT)));
+        let mut fence = init(Some(NEXT), None);
+        fence.1.client = client.to_owned();
+        assert_eq!(bench.ask(fence), None, "it waits for the marker");
+        bench.mark(Marker::Abort);
+        assert_eq!(bench.events.len(), told, "{:?}", bench.events);
+        assert!(bench.events.iter().all(|event| event.contains(r#"of "till@a" is aborted by "operator@b""#)));
+    }
 }
