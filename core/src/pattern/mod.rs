@@ -1,26 +1,39 @@
 //! Regular expressions that users write: subscriptions, filters of transactional ids, `match` of client metrics, and the
 //! rules that map certificates to users.
 //!
-//! Kafka reads the first two as RE2 and the others as Java's `Pattern`. Both mean the same for what is accepted here.
+//! Kafka reads the first two as RE2 and the others as Java's `Pattern`.
 //! Look-around and back-references are refused, because the time to match them has no limit.
+
+mod re2;
 
 use regex::{Regex, RegexBuilder};
 use std::fmt;
 
-/// What a pattern may cost.
+/// In whose syntax a pattern is written.
+#[derive(Clone, Copy, Debug)]
+enum Syntax {
+    Re2,
+    Java,
+}
+
+/// How a pattern is read, and what it may cost.
 #[derive(Clone, Copy, Debug)]
 pub struct PatternLimits {
+    syntax: Syntax,
     text_bytes_max: usize,
     automaton_bytes_max: usize,
 }
 
 impl PatternLimits {
     /// For the subscription of a consumer.
-    pub(crate) const CLIENT: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
-    /// For a filter of transactional ids or of client metrics.
-    pub(crate) const FILTER: Self = Self { text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
+    pub(crate) const CLIENT: Self =
+        Self { syntax: Syntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
+    /// For a filter of client metrics.
+    pub(crate) const FILTER: Self =
+        Self { syntax: Syntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
     /// For a pattern in a node's settings.
-    pub const OPERATOR: Self = Self { text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
+    pub const OPERATOR: Self =
+        Self { syntax: Syntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
 }
 
 /// Why a text is not accepted as a pattern.
@@ -56,7 +69,10 @@ impl Pattern {
         if text.len() > limits.text_bytes_max {
             return Err(PatternError::TooLong(limits.text_bytes_max));
         }
-        let translated = translate(text);
+        let translated = match limits.syntax {
+            Syntax::Re2 => re2::translate(text),
+            Syntax::Java => translate_java(text),
+        };
         // The pattern must be valid by itself: between our brackets, `a)(b` would be valid, too.
         let anywhere = build(&translated, limits)?;
         let whole = build(&format!("^(?:{translated})$"), limits)?;
@@ -84,8 +100,8 @@ fn build(text: &str, limits: PatternLimits) -> Result<Regex, PatternError> {
 }
 
 /// Rewrites what the crate `regex` reads differently: `\Q...\E`, which Java's `Pattern.quote` writes, and the classes of word
-/// characters and digits, which are ASCII in RE2 and Java.
-fn translate(mut pattern: &str) -> String {
+/// characters and digits, which are ASCII in Java.
+fn translate_java(mut pattern: &str) -> String {
     let mut translated = String::new();
     while let Some((before, escaped)) = pattern.split_once('\\') {
         let (letter, mut rest) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
@@ -150,8 +166,47 @@ mod tests {
             (r"\D", "٣", true),
             (r"\\w", r"\w", true),
         ] {
-            assert_eq!(compile(pattern).expect(pattern).matches(text), matches, "{pattern} and {text}");
+            for limits in [PatternLimits::CLIENT, PatternLimits::OPERATOR] {
+                let compiled = Pattern::compile(pattern, limits).expect(pattern);
+                assert_eq!(compiled.matches(text), matches, "{pattern} and {text}");
+            }
         }
+    }
+
+    #[test]
+    fn the_rarer_forms_of_re2_mean_what_they_mean_there() {
+        for (pattern, fits, misses) in [
+            (r"a[^[]+", "a-1", "a["),
+            (r"[+--1]+", "+,-1", "0"),
+            (r"[a&&b]+", "a&b", "c"),
+            (r"[a~~b]+", "a~b", "c"),
+            (r"[]a]+", "]a", "b"),
+            (r"[^]a]", "b", "]"),
+            (r"[a-]+", "a-", "b"),
+            (r"[\w-.]+", "a-.", "+"),
+            (r"[\x41-\x{43}\t]+", "ABC\t", "D"),
+            (r"[[:alpha:][:^ascii:]-]+", "aü-", "1"),
+            (r"[^\D]", "1", "a"),
+            (r"a{b}", "a{b}", "ab"),
+            (r"a{,2}", "a{,2}", "aa"),
+            (r"a{2}b{1,}c{1,2}", "aabbc", "abc"),
+            (r"\101\0551", "A-1", "A"),
+            (r"\<a\>\_", "<a>_", "a_"),
+            (r"\p{^Greek}\pN\P{^Greek}", "a1α", "α1α"),
+            (r"(?P<1st>a)(?<b>b)", "ab", "a"),
+            (r"(?i)[a-c]\.", "B.", "Bx"),
+            (r"\s", " ", "\u{a0}"),
+        ] {
+            let compiled = compile(pattern).expect(pattern);
+            assert!(compiled.matches(fits) && !compiled.matches(misses), "{pattern}");
+        }
+        for wrong in
+            ["[a", "[]", "[b-a]", "[a-", r"[a-\d]", r"(a)\1", "a\\", "(?<=a)b", r"\p{Nothing}", r"\x4"]
+        {
+            assert!(compile(wrong).is_err(), "{wrong}");
+        }
+        let java = Pattern::compile("[a-c&&[^b]]", PatternLimits::OPERATOR).expect("an intersection");
+        assert!(java.matches("a") && !java.matches("b"));
     }
 
     #[test]
@@ -164,7 +219,7 @@ mod tests {
 
     #[test]
     fn replacements_are_javas() {
-        let pattern = compile("(?<user>a+)").expect("it is valid");
+        let pattern = Pattern::compile("(?<user>a+)", PatternLimits::OPERATOR).expect("it is valid");
         assert_eq!(pattern.replace_all("aa-a", r"$1_x\$\/${user}"), "aa_x$/aa-a_x$/a");
     }
 }
