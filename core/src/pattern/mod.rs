@@ -34,6 +34,13 @@ impl PatternLimits {
     /// For a pattern in a node's settings.
     pub const OPERATOR: Self =
         Self { syntax: Syntax::Java, text_bytes_max: 1 << 20, automaton_bytes_max: 10 << 20 };
+
+    /// For a filter of transactional ids, the longest of which has so many bytes. One match costs up to the size of the automaton
+    /// times the length of the id, and nothing can interrupt it. So ids above 1 KiB leave less room for the automaton.
+    pub(crate) fn for_ids_of(longest_bytes: usize) -> Self {
+        let automaton_bytes_max = (1 << 30) / longest_bytes.max(1 << 10);
+        Self { syntax: Syntax::Re2, automaton_bytes_max, ..Self::FILTER }
+    }
 }
 
 /// Why a text is not accepted as a pattern.
@@ -207,6 +214,13 @@ mod tests {
         }
         let java = Pattern::compile("[a-c&&[^b]]", PatternLimits::OPERATOR).expect("an intersection");
         assert!(java.matches("a") && !java.matches("b"));
+    }
+
+    #[test]
+    fn long_ids_leave_less_room_for_a_filter() {
+        let fits = |pattern, longest| Pattern::compile(pattern, PatternLimits::for_ids_of(longest)).is_ok();
+        assert!(fits("(?:[ -~]?){1000}", 1000) && fits("sink-.*-[0-9]+", 32_000));
+        assert!(!fits("(?:[ -~]?){1000}", 32_000));
     }
 
     #[test]

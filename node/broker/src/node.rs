@@ -25,6 +25,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
+use crate::runtime::turns::{Bounds, Turns};
 use crate::security::NodeSecurity;
 use crate::share::Shares;
 use crate::start::founding::{Foundation, new_cluster_id};
@@ -136,6 +137,8 @@ impl Node {
             peers,
             flusher: Arc::new(Flusher::new(disk, data_dir.recovery_points().clone())),
             jobs: Arc::new(Jobs::new()),
+            patterns: Turns::new(&clock.steady(), 1, Bounds::PATTERNS),
+            reads: Turns::new(&clock.steady(), READERS, Bounds::READS),
             rolled: Rolled::new(),
             integrity: Integrity::default(),
             notices: Mutex::default(),
@@ -257,9 +260,13 @@ impl Node {
         let quorum = self.controller.start(&self.config.initial_controllers);
         let quorum_bell = quorum.bell().clone();
         let quorum = start("hw-quorum", quorum, &quorum_bell);
+        let patterns = shell.patterns.workers().map(|jobs| start("hw-patterns", jobs.clone(), jobs.bell()));
+        let reads = shell.reads.workers().map(|jobs| start("hw-client-reads", jobs.clone(), jobs.bell()));
+        let for_clients: Vec<Running> = patterns.chain(reads).collect();
         let mut workers = self.workers.lock();
         workers.extend(running);
         workers.push(quorum);
+        workers.extend(for_clients);
         drop(workers);
         let (timers, control_timers) = (shell.timers.clone(), shell.control_timers.clone());
         let tasks = [
@@ -602,6 +609,9 @@ impl Host for Node {
         self.halted.send_if_modified(|halted| halted.is_none().then(|| *halted = Some(why)).is_some());
     }
 }
+
+/// How many reads of clients wait for a disk at a time.
+const READERS: usize = 4;
 
 /// How long a node looks for the quorum where it is said to be, before it asks the bootstrap servers again.
 const QUORUM_FOUND_MAX: Duration = Duration::from_secs(5);

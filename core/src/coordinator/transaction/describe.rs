@@ -95,13 +95,8 @@ impl ListFilter {
     }
 }
 
-/// A test whether a whole id matches a regular expression (KIP-1152). It may be slow, so it is for use without a lock.
-pub fn id_pattern(pattern: Option<&str>) -> Result<impl Fn(&str) -> bool + use<>, ErrorCode> {
-    let pattern = match pattern {
-        None | Some("") => None,
-        Some(text) => Some(
-            Pattern::compile(text, PatternLimits::FILTER).map_err(|_| ErrorCode::InvalidRegularExpression)?,
-        ),
-    };
-    Ok(move |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(id)))
+/// Compiles the pattern that whole ids must match (KIP-1152), for ids of at most so many bytes. Compiling and matching may be slow.
+pub fn id_pattern(text: &str, longest_id_bytes: usize) -> Result<Pattern, ErrorCode> {
+    Pattern::compile(text, PatternLimits::for_ids_of(longest_id_bytes))
+        .map_err(|_| ErrorCode::InvalidRegularExpression)
 }

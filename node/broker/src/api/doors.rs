@@ -18,6 +18,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
+use crate::runtime::turns::Turns;
 use crate::security::Rights;
 use crate::share::Shares;
 use crate::start::features::TRANSACTION_VERSION;
@@ -199,6 +200,14 @@ impl Access {
 
     pub(super) fn jobs(&self) -> &Jobs {
         self.node.jobs()
+    }
+
+    pub(super) fn patterns(&self) -> &Turns {
+        &self.node.shell().patterns
+    }
+
+    pub(super) fn reads(&self) -> &Turns {
+        &self.node.shell().reads
     }
 
     pub(super) fn counters(&self) -> &Counters {

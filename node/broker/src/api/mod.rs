@@ -353,7 +353,8 @@ impl Service for NodeService {
 /// once that is committed.
 const fn holds_back(key: ApiKey) -> HoldsBack {
     match key {
-        ApiKey::Produce => HoldsBack::OtherApis,
+        // A search by time runs on a worker, and must not see what later requests write or delete.
+        ApiKey::Produce | ApiKey::ListOffsets => HoldsBack::OtherApis,
         ApiKey::DeleteRecords | ApiKey::SaslAuthenticate => HoldsBack::Everybody,
         _ if forward::is_for_controller(key) => HoldsBack::Everybody,
         _ => HoldsBack::Nobody,

@@ -28,10 +28,11 @@ use crate::runtime::cell::{CellBroken, CellLock};
 use crate::runtime::clock::Clock;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::{Timed, Timers};
+use crate::runtime::turns::Turns;
 use crate::storage::disk::{OpId, SpareRoom};
 use crate::storage::flusher::{Flush, Flusher};
 use crate::storage::integrity::Integrity;
-use crate::storage::log::{FlushJob, FlushNote, Log, ReadPlan, StartNote};
+use crate::storage::log::{FlushJob, FlushNote, Log, LogAccess, LogError, ReadPlan, StartNote};
 use highwater_core::batch::ValidBatch;
 use highwater_core::cell::Cell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
@@ -91,6 +92,10 @@ pub struct Shell {
     pub flusher: Arc<Flusher>,
     /// The node's jobs that may block.
     pub jobs: Arc<Jobs>,
+    /// Where the patterns of clients are matched.
+    pub patterns: Turns,
+    /// Where clients' reads wait for a disk.
+    pub reads: Turns,
     /// Partitions that finished a segment, for the housekeeper.
     pub rolled: Rolled,
     /// What is known of damage.
@@ -355,7 +360,7 @@ impl Partition {
     }
 
     /// What may be read, and where it lies: at most `bytes_max` bytes, or one whole batch if that is larger and
-    /// `is_first_whole` (KIP-74).
+    /// `is_first_whole` (KIP-74). The batches are checked, which may take as long as a disk takes.
     pub fn fetch(
         &self,
         from: FetchFrom,
@@ -363,28 +368,48 @@ impl Partition {
         is_first_whole: bool,
     ) -> Result<Fetched, ErrorCode> {
         self.reading(|| {
-            let state = self.cell.lock()?;
-            let bounds = state.cell.replica().fetch_bounds(from)?;
-            if bounds.diverging.is_some() {
-                return Ok(Ok(Fetched {
-                    bounds,
-                    plan: ReadPlan::default(),
-                    aborted: Vec::new(),
-                    preferred: None,
-                }));
-            }
-            let (end, aborted) = state.cell.replica().aborted_for(from, &bounds);
-            let mut plan = state.storage.log.read(from.offset, bytes_max, end, is_first_whole);
-            drop(state);
-            if let Ok(plan) = &mut plan
-                && end < bounds.end
-            {
-                // Waiting would not make this answer longer.
-                plan.bytes_there = plan.bytes_there.max(bytes_max);
-            }
-            let checked = plan.and_then(|plan| plan.check().map(|()| plan));
-            Ok(checked.map(|plan| Fetched { bounds, plan, aborted, preferred: None }))
+            let planned = self.plan_fetch(from, bytes_max, is_first_whole)?;
+            Ok(planned.and_then(|fetched| fetched.plan.check().map(|()| fetched)))
         })
+    }
+
+    /// As [`Partition::fetch`], but the caller has to check the plan before it sends anything.
+    pub(crate) fn fetch_unchecked(
+        &self,
+        from: FetchFrom,
+        bytes_max: usize,
+        is_first_whole: bool,
+    ) -> Result<Fetched, ErrorCode> {
+        self.reading(|| self.plan_fetch(from, bytes_max, is_first_whole))
+    }
+
+    /// The outer error is the replica's, the inner one the log's.
+    fn plan_fetch(
+        &self,
+        from: FetchFrom,
+        bytes_max: usize,
+        is_first_whole: bool,
+    ) -> Result<Result<Fetched, LogError>, ErrorCode> {
+        let state = self.cell.lock()?;
+        let bounds = state.cell.replica().fetch_bounds(from)?;
+        if bounds.diverging.is_some() {
+            return Ok(Ok(Fetched {
+                bounds,
+                plan: ReadPlan::default(),
+                aborted: Vec::new(),
+                preferred: None,
+            }));
+        }
+        let (end, aborted) = state.cell.replica().aborted_for(from, &bounds);
+        let mut plan = state.storage.log.read(from.offset, bytes_max, end, is_first_whole);
+        drop(state);
+        if let Ok(plan) = &mut plan
+            && end < bounds.end
+        {
+            // Waiting would not make this answer longer.
+            plan.bytes_there = plan.bytes_there.max(bytes_max);
+        }
+        Ok(plan.map(|plan| Fetched { bounds, plan, aborted, preferred: None }))
     }
 
     /// Calls `waiter` once when there is something to read beyond `beyond`, or the partition's state changes.
@@ -404,7 +429,8 @@ impl Partition {
         let _ = self.step(|state, now| state.cell.forget(now, token));
     }
 
-    /// Answers ListOffsets: a timestamp or one of its special values.
+    /// Answers ListOffsets: a timestamp or one of its special values. A search by time may take as long as a disk takes, but
+    /// does not hold the lock meanwhile.
     pub fn list_offset(
         &self,
         timestamp: i64,
@@ -412,17 +438,17 @@ impl Partition {
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Listed, ErrorCode> {
         self.reading(|| {
-            let state = self.cell.lock()?;
-            let listed = state.cell.replica().list_offset(timestamp, isolation, current_leader_epoch)?;
+            let listed =
+                self.inspect(|replica, _| replica.list_offset(timestamp, isolation, current_leader_epoch))??;
             let (found, end) = match listed {
                 ListedOffset::Found { timestamp, offset, leader_epoch } => {
                     return Ok(Ok(Listed { timestamp, offset, leader_epoch }));
                 }
-                ListedOffset::Lookup { timestamp, end } => {
-                    (state.storage.log.offset_for_timestamp(timestamp), end)
-                }
-                ListedOffset::LookupMaxTimestamp { end } => (state.storage.log.max_timestamp_offset(), end),
+                ListedOffset::Lookup { timestamp, end } => (self.find_timestamp(timestamp), end),
+                ListedOffset::LookupMaxTimestamp { end } => (self.find_max_timestamp(), end),
             };
+            // A cell that broke during the search has shown no more segments, which is not the same as no record.
+            self.inspect(|_, _| ())?;
             Ok(found.map(|found| match found.filter(|found| found.offset < end) {
                 Some(found) => {
                     Listed { timestamp: found.timestamp, offset: found.offset, leader_epoch: found.epoch }
@@ -587,6 +613,12 @@ impl Partition {
     /// of which one always does (O43).
     pub fn waiting(&self) -> (usize, usize) {
         self.cell.lock().map_or((0, 0), |state| state.waiting())
+    }
+}
+
+impl LogAccess for Partition {
+    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
+        self.inspect(|_, log| look(log)).ok()
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::partition::{Partition, Shell};
 use crate::requests::gathering::{Collected, Gathering};
+use crate::runtime::turns::{Steps, Unfinished};
 use crate::share::ShareStates;
 use crate::storage::log::Searched;
 use crate::view::View;
@@ -21,8 +22,6 @@ use std::time::Duration;
 const BATCHES_COUNTED_MAX: usize = 500;
 /// And so many for one question, however many partitions it names: others wait meanwhile.
 pub(crate) const BATCHES_ASKED_MAX: usize = 20_000;
-/// So many partitions are looked at without a pause.
-const LOOKED_AT_ONCE_MAX: usize = 50;
 /// One question names so many partitions.
 const ASKED_AT_ONCE_MAX: usize = 10_000;
 /// How long leaders are waited for: somebody looks at a screen.
@@ -51,7 +50,6 @@ pub(crate) fn left(partition: &Partition, undone: &Undone, batches: &mut usize) 
 
 /// Looks at what is left in partitions that this broker leads.
 pub(crate) struct LeftHere<F> {
-    shell: Arc<Shell>,
     view: Arc<View>,
     asked: Vec<(TopicPartition, Undone)>,
     /// Of the first ones that were asked for; `None` where another broker leads.
@@ -64,24 +62,7 @@ impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> LeftHere<F> {
     /// Begins to look. `then` gets the answers in order.
     pub(crate) fn look(shell: Arc<Shell>, view: Arc<View>, asked: Vec<(TopicPartition, Undone)>, then: F) {
         let found = Vec::with_capacity(asked.len());
-        Self { shell, view, asked, found, batches: BATCHES_ASKED_MAX, then }.go_on();
-    }
-
-    /// Looks at some partitions, and lets other jobs pass before the next: the same worker gives partitions their leaders, and a
-    /// disk may be slow.
-    fn go_on(mut self) {
-        let shell = self.shell.clone();
-        shell.jobs.submit(move || {
-            let until = self.asked.len().min(self.found.len() + LOOKED_AT_ONCE_MAX);
-            for place in self.found.len()..until {
-                let found = self.left_at(place);
-                self.found.push(found);
-            }
-            match until < self.asked.len() {
-                true => self.go_on(),
-                false => (self.then)(self.found),
-            }
-        });
+        shell.reads.submit(Self { view, asked, found, batches: BATCHES_ASKED_MAX, then });
     }
 
     fn left_at(&mut self, place: usize) -> Option<Left> {
@@ -89,6 +70,26 @@ impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> LeftHere<F> {
         let leader = self.view.image().partition(*at)?.leader;
         let partition = self.view.registry().get(*at).filter(|_| leader == Some(self.view.id()))?;
         left(&partition, undone, &mut self.batches).ok()
+    }
+}
+
+impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> Steps for LeftHere<F> {
+    fn step(&mut self) -> bool {
+        let has_more = self.found.len() < self.asked.len();
+        if has_more {
+            let found = self.left_at(self.found.len());
+            self.found.push(found);
+        }
+        has_more
+    }
+
+    fn is_awaited(&self) -> bool {
+        true
+    }
+
+    fn finish(self, outcome: Result<(), Unfinished>) {
+        assert_eq!(outcome, Ok(()), "reads have no bounds");
+        (self.then)(self.found);
     }
 }
 

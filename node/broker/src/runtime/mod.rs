@@ -7,6 +7,7 @@ pub mod counters;
 pub mod jobs;
 pub mod os;
 pub mod timers;
+pub mod turns;
 
 /// How time passes for a node, and what its background work runs on.
 #[derive(Clone, Debug)]

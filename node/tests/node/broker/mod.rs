@@ -5,6 +5,7 @@ mod bootstrap;
 mod client;
 mod clock;
 mod compaction;
+mod costly;
 mod crash;
 mod creation;
 mod damage;

@@ -1,5 +1,7 @@
 //! ConsumerGroupHeartbeat (KIP-848).
 
+use std::sync::Arc;
+
 use highwater_protocol::messages::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
@@ -44,15 +46,49 @@ impl Matches {
         image: &MetadataImage,
         shows: impl Fn(&str) -> bool,
     ) -> Result<Self, String> {
+        let mut matching = Matching::begin(pattern, image)?;
+        while matching.step(image, &shows) {}
+        Ok(matching.finish())
+    }
+}
+
+/// As [`Matches::find`], one topic at a time, for whoever has other work in between.
+#[derive(Debug)]
+pub struct Matching {
+    whole: Pattern,
+    /// The first topic that was not looked at.
+    next: Option<Arc<str>>,
+    found: Matches,
+}
+
+impl Matching {
+    /// Compiles the pattern. The error says what is wrong with it.
+    pub fn begin(pattern: String, image: &MetadataImage) -> Result<Self, String> {
         let whole = Pattern::compile(&pattern, PatternLimits::CLIENT).map_err(|error| match error {
             PatternError::TooLong(bytes_max) => format!("The pattern is longer than {bytes_max} bytes."),
             PatternError::Invalid(why) => {
                 format!("The pattern {pattern} is not valid in the syntax of RE2: {why}")
             }
         })?;
-        let names =
-            image.topics().map(|topic| &*topic.name).filter(|name| whole.matches(name) && shows(name));
-        Ok(Self { topics: names.map(str::to_owned).collect(), seen: image.offset(), pattern })
+        let next = image.topics().next().map(|topic| topic.name.clone());
+        Ok(Self { whole, next, found: Matches { topics: SortedSet::new(), seen: image.offset(), pattern } })
+    }
+
+    /// Looks at the next topic of the image with which it began. Returns whether there are more.
+    pub fn step(&mut self, image: &MetadataImage, shows: impl Fn(&str) -> bool) -> bool {
+        assert_eq!(image.offset(), self.found.seen, "all topics are of one image");
+        let Some(name) = self.next.take() else { return false };
+        if self.whole.matches(&name) && shows(&name) {
+            self.found.topics.insert(name.to_string());
+        }
+        self.next = image.topics_from(&name).nth(1).map(|topic| topic.name.clone());
+        self.next.is_some()
+    }
+
+    /// The topics that fit, once all were looked at.
+    pub fn finish(self) -> Matches {
+        assert!(self.next.is_none(), "a group would lose the topics that were not looked at");
+        self.found
     }
 }
 

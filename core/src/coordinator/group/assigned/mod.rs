@@ -34,7 +34,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use records::{CurrentAssignment, Header, Kind, PartitionOrTask, Profile, Role};
 
-pub use consumer::{ConsumerAnswer, Matches};
+pub use consumer::{ConsumerAnswer, Matches, Matching};
 pub use records::AssignedDurable;
 pub use streams::StreamsAnswer;
 

@@ -8,6 +8,7 @@
 mod pace;
 mod pending;
 mod response;
+mod unchecked;
 
 pub(super) use pace::FetchPace;
 pub(super) use pending::Pending;

@@ -1,10 +1,11 @@
 //! The shell around a fetch's cell: its lock, its partitions' files, its deadline and its connection.
 
 use super::response::{self, Records, topic_ref};
+use super::unchecked::{Checking, Unchecked};
 use crate::api::Responder;
 use crate::api::doors::Access;
 use crate::api::doors::Operation::Read;
-use crate::partition::{Fetched, Partition, Waiter, Woken};
+use crate::partition::{Partition, Waiter, Woken};
 use crate::requests::caller::Caller;
 use crate::requests::fetches::{Session, WaitingFetch, Watch, unwatch};
 use crate::runtime::timers::Timed;
@@ -14,7 +15,7 @@ use highwater_core::cell::{
 };
 use highwater_core::fetch::{FetchPartition, ReadLimit, Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::replica::{FetchFrom, Isolation};
+use highwater_core::replica::FetchFrom;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
@@ -125,15 +126,20 @@ impl Pending {
                     .for_each(|read| read.records = Records::default());
             });
         let is_full = throttle.is_zero() && reply.reaches_limit(&self.wanted);
-        let readable_from =
-            |wanted: &FetchPartition| self.find(wanted).ok()?.readable_from(wanted.fetch_offset);
-        response::send(
-            responder,
-            reply,
-            readable_from,
-            self.wanted.isolation == Isolation::ReadCommitted,
-            throttle,
-        );
+        let (broker, isolation) = (&self.broker, self.wanted.isolation);
+        if reply.answers.iter().flat_map(|(_, outcome)| outcome).any(|read| read.records.unchecked.is_some())
+        {
+            broker.reads().submit(Checking {
+                broker: broker.clone(),
+                responder,
+                reply,
+                isolation,
+                throttle,
+                checked: 0,
+            });
+        } else {
+            response::send(broker, responder, reply, isolation, throttle);
+        }
         if is_full { Progress::Full { bytes } } else { Progress::Over }
     }
 
@@ -187,15 +193,10 @@ impl Readable for &Pending {
         from: FetchFrom,
         limit: ReadLimit,
     ) -> Result<PartitionRead<Records>, ErrorCode> {
-        let Fetched { bounds, plan, aborted, preferred } =
-            partition.fetch(from, limit.bytes_max, limit.at_least_one_batch)?;
-        Ok(PartitionRead {
-            bounds,
-            records: Records { regions: plan.regions, aborted },
-            bytes: plan.bytes,
-            bytes_there: plan.bytes_there,
-            preferred,
-        })
+        let fetched = partition.fetch_unchecked(from, limit.bytes_max, limit.at_least_one_batch)?;
+        let unchecked = (!fetched.plan.is_checked())
+            .then(|| Box::new(Unchecked { partition: partition.clone(), from, limit }));
+        Ok(response::partition_read(fetched, unchecked))
     }
 }
 

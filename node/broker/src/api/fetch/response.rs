@@ -1,14 +1,18 @@
 //! Fetch responses: heads are encoded, records are pointed at.
 
+use super::unchecked::Unchecked;
 use crate::api::Responder;
+use crate::api::doors::Access;
+use crate::api::doors::Operation::Read;
 use crate::forward::LENGTH_BYTES;
+use crate::partition::Fetched;
 use crate::storage::log::FileRegion;
 use crate::storage::region::RegionPart;
 use bytes::Bytes;
 use highwater_core::cell::{FetchReply, PartitionRead};
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::Offset;
-use highwater_core::replica::Aborted;
+use highwater_core::replica::{Aborted, Isolation};
 use highwater_net_tcp::ReplyPart;
 use highwater_protocol::fetch::{FetchResponseWriter, Piece};
 use highwater_protocol::messages::{AbortedTransaction, FetchResponseEpochEndOffset, PartitionData};
@@ -22,6 +26,15 @@ use std::time::Duration;
 pub(crate) struct Records {
     pub(super) regions: Vec<FileRegion>,
     pub(super) aborted: Vec<Aborted>,
+    /// Present until the batches are checked.
+    pub(super) unchecked: Option<Box<Unchecked>>,
+}
+
+/// What a partition has given, in the shape of the fetch's cell.
+pub(super) fn partition_read(fetched: Fetched, unchecked: Option<Box<Unchecked>>) -> PartitionRead<Records> {
+    let Fetched { bounds, plan, aborted, preferred } = fetched;
+    let records = Records { regions: plan.regions, aborted, unchecked };
+    PartitionRead { bounds, records, bytes: plan.bytes, bytes_there: plan.bytes_there, preferred }
 }
 
 /// What became of one partition.
@@ -57,14 +70,21 @@ pub(super) fn send_error(responder: Responder, code: ErrorCode) {
 }
 
 /// Answers. With a throttle time the answer goes out at once, without records, and the client comes again later.
-/// `readable_from` tells where to read on, if the records that were asked for are lost.
 pub(super) fn send(
+    broker: &Access,
     responder: Responder,
     FetchReply { session_id, answers }: FetchReply<Records>,
-    readable_from: impl Fn(&FetchPartition) -> Option<Offset>,
-    is_committed_only: bool,
+    isolation: Isolation,
     throttle: Duration,
 ) {
+    let is_committed_only = isolation == Isolation::ReadCommitted;
+    // Where to read on, if the records that were asked for are lost.
+    let readable_from = |wanted: &FetchPartition| {
+        broker
+            .partition(Read, topic_ref(&wanted.topic), wanted.partition.0)
+            .ok()?
+            .readable_from(wanted.fetch_offset)
+    };
     let throttle_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
     let topics = group(&answers);
     let header = responder.header();
@@ -73,7 +93,7 @@ pub(super) fn send(
     for (topic, count) in topics {
         writer.topic(topic_ref(&topic), count);
         for answer in rest.by_ref().take(count) {
-            let (data, regions) = partition(answer, &readable_from, is_committed_only);
+            let (data, regions) = partition(answer, readable_from, is_committed_only);
             writer.partition(&data, regions.into_iter().map(FetchPiece::Region));
         }
     }
@@ -121,6 +141,7 @@ fn partition(
             (data, Vec::new())
         }
         Ok(fetched) => {
+            assert!(fetched.records.unchecked.is_none(), "no batch is served unchecked");
             data.high_watermark = fetched.bounds.high_watermark.0;
             data.last_stable_offset = fetched.bounds.last_stable_offset.0;
             data.log_start_offset = fetched.bounds.log_start.0;

@@ -1,5 +1,6 @@
 //! Requests of groups that the broker assigns: consumer groups (KIP-848) and streams groups (KIP-1071).
 
+use super::patterns::{Stage, Subscription};
 use super::{by_partition, sort_as_asked};
 use crate::api::doors::Operation::{Describe, Read};
 use crate::api::doors::{Access, Coordinator, lacks};
@@ -8,7 +9,7 @@ use crate::requests::gathering::collect;
 use crate::start::features::{GROUP_VERSION, STREAMS_VERSION};
 use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
 use highwater_core::coordinator::Question;
-use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext, Matches};
+use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext};
 use highwater_core::coordinator::group::questions::{
     ConsumerDescribe, ConsumerHeartbeat, Described, StreamsDescribe, StreamsHeartbeat,
 };
@@ -82,12 +83,12 @@ pub(in crate::api) fn consumer_heartbeat(call: Call<'_>, request: ConsumerGroupH
     }
 }
 
-fn refuse_consumer(responder: Responder, (error_code, error_message): ApiError) {
+pub(super) fn refuse_consumer(responder: Responder, (error_code, error_message): ApiError) {
     responder.send(&ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
 }
 
-/// Asks the coordinator. If it needs the topics of a pattern, a job finds them and asks again.
-fn pass_on(
+/// Asks the coordinator. If it needs the topics of a pattern, a worker finds them and asks again.
+pub(super) fn pass_on(
     broker: &Access,
     context: HeartbeatContext,
     request: ConsumerGroupHeartbeatRequest,
@@ -97,18 +98,8 @@ fn pass_on(
     ask(broker, &request.group_id.clone(), question, move |answer| match answer {
         ConsumerAnswer::Response(response) => responder.send(&response),
         ConsumerAnswer::Match(pattern) => {
-            let broker = asker.clone();
-            asker.jobs().submit(move || {
-                match Matches::find(pattern, &context.environment.image, |topic| broker.shows(topic)) {
-                    Ok(matches) => pass_on(
-                        &broker,
-                        HeartbeatContext { matches: Some(matches), ..context },
-                        request,
-                        responder,
-                    ),
-                    Err(why) => refuse_consumer(responder, (ErrorCode::InvalidRegularExpression, Some(why))),
-                }
-            });
+            let (broker, stage) = (asker.clone(), Stage::Text(pattern));
+            asker.patterns().submit(Subscription { broker, context, request, responder, stage });
         }
     });
 }

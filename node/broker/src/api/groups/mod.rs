@@ -5,6 +5,7 @@
 
 mod assigned;
 mod offsets;
+mod patterns;
 mod share;
 mod share_offsets;
 mod transactional;

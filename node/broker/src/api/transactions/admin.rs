@@ -1,5 +1,6 @@
 //! ListTransactions (66), DescribeTransactions (65) and WriteTxnMarkers (27): what operators do with transactions (KIP-664).
 
+use super::filter::send_matching;
 use super::{ask, producer};
 use crate::api::doors::Operation::{Alter, ClusterAction, Describe};
 use crate::api::{Call, Responder};
@@ -7,7 +8,7 @@ use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering, collect};
 use highwater_core::batch::{Marker, TransactionNumber};
 use highwater_core::coordinator::registry::TRANSACTIONS;
-use highwater_core::coordinator::transaction::{ListFilter, id_pattern, questions};
+use highwater_core::coordinator::transaction::{ListFilter, questions};
 use highwater_core::guard;
 use highwater_core::ids::LeaderEpoch;
 use highwater_core::replica::{ProduceError, Produced};
@@ -25,12 +26,7 @@ use highwater_protocol::topics::TopicRef;
 pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
     let (partitions, broker, responder) =
         (call.broker.coordinators(&TRANSACTIONS), call.broker.clone(), call.responder);
-    let matches = match id_pattern(request.transactional_id_pattern.as_deref()) {
-        Ok(matches) => matches,
-        Err(error_code) => {
-            return responder.send(&ListTransactionsResponse { error_code, ..Default::default() });
-        }
-    };
+    let pattern = request.transactional_id_pattern.clone().filter(|pattern| !pattern.is_empty());
     let (filter, unknown_state_filters) = ListFilter::of(request);
     let gathering = collect(partitions.len(), Vec::new(), move |parts: Vec<Result<Vec<_>, _>>| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
@@ -41,10 +37,12 @@ pub(in crate::api) fn list(call: Call<'_>, request: &ListTransactionsRequest) {
             }
         }
         response.transaction_states.retain(|listed| {
-            matches(&listed.transactional_id)
-                && broker.allows(Describe, Resource(ResourceType::TransactionalId, &listed.transactional_id))
+            broker.allows(Describe, Resource(ResourceType::TransactionalId, &listed.transactional_id))
         });
-        responder.send(&response);
+        match pattern {
+            Some(pattern) => send_matching(broker, pattern, response, responder),
+            None => responder.send(&response),
+        }
     });
     for partition in partitions {
         let part = gathering.clone();
@@ -129,6 +127,18 @@ fn write_marker(
         return Err(ErrorCode::InvalidProducerEpoch);
     }
     let marker = if asked.transaction_result { Marker::Commit } else { Marker::Abort };
+    if open_in.is_some() {
+        let client = format!("{}@{}", call.caller.name(), call.conn.info.peer.ip());
+        let producer_id = asked.producer_id;
+        tracing::info!(
+            topic,
+            partition = index,
+            producer_id,
+            ?marker,
+            client,
+            "a client asks to end an open transaction with a marker of its own"
+        );
+    }
     let transaction_number = TransactionNumber {
         coordinator_epoch: LeaderEpoch(asked.coordinator_epoch),
         number: TransactionNumber::UNNUMBERED,

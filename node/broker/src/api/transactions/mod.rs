@@ -4,6 +4,7 @@
 
 mod add;
 mod admin;
+mod filter;
 
 pub(super) use add::{add_offsets, add_partitions};
 pub(super) use admin::{describe, list, write_markers};

@@ -46,6 +46,7 @@ mod scan;
 mod scrub;
 mod search;
 mod segment;
+mod time_search;
 mod trust;
 
 pub use aborted::AbortedFile;
@@ -73,6 +74,7 @@ pub use scan::{Fault, Headers, Located};
 pub(crate) use scrub::Scrub;
 pub use search::{BatchSearch, Searched};
 pub use segment::{LogContext, SegmentStats};
+pub(crate) use time_search::LogAccess;
 
 use crate::storage::disk::{OpId, Submitted};
 use highwater_core::batch::BatchHeader;

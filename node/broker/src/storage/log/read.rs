@@ -1,12 +1,12 @@
-//! Reading: which bytes of which files answer a fetch, and where timestamps are.
+//! Reading: which bytes of which files answer a fetch.
 
 use super::Log;
-use super::error::{Corruption, LogError};
+use super::error::LogError;
 use super::file::FileRegion;
 use super::scan::{Headers, Located};
 use super::segment::Segment;
 use bytes::{Bytes, BytesMut};
-use highwater_core::batch::{BatchHeader, Content, records};
+use highwater_core::batch::{BatchHeader, Content};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use std::io;
@@ -229,84 +229,6 @@ impl Log {
         for segment in &self.segments[first..] {
             if let Some(batch) = segment.locate(at)? {
                 return segment.read_batch(&batch).map(Some);
-            }
-        }
-        Ok(None)
-    }
-
-    /// The first record at or above the log start whose timestamp is at least `target` (`ListOffsets` by
-    /// timestamp). Looks into batches, compressed ones too.
-    pub fn offset_for_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
-        for segment in &self.segments {
-            let Some(first) = segment.locate_timestamp(target)? else { continue };
-            for batch in segment.headers(first.position)? {
-                let batch = batch.map_err(|e| segment.read_error(e))?;
-                if batch.header.max_timestamp < target || batch.header.last_offset() < self.log_start {
-                    continue;
-                }
-                let found = self.record_in(segment, &batch, |timestamp| timestamp >= target)?;
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// The first record with the largest timestamp at or above the log start (KIP-734).
-    pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, LogError> {
-        let mut largest: Option<(&Segment, Located)> = None;
-        for segment in &self.segments {
-            let candidate = if segment.base < self.log_start {
-                self.max_timestamp_batch_after_start(segment)?
-            } else if segment.index.max_timestamp() == Timestamp::NONE {
-                None
-            } else {
-                segment.locate_timestamp(segment.index.max_timestamp())?
-            };
-            if let Some(batch) = candidate
-                && largest.is_none_or(|(_, l)| l.header.max_timestamp < batch.header.max_timestamp)
-            {
-                largest = Some((segment, batch));
-            }
-        }
-        let Some((segment, batch)) = largest else { return Ok(None) };
-        self.record_in(segment, &batch, |timestamp| timestamp >= batch.header.max_timestamp)
-    }
-
-    /// In the segment that the log start lies in, its index counts deleted records too: look at the headers.
-    fn max_timestamp_batch_after_start(&self, segment: &Segment) -> Result<Option<Located>, LogError> {
-        let mut largest: Option<Located> = None;
-        for batch in segment.headers(segment.index.position_of_offset(self.log_start))? {
-            let batch = batch.map_err(|e| segment.read_error(e))?;
-            let is_larger = largest.is_none_or(|l| l.header.max_timestamp < batch.header.max_timestamp);
-            if batch.header.last_offset() >= self.log_start && is_larger {
-                largest = Some(batch);
-            }
-        }
-        Ok(largest)
-    }
-
-    fn record_in(
-        &self,
-        segment: &Segment,
-        batch: &Located,
-        is_wanted: impl Fn(Timestamp) -> bool,
-    ) -> Result<Option<TimestampOffset>, LogError> {
-        let bytes = Bytes::from(segment.read_batch(batch)?);
-        let unreadable = |error: &dyn std::fmt::Display| {
-            LogError::Corrupt(Corruption {
-                path: segment.file.path(),
-                position: batch.position,
-                offset: batch.header.base_offset,
-                cause: error.to_string(),
-            })
-        };
-        for record in records(&bytes).map_err(|e| unreadable(&e))? {
-            let record = record.map_err(|e| unreadable(&e))?;
-            if record.offset >= self.log_start && is_wanted(record.timestamp) {
-                let (offset, timestamp) = (record.offset, record.timestamp);
-                return Ok(Some(TimestampOffset { offset, timestamp, epoch: batch.header.leader_epoch }));
             }
         }
         Ok(None)

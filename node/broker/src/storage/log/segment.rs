@@ -278,16 +278,6 @@ impl Segment {
         }))
     }
 
-    /// The first batch whose largest timestamp is not below `timestamp`.
-    pub(super) fn locate_timestamp(&self, timestamp: Timestamp) -> Result<Option<Located>, LogError> {
-        if self.index.max_timestamp() < timestamp {
-            return Ok(None);
-        }
-        self.find(self.index.position_of_timestamp(timestamp), |batch| {
-            batch.header.max_timestamp >= timestamp
-        })
-    }
-
     fn find(&self, from: u64, wanted: impl Fn(&Located) -> bool) -> Result<Option<Located>, LogError> {
         for batch in self.headers(from)? {
             let batch = batch.map_err(|e| self.read_error(e))?;

@@ -1,0 +1,71 @@
+//! Keeps the transactional ids that match the pattern of a ListTransactions request (KIP-1152), in turns with other patterns.
+
+use crate::api::Responder;
+use crate::api::doors::Access;
+use crate::runtime::turns::{Steps, Unfinished};
+use highwater_core::coordinator::transaction::id_pattern;
+use highwater_core::pattern::Pattern;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{ListTransactionsResponse, ListTransactionsResponseTransactionState};
+
+/// Sends the response without the ids that do not match.
+pub(super) fn send_matching(
+    broker: Access,
+    text: String,
+    mut response: ListTransactionsResponse,
+    responder: Responder,
+) {
+    let unseen = std::mem::take(&mut response.transaction_states).into_iter();
+    broker.clone().patterns().submit(Filtering { broker, text, pattern: None, unseen, response, responder });
+}
+
+struct Filtering {
+    broker: Access,
+    text: String,
+    /// The first step compiles it.
+    pattern: Option<Pattern>,
+    unseen: std::vec::IntoIter<ListTransactionsResponseTransactionState>,
+    response: ListTransactionsResponse,
+    responder: Responder,
+}
+
+impl Steps for Filtering {
+    fn step(&mut self) -> bool {
+        let Some(pattern) = &self.pattern else {
+            let longest = self.unseen.as_slice().iter().map(|listed| listed.transactional_id.len()).max();
+            match id_pattern(&self.text, longest.unwrap_or(0)) {
+                Ok(pattern) => self.pattern = Some(pattern),
+                Err(code) => self.response.error_code = code,
+            }
+            return self.pattern.is_some();
+        };
+        let Some(listed) = self.unseen.next() else { return false };
+        if pattern.matches(&listed.transactional_id) {
+            self.response.transaction_states.push(listed);
+        }
+        true
+    }
+
+    fn is_awaited(&self) -> bool {
+        !self.responder.is_closed()
+    }
+
+    fn finish(self, outcome: Result<(), Unfinished>) {
+        let error_code = match outcome {
+            Ok(()) => return self.responder.send(&self.response),
+            Err(Unfinished::Busy) => ErrorCode::CoordinatorLoadInProgress,
+            Err(Unfinished::TooCostly(time)) => {
+                // The response has no room for a reason.
+                if let Some(suppressed) = self.broker.notice_is_due("pattern of transactional ids".to_owned())
+                {
+                    tracing::warn!(
+                        suppressed,
+                        "a pattern is refused: it takes more than {time:?} to match the transactional ids"
+                    );
+                }
+                ErrorCode::InvalidRegularExpression
+            }
+        };
+        self.responder.send(&ListTransactionsResponse { error_code, ..Default::default() });
+    }
+}

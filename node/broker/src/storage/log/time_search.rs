@@ -1,0 +1,148 @@
+//! Finds a record by its timestamp. The log only says which segment to look at: the index, the headers and the records are read
+//! after the lock around the log is given back.
+
+use super::Log;
+use super::error::LogError;
+use super::file::SegmentFile;
+use super::index::Place;
+use super::read::TimestampOffset;
+use super::scan::{Headers, Located, Unreadable};
+use super::segment::Segment;
+use bytes::Bytes;
+use highwater_core::batch::records;
+use highwater_core::ids::Offset;
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+
+/// The way to a log, perhaps through a lock.
+pub(crate) trait LogAccess {
+    /// Looks at the log for a moment; `None` if it is gone.
+    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R>;
+
+    /// The first record at or above the log start whose timestamp is at least `target`. Looks into batches, compressed ones too.
+    fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
+        let mut from = Offset::ZERO;
+        while let Some(stretch) = self.look(|log| log.stretch_reaching(target, from)).flatten() {
+            if let found @ Some(_) = stretch.find(target)? {
+                return Ok(found);
+            }
+            from = stretch.end;
+        }
+        Ok(None)
+    }
+
+    /// The first record with the largest timestamp at or above the log start (KIP-734).
+    fn find_max_timestamp(&self) -> Result<Option<TimestampOffset>, LogError> {
+        let Some((mut largest, first)) = self.look(Log::largest_indexed) else { return Ok(None) };
+        if let Some(first) = first {
+            for batch in first.batches(None)? {
+                largest = largest.max(batch?.header.max_timestamp);
+            }
+        }
+        if largest == Timestamp::NONE { Ok(None) } else { self.find_timestamp(largest) }
+    }
+}
+
+impl LogAccess for Log {
+    fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
+        Some(look(self))
+    }
+}
+
+impl Log {
+    /// The first record at or above the log start whose timestamp is at least `target` (`ListOffsets` by timestamp).
+    pub fn offset_for_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
+        self.find_timestamp(target)
+    }
+
+    /// The first record with the largest timestamp at or above the log start (KIP-734).
+    pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, LogError> {
+        self.find_max_timestamp()
+    }
+
+    /// The first segment from an offset on that has a timestamp of at least `target`. Reads nothing.
+    fn stretch_reaching(&self, target: Timestamp, from: Offset) -> Option<Stretch> {
+        let from = from.max(self.log_start);
+        let reaches = |segment: &&Segment| segment.end > from && segment.index.max_timestamp() >= target;
+        self.segments.iter().find(reaches).map(|segment| Stretch::of(segment, from))
+    }
+
+    /// The largest timestamp of the segments above the log start, and the segment in which the log start lies. The index of that one
+    /// counts deleted records, too. Reads nothing.
+    fn largest_indexed(&self) -> (Timestamp, Option<Stretch>) {
+        let whole = self.segments.iter().filter(|segment| segment.base >= self.log_start);
+        let largest = whole.map(|segment| segment.index.max_timestamp()).max().unwrap_or(Timestamp::NONE);
+        let first = self.segments.iter().find(|it| it.base < self.log_start && self.log_start < it.end);
+        (largest, first.map(|segment| Stretch::of(segment, self.log_start)))
+    }
+}
+
+/// A segment from some offset on, as it was when the log was looked at.
+struct Stretch {
+    file: Arc<SegmentFile>,
+    size: u64,
+    base: Offset,
+    from: Offset,
+    end: Offset,
+    place: Place,
+}
+
+impl Stretch {
+    fn of(segment: &Segment, from: Offset) -> Self {
+        let Segment { size, base, end, .. } = *segment;
+        Self { file: segment.file.clone(), size, base, from, end, place: segment.index.place_of_offset(from) }
+    }
+
+    /// Its batches, without those of which the index knows that they lie before `target`.
+    fn batches(
+        &self,
+        target: Option<Timestamp>,
+    ) -> Result<impl Iterator<Item = Result<Located, LogError>>, LogError> {
+        let position = match &self.place {
+            Place::At(position) => *position,
+            Place::Saved(index) => {
+                let by_time = target.map_or(0, |target| index.position_of_timestamp(target));
+                by_time.max(index.position_of_offset(self.from))
+            }
+        };
+        let headers =
+            Headers::new(&self.file, position, self.size).map_err(|error| self.unreadable(error))?;
+        let batches = headers.map(|batch| batch.map_err(|error| self.unreadable(error)));
+        Ok(batches.filter(|batch| !batch.as_ref().is_ok_and(|batch| batch.header.last_offset() < self.from)))
+    }
+
+    fn find(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
+        for batch in self.batches(Some(target))? {
+            let batch = batch?;
+            if batch.header.max_timestamp >= target
+                && let found @ Some(_) = self.record_in(&batch, target)?
+            {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    fn record_in(&self, batch: &Located, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
+        self.file.check(&(batch.position..batch.end()))?;
+        let mut bytes = vec![0; batch.header.size_bytes()];
+        self.file.read_exact_at(&mut bytes, batch.position).map_err(|error| self.unreadable(error))?;
+        let bytes = Bytes::from(bytes);
+        let corrupt = |error: &dyn std::fmt::Display| {
+            LogError::corrupt(&self.file.path(), batch.position, batch.header.base_offset, error.to_string())
+        };
+        for record in records(&bytes).map_err(|error| corrupt(&error))? {
+            let record = record.map_err(|error| corrupt(&error))?;
+            if record.offset >= self.from && record.timestamp >= target {
+                let (offset, timestamp) = (record.offset, record.timestamp);
+                return Ok(Some(TimestampOffset { offset, timestamp, epoch: batch.header.leader_epoch }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn unreadable(&self, error: impl Into<Unreadable>) -> LogError {
+        let Unreadable { position, source } = error.into();
+        LogError::unreadable(&self.file.path(), position, self.base, source)
+    }
+}
