@@ -293,6 +293,11 @@ impl Producers {
         &self.aborted
     }
 
+    /// Whether the log is known to have markers. Those of committed transactions are forgotten with their producers.
+    pub fn has_ended_transactions(&self) -> bool {
+        !self.markers.is_empty() || self.aborted != AbortedIndex::default()
+    }
+
     /// The same, to put them back beside a snapshot.
     pub const fn aborted_mut(&mut self) -> &mut AbortedIndex {
         &mut self.aborted

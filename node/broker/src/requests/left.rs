@@ -2,6 +2,7 @@
 //! metrics, those that the command line and the page ask for with ListOffsets, and those of DescribeShareGroupOffsets.
 
 use crate::partition::{Partition, Shell};
+use crate::requests::counting::Count;
 use crate::requests::gathering::{Collected, Gathering};
 use crate::runtime::turns::{Steps, Unfinished};
 use crate::share::ShareStates;
@@ -11,17 +12,19 @@ use highwater_core::batch::{BatchHeader, TimestampType};
 use highwater_core::coordinator::share_state::peer::{ShareAnswer, ShareQuestion};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
-use highwater_core::replica::AbortedBatches;
 use highwater_core::share::{Left, Undone};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// In a compacted topic, or among transactions, so many batches are looked at. Behind them every offset counts as a record.
-const BATCHES_COUNTED_MAX: usize = 500;
-/// And so many for one question, however many partitions it names: others wait meanwhile.
+/// In compacted topics, and among transactions, one question reads the headers of batches so often, however many partitions it
+/// names: others wait meanwhile. What lies behind is estimated.
 pub(crate) const BATCHES_ASKED_MAX: usize = 20_000;
+/// A partition gets one in so many of the reads that are left.
+const READS_SHARE: usize = 4;
+/// And so many at least, for an estimate.
+const READS_MIN: usize = 3;
 /// One question names so many partitions.
 const ASKED_AT_ONCE_MAX: usize = 10_000;
 /// How long leaders are waited for: somebody looks at a screen.
@@ -34,18 +37,26 @@ const LEADERS_MAX: Duration = Duration::from_secs(2);
 /// The partition cannot be read here.
 pub(crate) fn left(partition: &Partition, undone: &Undone, batches: &mut usize) -> Result<Left, ErrorCode> {
     let (end, log_start) = partition.watermarks()?;
-    let here_max = BATCHES_COUNTED_MAX.min(*batches);
-    let mut here = here_max;
-    let (mut records, mut written) = (0, None);
-    for (first, last) in undone.within(log_start, end) {
-        let more = count(partition, (first, last), &mut here);
-        if records == 0 && more > 0 {
-            written = written_at(partition, first);
-        }
-        records += more;
+    let Some((first, _)) = undone.within(log_start, end).next() else {
+        return Ok(Left { end, records: 0, written: None });
+    };
+    let first_batch = batch_from(partition, first);
+    if !has_gaps(partition, first_batch.as_ref()) {
+        return Ok(Left {
+            end,
+            records: undone.offsets(log_start, end),
+            written: first_batch.map(written_at),
+        });
     }
-    *batches -= here_max - here;
-    Ok(Left { end, records, written })
+    let share = (*batches / READS_SHARE).max(READS_MIN);
+    let (mut count, mut reads) = (Count::default(), share);
+    for stretch in undone.within(log_start, end) {
+        count.add(partition, stretch, end, &mut reads);
+    }
+    *batches = batches.saturating_sub(share - reads);
+    let records = count.records();
+    let oldest = count.first.or(first_batch).filter(|_| records > 0);
+    Ok(Left { end, records, written: oldest.map(written_at) })
 }
 
 /// Looks at what is left in partitions that this broker leads.
@@ -145,64 +156,28 @@ fn heard(asked: &[(TopicPartition, Undone)], answer: Result<ShareAnswer, ErrorCo
     }
 }
 
-/// How many records there are from `first` to `last`. Compaction leaves holes, and transactions leave markers and aborted records.
-/// Only the batches tell of these: `batches` says how many may still be looked at.
-fn count(partition: &Partition, (first, last): (Offset, Offset), batches: &mut usize) -> i64 {
-    let (mut at, mut records) = (first, 0);
-    let is_compacted = partition.config().cleanup_policy.compact;
-    while at <= last {
-        let rest = last.0 - at.0 + 1;
-        if *batches == 0 {
-            return records + rest;
-        }
-        *batches -= 1;
-        match search(partition, at) {
-            Some(Searched::Behind(next)) => at = next,
-            Some(Searched::Found(header)) if !is_compacted && !header.attributes.is_transactional() => {
-                return records + rest;
-            }
-            Some(Searched::Found(header)) if is_aborted(partition, &header) => at = header.next_offset(),
-            Some(Searched::Found(header)) => {
-                records += records_within(&header, at, last);
-                at = header.next_offset();
-            }
-            None => return records + rest,
+/// Whether some offsets may stand for no record that a reader gets. A partition forgets producers that have been silent for long,
+/// so the first batch has a say, too.
+fn has_gaps(partition: &Partition, first: Option<&BatchHeader>) -> bool {
+    partition.config().cleanup_policy.compact
+        || first.is_some_and(|batch| batch.attributes.is_transactional())
+        || partition.inspect(|replica, _| replica.producers().has_ended_transactions()).unwrap_or(false)
+}
+
+/// The first batch from an offset on. The partition is not locked while it is looked for.
+fn batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
+    loop {
+        match partition.with_log(|log| log.search(from)).ok()??.run().ok()? {
+            Searched::Behind(next) => from = next,
+            Searched::Found(header) => return Some(header),
         }
     }
-    records
 }
 
-fn is_aborted(partition: &Partition, batch: &BatchHeader) -> bool {
-    let around = || {
-        partition.inspect(|replica, _| {
-            replica.producers().aborted().within(batch.base_offset, batch.next_offset())
-        })
-    };
-    batch.attributes.is_transactional()
-        && around().is_ok_and(|around| AbortedBatches::of(&around).contains(batch))
-}
-
-fn records_within(header: &BatchHeader, first: Offset, last: Offset) -> i64 {
-    let offsets = last.min(header.last_offset()).0 - first.max(header.base_offset).0 + 1;
-    if header.attributes.is_control() { 0 } else { offsets.clamp(0, i64::from(header.record_count)) }
-}
-
-/// One look at the log, for which the partition is not locked.
-fn search(partition: &Partition, at: Offset) -> Option<Searched> {
-    partition.with_log(|log| log.search(at)).ok()??.run().ok()
-}
-
-/// When the first record from an offset on was written, by its batch.
-fn written_at(partition: &Partition, mut from: Offset) -> Option<Timestamp> {
-    loop {
-        match search(partition, from)? {
-            Searched::Behind(next) => from = next,
-            Searched::Found(header) => {
-                return Some(match header.attributes.timestamp_type() {
-                    TimestampType::LogAppendTime => header.max_timestamp,
-                    TimestampType::CreateTime => header.base_timestamp,
-                });
-            }
-        }
+/// When the first record of a batch was written.
+fn written_at(batch: BatchHeader) -> Timestamp {
+    match batch.attributes.timestamp_type() {
+        TimestampType::LogAppendTime => batch.max_timestamp,
+        TimestampType::CreateTime => batch.base_timestamp,
     }
 }

@@ -1,6 +1,7 @@
 //! What request handlers share: who asks, quotas, fetch sessions, answers in parts.
 
 pub mod caller;
+mod counting;
 pub mod creation;
 pub mod fetches;
 pub(crate) mod gathering;

@@ -37,7 +37,7 @@ pub(super) fn batches_of(fetched: &Fetched, from: Offset, offsets_max: usize) ->
     let mut next = from;
     let aborted = AbortedBatches::of(&fetched.aborted);
     for region in &fetched.plan.regions {
-        let mut headers = Headers { region, at: 0, window: Vec::new(), window_at: 0 };
+        let mut headers = Headers::of(region);
         while let Some((header, batch)) = headers.next()? {
             let (first, last) = (header.base_offset, header.next_offset().plus(-1));
             if offsets >= offsets_max {
@@ -82,20 +82,31 @@ impl FileRegion {
 }
 
 /// Walks over the batches of a region.
-struct Headers<'a> {
+pub(crate) struct Headers<'a> {
     region: &'a FileRegion,
     at: usize,
     window: Vec<u8>,
     window_at: usize,
 }
 
-impl Headers<'_> {
-    fn next(&mut self) -> io::Result<Option<(BatchHeader, FileRegion)>> {
+impl<'a> Headers<'a> {
+    pub(crate) const fn of(region: &'a FileRegion) -> Self {
+        Self { region, at: 0, window: Vec::new(), window_at: 0 }
+    }
+
+    /// Whether the next header has to be read from the disk.
+    pub(crate) const fn has_to_read(&self) -> bool {
+        let end = self.at + HEADER_BYTES;
+        end <= self.region.len && end > self.window_at + self.window.len()
+    }
+
+    /// The next batch's header, and where the batch lies.
+    pub(crate) fn next(&mut self) -> io::Result<Option<(BatchHeader, FileRegion)>> {
         let left = self.region.len.saturating_sub(self.at);
         if left < HEADER_BYTES {
             return Ok(None);
         }
-        if self.at + HEADER_BYTES > self.window_at + self.window.len() {
+        if self.has_to_read() {
             self.window.resize(left.min(PEEK_BYTES), 0);
             self.window_at = self.at;
             let window = FileRegion { len: self.window.len(), ..self.part(self.at) };

@@ -1,6 +1,7 @@
 //! Transactions over the real protocol, request by request.
 
 mod coordinator;
+mod lag;
 mod offsets;
 mod operators;
 mod readers;
