@@ -59,6 +59,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use telling::{CommittedBy, Past};
 
 /// Why the metadata log cannot be used. Fatal to the node: nothing else says what it holds.
 #[derive(Debug)]
@@ -179,6 +180,7 @@ pub struct ControllerCell {
     /// Whether this node plans. As is who leads, kept outside the lock for those who only ask.
     is_active: AtomicBool,
     leader: AtomicI32,
+    past: Past,
 }
 
 impl fmt::Debug for ControllerCell {
@@ -322,6 +324,7 @@ impl StartingController {
             disk: Bell::new(),
             is_active: AtomicBool::new(self.state.cell.quorum().is_active()),
             leader: AtomicI32::new(leader_of(&self.state)),
+            past: Past::default(),
             cell: CellLock::new(self.state),
         })
     }
@@ -352,6 +355,11 @@ impl ControllerCell {
     /// Whether this node plans: it leads the quorum and has everything before its epoch committed.
     pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
+    }
+
+    /// Whether operators are to hear of these changes from this node: they happen now, and no other controller has told of them.
+    pub(crate) fn is_news(&self, committed: &Committed) -> bool {
+        self.past.is_news(committed.image.offset())
     }
 
     /// Who leads the quorum, as far as this node knows.
@@ -505,6 +513,15 @@ impl ControllerCell {
         let taking = state.begin_snapshot(now);
         let is_active = state.cell.quorum().is_active();
         let leader = leader_of(&state);
+        if let Some(last) = after.committed.last() {
+            let by = match (after.is_elected, is_active) {
+                (true, _) => CommittedBy::Election,
+                (false, true) => CommittedBy::ThisController,
+                (false, false) if leader == NOBODY => CommittedBy::Nobody,
+                (false, false) => CommittedBy::OtherController,
+            };
+            self.past.note(last.image.offset(), by);
+        }
         let is_other = self.is_active.swap(is_active, Ordering::AcqRel) != is_active;
         let is_other = self.leader.swap(leader, Ordering::AcqRel) != leader || is_other;
         let wants_disk = state.wants_flush || state.wants_vote.is_some();

@@ -1,7 +1,8 @@
 //! What operators hear of the quorum: its events in words, each once.
 
-use highwater_core::ids::{BrokerId, LeaderEpoch};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::quorum::Event;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Tells operators.
 #[derive(Debug, Default)]
@@ -36,6 +37,50 @@ impl Teller {
             Event::VoteOfLostDisk(_) => !std::mem::replace(&mut self.has_refused, true),
             _ => true,
         }
+    }
+}
+
+/// How a node has learnt that metadata are committed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum CommittedBy {
+    /// It is the active controller.
+    ThisController,
+    /// It has just become that, which commits what its predecessors have left.
+    Election,
+    /// It follows another.
+    OtherController,
+    /// It knows no controller.
+    Nobody,
+}
+
+/// How much of the metadata log is history. A node that starts applies the end of its log once more, and must not tell the
+/// elections in it as if they happened now.
+#[derive(Debug, Default)]
+pub(super) struct Past {
+    end: AtomicI64,
+    /// Whether this process has kept up with a controller. Then what it inherits is a moment old, and may be untold.
+    has_kept_up: AtomicBool,
+}
+
+impl Past {
+    /// The log is committed up to `end`. Called under the quorum's lock, before the records are applied.
+    pub(super) fn note(&self, end: Offset, by: CommittedBy) {
+        let is_history = match by {
+            CommittedBy::ThisController => false,
+            CommittedBy::Election => !self.has_kept_up.load(Ordering::Relaxed),
+            CommittedBy::OtherController | CommittedBy::Nobody => true,
+        };
+        if is_history {
+            self.end.store(end.0, Ordering::Release);
+        }
+        if !matches!(by, CommittedBy::Nobody) {
+            self.has_kept_up.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether records that end at this offset are news.
+    pub(super) fn is_news(&self, end: Offset) -> bool {
+        end.0 > self.end.load(Ordering::Acquire)
     }
 }
 
@@ -107,6 +152,20 @@ mod tests {
     use super::*;
     use highwater_core::ids::DirectoryId;
     use highwater_core::quorum::ReplicaKey;
+
+    #[test]
+    fn a_controller_tells_what_it_inherits_only_if_that_is_recent() {
+        let news = |script: &[CommittedBy]| {
+            let past = Past::default();
+            let ends = (1..).map(Offset).zip(script);
+            ends.clone().for_each(|(end, by)| past.note(end, *by));
+            ends.map(|(end, _)| past.is_news(end)).collect::<Vec<_>>()
+        };
+        let restart = [CommittedBy::Nobody, CommittedBy::Election, CommittedBy::ThisController];
+        assert_eq!(news(&restart), [false, false, true]);
+        let fail_over = [CommittedBy::OtherController, CommittedBy::Election, CommittedBy::ThisController];
+        assert_eq!(news(&fail_over), [false, true, true]);
+    }
 
     #[test]
     fn a_controller_that_is_found_again_and_again_is_told_of_once() {

@@ -107,7 +107,7 @@ impl BrokerRegistrar {
             }
         }
         self.controller_changed();
-        if self.controller.is_active() {
+        if self.controller.is_active() && self.controller.is_news(committed) {
             report::failures(committed);
             report::elections(before, committed, &self.counters);
         }
