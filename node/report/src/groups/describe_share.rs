@@ -23,8 +23,11 @@ pub struct Sharing {
     /// The state of the group's records, over all partitions.
     #[serde(flatten)]
     pub work: Work,
-    /// Where its dead letters go; `null` if it keeps none.
+    /// Where its dead letters go; `null` if it keeps none, or that is unknown.
     pub dead_letter_topic: Option<String>,
+    /// Why that is unknown, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic_unknown: Option<String>,
     /// Letters of this topic that were not sent back, those of other groups included; `null` if it cannot be told.
     pub dead_letters: Option<i64>,
 }
@@ -47,7 +50,15 @@ pub async fn describe(
     let all: SortedSet<&Place> = progress.keys().chain(owners.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
     let looks = share::looks(cluster, name, &progress, &ends).await?;
-    let dead_letters = topics::of_group(cluster, name).await?;
+    // The group is worth showing to whoever may not read its settings, and while its letters have no leader.
+    let (dead_letter_topic, dead_letter_topic_unknown) = match topics::of_group(cluster, name).await {
+        Ok(topic) => (topic, None),
+        Err(error) => (None, Some(error.to_string())),
+    };
+    let dead_letters = match &dead_letter_topic {
+        Some(topic) => topics::waiting(cluster, topic).await,
+        None => None,
+    };
     let partition = |place: &Place| {
         let (lag, figures) = looks.get(place).cloned().unwrap_or_default();
         Partition {
@@ -67,8 +78,6 @@ pub async fn describe(
     let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
     let together = looks.values().fold(ShareFigures::default(), |sum, (_, figures)| sum.and(figures));
     let lag = looks.values().map(|(lag, _)| *lag).reduce(Lag::and);
-    let (dead_letter_topic, dead_letters) = dead_letters.unzip();
-    let dead_letters = dead_letters.flatten();
     Ok(Group {
         group: name.clone(),
         lag: records_behind(lag, &partitions),
@@ -82,7 +91,12 @@ pub async fn describe(
         protocol: SHARE.to_owned(),
         group_type: SHARE.to_owned(),
         waits_for: Vec::new(),
-        share: Some(Sharing { work: Work::from(&together), dead_letter_topic, dead_letters }),
+        share: Some(Sharing {
+            work: Work::from(&together),
+            dead_letter_topic,
+            dead_letter_topic_unknown,
+            dead_letters,
+        }),
     })
 }
 

@@ -8,12 +8,15 @@ use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResour
 /// The resource type of a group in requests about settings.
 pub const GROUP: i8 = 32;
 
+/// The settings of one group by their names, or why the broker does not tell them.
+pub type Settings = Result<SortedMap<String, String>, CliError>;
+
 /// The settings of these names as they hold for each of some groups. Those without a value are left out.
 pub async fn read_all(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
     names: &[&str],
-) -> Result<Vec<(String, SortedMap<String, String>)>, CliError> {
+) -> Result<Vec<(String, Settings)>, CliError> {
     let resource = |resource_name: String| DescribeConfigsResource {
         resource_type: GROUP,
         resource_name,
@@ -28,7 +31,9 @@ pub async fn read_all(
     let described = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
     let settings = |result: DescribeConfigsResult| {
         let values = result.configs.into_iter().filter_map(|config| Some((config.name, config.value?)));
-        (result.resource_name, values.collect())
+        let what = format!("the settings of group {} cannot be read", result.resource_name);
+        let told = CliError::unless_ok(&what, result.error_code, result.error_message);
+        (result.resource_name, told.map(|()| values.collect()))
     };
     Ok(described.results.into_iter().map(settings).collect())
 }

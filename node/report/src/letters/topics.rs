@@ -12,34 +12,38 @@ use highwater_protocol::messages::ListConfigResourcesRequest;
 /// The setting that names the topic of a group's dead letters.
 pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// The groups that name a topic for their dead letters.
-pub async fn topics_of_groups(cluster: &Client) -> Result<Vec<(String, String)>, CliError> {
+/// The topic of a group's dead letters, if it keeps any; or why nobody tells.
+pub type LettersTopic = Result<Option<String>, CliError>;
+
+/// All groups that have settings, each with its topic for dead letters.
+pub async fn topics_of_groups(cluster: &Client) -> Result<Vec<(String, LettersTopic)>, CliError> {
     let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
-    let what = "the settings of groups cannot be read";
+    let what = "the settings of groups cannot be listed";
     let listed = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
+    CliError::unless_ok(what, listed.error_code, None)?;
     topics_of(cluster, listed.config_resources.into_iter().map(|found| found.resource_name)).await
 }
 
-/// The topic of a group's dead letters, if it keeps any, and how many of them were not sent back: `None` while that cannot be
-/// told.
-pub async fn of_group(cluster: &Client, group: &str) -> Result<Option<(String, Option<i64>)>, CliError> {
+/// The topic of one group's dead letters.
+pub async fn of_group(cluster: &Client, group: &str) -> LettersTopic {
     let topics = topics_of(cluster, [group.to_owned()]).await?;
-    let Some((_, topic)) = topics.into_iter().next() else { return Ok(None) };
-    // The group is worth showing while its letters have no leader.
-    let counted = count(cluster, &topic).await.ok();
-    Ok(Some((topic, counted.map(|counted| counted.map_or(0, |(waiting, _)| waiting)))))
+    topics.into_iter().next().map_or(Ok(None), |(_, topic)| topic)
+}
+
+/// How many letters of a topic were not sent back; `None` while that cannot be told.
+pub async fn waiting(cluster: &Client, topic: &str) -> Option<i64> {
+    Some(count(cluster, topic).await.ok()?.map_or(0, |(waiting, _)| waiting))
 }
 
 async fn topics_of(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
-) -> Result<Vec<(String, String)>, CliError> {
+) -> Result<Vec<(String, LettersTopic)>, CliError> {
     let settings = read_group_settings(cluster, groups, &[LETTERS_TOPIC]).await?;
-    let topic = |(group, mut settings): (String, SortedMap<String, String>)| {
-        let topic = settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())?;
-        Some((group, topic))
+    let topic = |mut settings: SortedMap<String, String>| {
+        settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())
     };
-    Ok(settings.into_iter().filter_map(topic).collect())
+    Ok(settings.into_iter().map(|(group, settings)| (group, settings.map(topic))).collect())
 }
 
 /// How many letters were not sent back, and how many there are; `None` before the first.

@@ -3,7 +3,7 @@
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, table, text};
+use highwater_cli_common::output::{self, align_right, note, table, text};
 use highwater_report::CliError;
 use highwater_report::letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
 use serde::Serialize;
@@ -33,10 +33,26 @@ struct Group {
 /// Lists them.
 pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|cluster| async move {
-        let mut groups = Vec::new();
+        let (mut groups, mut refusals) = (Vec::new(), Vec::new());
         for (group, topic) in topics_of_groups(&cluster).await? {
+            let topic = match topic {
+                Ok(Some(topic)) => topic,
+                Ok(None) => continue,
+                Err(refusal) => {
+                    refusals.push(refusal);
+                    continue;
+                }
+            };
             let (waiting, letters) = count(&cluster, &topic).await?.unzip();
             groups.push(Group { group, topic, letters, waiting });
+        }
+        if !refusals.is_empty() {
+            let left_out = output::count(refusals.len() as u64, "group is", "groups are");
+            let why = refusals.swap_remove(0).context(format!("{left_out} left out"));
+            if groups.is_empty() {
+                return Err(why);
+            }
+            note(why);
         }
         output.print(&Listing { groups }, |listing| {
             if listing.groups.is_empty() {

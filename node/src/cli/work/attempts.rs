@@ -21,7 +21,7 @@ impl Attempts {
     /// Asks for the group's settings.
     pub(super) async fn of(cluster: &Client, group: &str) -> Result<Self, CliError> {
         let read = read_group_settings(cluster, [group.to_owned()], &[ATTEMPTS, LETTERS_TOPIC]).await?;
-        let settings = read.into_iter().next().map(|(_, settings)| settings).unwrap_or_default();
+        let settings = read.into_iter().next().and_then(|(_, settings)| settings.ok()).unwrap_or_default();
         let max = settings.get(ATTEMPTS).and_then(|max| max.parse().ok()).unwrap_or(UNKNOWN);
         Ok(Self { max, has_letters: settings.get(LETTERS_TOPIC).is_some_and(|topic| !topic.is_empty()) })
     }

@@ -152,3 +152,33 @@ async fn a_letter_that_is_too_large_holds_up_no_other() {
         "{log}"
     );
 }
+
+#[test]
+fn whoever_may_not_read_the_settings_of_groups_is_told_so() {
+    let login =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"pw\" user_ada=\"pw\";";
+    let broker = Serve::ephemeral()
+        .listen("")
+        .set("listeners=SASL_PLAINTEXT://127.0.0.1:0")
+        .set("sasl.enabled.mechanisms=PLAIN")
+        .set(&format!("sasl.jaas.config={login}"))
+        .set("authorizer.class.name=StandardAuthorizer")
+        .set("super.users=User:admin")
+        .start();
+    let told = |user: &str, words: &str| {
+        let login = format!("-X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password=pw");
+        broker.command(&format!("{words} -X security.protocol=SASL_PLAINTEXT {login}"))
+    };
+    for group in ["open", "secret"] {
+        told("admin", &format!("group alter {group} --config errors.deadletterqueue.topic.name=dlq.{group}"));
+    }
+    let lists = |parts: &[&str]| {
+        let said = told("ada", "dlq list");
+        assert!(parts.iter().all(|part| said.contains(part)) && !said.contains("no group has"), "{said}");
+    };
+    lists(&["CLUSTER_AUTHORIZATION_FAILED"]);
+    told("admin", "acl allow -u ada -o describe-configs --cluster");
+    lists(&["2 groups are left out", "GROUP_AUTHORIZATION_FAILED"]);
+    told("admin", "acl allow -u ada -o all -g open -t dlq.open");
+    lists(&["1 group is left out", "dlq.open"]);
+}

@@ -22,6 +22,7 @@ function histogram(attempts) {
 
 /** @param {any} look */
 function deadLetters({ group, share }) {
+  if (share.dead_letter_topic_unknown) return h("p", { class: "quiet" }, `Whether it keeps dead letters is unknown: ${share.dead_letter_topic_unknown}`);
   if (share.dead_letter_topic === null) {
     return h("p", { class: "quiet" }, "It keeps no dead letters: records that it gives up are gone. The setting errors.deadletterqueue.topic.name changes that.");
   }
