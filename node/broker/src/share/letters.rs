@@ -48,7 +48,11 @@ pub(super) enum Unwritten {
     /// The partition's new leader does not know yet that the records are committed.
     Uncommitted,
     /// Nobody leads the letters' partition.
-    NoLeader,
+    NoLeader(String),
+    /// This topic is compacted, and the letters have no keys: their records have none, or are not copied.
+    NoKey { topic: String, copies_record: bool },
+    /// The leader of the letters' partition has not stored them.
+    Refused(String, ErrorCode),
     /// A letter is larger than this topic takes.
     TooLarge(String),
     /// Another broker leads by now, and writes what is owed.
@@ -76,7 +80,30 @@ impl fmt::Display for Unwritten {
                 write!(f, "topic {topic} needs errors.deadletterqueue.group.enable=true")
             }
             Self::Uncommitted => f.write_str("their records are not known to be committed yet"),
-            Self::NoLeader => f.write_str("the letters' partition has no leader"),
+            Self::NoLeader(topic) => write!(f, "their partition of topic {topic} has no leader"),
+            Self::NoKey { topic, copies_record } => {
+                let why = if *copies_record {
+                    "their records have none"
+                } else {
+                    "errors.deadletterqueue.copy.record.enable is false"
+                };
+                write!(
+                    f,
+                    "topic {topic} is compacted and takes no letter without a key, but {why}; set \
+                     cleanup.policy=delete for that topic"
+                )
+            }
+            Self::Refused(
+                topic,
+                code @ (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend),
+            ) => {
+                write!(
+                    f,
+                    "topic {topic} has fewer replicas in sync than its min.insync.replicas ({})",
+                    code.name()
+                )
+            }
+            Self::Refused(topic, code) => write!(f, "topic {topic} has not stored them ({})", code.name()),
             Self::TooLarge(topic) => {
                 write!(f, "a letter is larger than max.message.bytes or segment.bytes of topic {topic}")
             }
@@ -110,7 +137,7 @@ pub(super) fn write(
     letters: &[Bury],
     then: impl FnOnce(Result<Written, Unwritten>) + Send + 'static,
 ) {
-    let Prepared { to, leader, batch, letters, count, stayed, left } =
+    let Prepared { to, leader, batch, lacks_keys, letters, count, stayed, left } =
         match prepare(shares, source, config, letters) {
             Err(why) => return then(Err(why)),
             Ok(prepared) => prepared,
@@ -119,17 +146,19 @@ pub(super) fn write(
         // Everything that was to be written is gone from the log, or needs no letter.
         return then(Ok(Written { letters, count, stayed, result: Ok(()), left }));
     };
-    let question = ShareQuestion::Letters { partition: to, batch };
     let topic = config.dead_letter_topic.clone().unwrap_or_default();
+    if lacks_keys {
+        let result = Err(Unwritten::NoKey { topic, copies_record: config.copies_record });
+        return then(Ok(Written { letters, count, stayed, result, left }));
+    }
+    let question = ShareQuestion::Letters { partition: to, batch };
     shares.states.ask_broker(leader, question, move |answer| {
         let result = match answer {
             Ok(ShareAnswer::Letters(Ok(()))) => Ok(()),
             Ok(ShareAnswer::Letters(Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))) => {
                 Err(Unwritten::TooLarge(topic))
             }
-            Ok(ShareAnswer::Letters(Err(error))) | Err(error) => {
-                Err(Unwritten::Failed(error.name().to_owned()))
-            }
+            Ok(ShareAnswer::Letters(Err(error))) | Err(error) => Err(Unwritten::Refused(topic, error)),
             Ok(_) => Err(Unwritten::Failed("another question was answered".to_owned())),
         };
         then(Ok(Written { letters, count, stayed, result, left }));
@@ -142,6 +171,8 @@ struct Prepared {
     leader: BrokerId,
     /// `None` if the log has none of the records any more.
     batch: Option<Vec<u8>>,
+    /// Whether the topic would refuse them, because it needs keys.
+    lacks_keys: bool,
     letters: Vec<Bury>,
     count: u64,
     stayed: u64,
@@ -168,7 +199,7 @@ fn prepare(
         return Err(Unwritten::NotAllowed(name));
     }
     let ShareKey { group_id, partition } = source.key;
-    let (to, leader) = place(topic, partition.partition).ok_or(Unwritten::NoLeader)?;
+    let (to, leader) = place(topic, partition.partition).ok_or_else(|| Unwritten::NoLeader(name.clone()))?;
     let mut batch = LetterBatch {
         of: (source.partition.topic(), partition.partition, group_id),
         to: &name,
@@ -179,6 +210,8 @@ fn prepare(
         bytes_max: usize::try_from(topic_config.message_bytes_max.min(topic_config.segment_bytes))
             .unwrap_or(0),
         copies_record: config.copies_record,
+        needs_keys: topic_config.cleanup_policy.compact,
+        lacks_keys: false,
         now: shares.shell.clock.now().wall,
     };
     let (mut taken, mut left): (Vec<Bury>, Vec<Bury>) = (Vec::new(), Vec::new());
@@ -199,9 +232,9 @@ fn prepare(
             }
         }
     }
-    let LetterBatch { builder, count, stayed, .. } = batch;
+    let LetterBatch { builder, count, stayed, lacks_keys, .. } = batch;
     let batch = (count > 0).then(|| builder.build().bytes().to_vec());
-    Ok(Prepared { to, leader, batch, letters: taken, count, stayed, left })
+    Ok(Prepared { to, leader, batch, lacks_keys, letters: taken, count, stayed, left })
 }
 
 /// Letters that become one batch.
@@ -216,6 +249,10 @@ struct LetterBatch<'a> {
     stayed: u64,
     bytes_max: usize,
     copies_record: bool,
+    /// Whether the letters' topic is compacted.
+    needs_keys: bool,
+    /// Whether it is, and these letters have no keys.
+    lacks_keys: bool,
     now: Timestamp,
 }
 
@@ -239,6 +276,12 @@ impl LetterBatch<'_> {
         if self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             return false;
         }
+        // A batch is refused as a whole, so letters that the topic takes do not go with those that it refuses.
+        let lacks_key = self.needs_keys && key.is_none();
+        if self.count > 0 && lacks_key != self.lacks_keys {
+            return false;
+        }
+        self.lacks_keys = lacks_key;
         if bytes > self.bytes_max {
             // It was small enough where it comes from, perhaps because it was compressed.
             self.builder = Builder::new(codec);
@@ -266,7 +309,7 @@ fn read(
     last: Offset,
     mut take: impl FnMut(&Record, Codec) -> bool,
 ) -> Result<Option<Offset>, Unwritten> {
-    let failed = |why: &dyn fmt::Display| Unwritten::Failed(why.to_string());
+    let failed = |why: &dyn fmt::Display| Unwritten::Failed(format!("the records cannot be read: {why}"));
     let mut next = first;
     while next <= last {
         let from = FetchFrom {

@@ -9,6 +9,7 @@ use crate::error::{error_text, send_error_text};
 use crate::words::{count, note};
 use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ClientError, Producer, ProducerOptions, SendError};
+use highwater_core::batch::{Codec, Compression};
 use highwater_core::client::producer::{FailureCause, NewRecord};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::share::redriven;
@@ -20,6 +21,9 @@ use std::time::{Duration, Instant};
 /// How often claims are renewed while brokers take their time, and how soon that is told.
 const RENEW_AFTER: Duration = Duration::from_secs(2);
 
+/// A letter does not tell how its record was compressed. This makes records as small as the usual levels of all codecs do.
+const COMPRESSION: Compression = Compression { codec: Codec::Zstd, level: Some(9) };
+
 /// A letter, and why it did not go back.
 type Failed = (Letter, SendError);
 
@@ -27,6 +31,8 @@ type Failed = (Letter, SendError);
 pub(super) struct Way {
     cluster: Client,
     producer: Producer<Route>,
+    /// For records that are too large as they are; made when the first one is.
+    compressing: Option<Producer<Route>>,
     rate: Option<u32>,
     bar: ProgressBar,
     /// Whether people read standard error.
@@ -50,7 +56,18 @@ impl Way {
         let producer = producer.map_err(|error| CliError::call("records cannot be sent", &error))?;
         let (topics, stuck) = (SortedMap::new(), SortedMap::new());
         let cluster = cluster.clone();
-        Ok(Self { cluster, producer, rate, bar, tells, begun: Instant::now(), tried: 0, topics, stuck })
+        Ok(Self {
+            cluster,
+            producer,
+            compressing: None,
+            rate,
+            bar,
+            tells,
+            begun: Instant::now(),
+            tried: 0,
+            topics,
+            stuck,
+        })
     }
 
     /// Counts a record that goes back.
@@ -67,16 +84,26 @@ impl Way {
         pen: &Pen,
         sum: &mut Redriven,
     ) -> Result<Vec<Letter>, CliError> {
-        let (mut arrived, mut failed) = self.send(letters, pen, sum).await?;
+        let plain = self.producer.clone();
+        let (mut arrived, mut failed) = self.send(&plain, letters, pen, sum).await?;
         if failed.len() > 1 {
             // A batch is refused as a whole. Each letter by itself shows which one it was.
             let (again, rest) = failed.into_iter().partition(|(_, error)| is_of_batch(error));
             failed = rest;
             for (letter, _) in again {
-                let (alone, refused) = self.send(vec![letter], pen, sum).await?;
+                let (alone, refused) = self.send(&plain, vec![letter], pen, sum).await?;
                 arrived.extend(alone);
                 failed.extend(refused);
             }
+        }
+        // A record may have fitted into its topic only because it was compressed.
+        let (large, mut failed): (Vec<_>, Vec<_>) =
+            failed.into_iter().partition(|(_, error)| is_too_large(error));
+        for (letter, _) in large {
+            let compressing = self.compressing().await?;
+            let (alone, refused) = self.send(&compressing, vec![letter], pen, sum).await?;
+            arrived.extend(alone);
+            failed.extend(refused);
         }
         for (letter, error) in failed {
             if matches!(&error, SendError::Delivery(error) if error.cause == FailureCause::TimedOut) {
@@ -89,8 +116,20 @@ impl Way {
         Ok(arrived)
     }
 
+    async fn compressing(&mut self) -> Result<Producer<Route>, CliError> {
+        if let Some(producer) = &self.compressing {
+            return Ok(producer.clone());
+        }
+        let mut options = ProducerOptions::default();
+        options.settings.compression = COMPRESSION;
+        let producer = Producer::new(self.cluster.clone(), options).await;
+        let producer = producer.map_err(|error| CliError::call("records cannot be sent", &error))?;
+        Ok(self.compressing.insert(producer).clone())
+    }
+
     async fn send(
         &mut self,
+        producer: &Producer<Route>,
         letters: Vec<Letter>,
         pen: &Pen,
         sum: &mut Redriven,
@@ -116,12 +155,12 @@ impl Way {
                 value: letter.record.value.clone(),
                 headers: redriven(letter.headers.clone(), &letter.from, letter.record_time()),
             };
-            match self.producer.send(&letter.from.topic, partition, record).await {
+            match producer.send(&letter.from.topic, partition, record).await {
                 Ok(sent) => under_way.push((letter, sent)),
                 Err(error) => failed.push((letter, error)),
             }
         }
-        self.wait(under_way.len(), pen).await?;
+        self.wait(producer, under_way.len(), pen).await?;
         for (letter, sent) in under_way {
             match sent.delivered().await {
                 Ok(_) => arrived.push(letter),
@@ -132,12 +171,12 @@ impl Way {
     }
 
     /// Waits until everything sent so far is stored or given up, and renews its claims.
-    async fn wait(&self, letters: usize, pen: &Pen) -> Result<(), CliError> {
+    async fn wait(&self, producer: &Producer<Route>, letters: usize, pen: &Pen) -> Result<(), CliError> {
         let mut is_told = false;
         loop {
             tokio::select! {
                 biased;
-                () = self.producer.flush() => return Ok(()),
+                () = producer.flush() => return Ok(()),
                 () = tokio::time::sleep(RENEW_AFTER) => {
                     if self.tells && !std::mem::replace(&mut is_told, true) {
                         let records = count(letters as u64, "record", "records");
@@ -186,6 +225,11 @@ impl Way {
 fn is_of_batch(error: &SendError) -> bool {
     let SendError::Delivery(error) = error else { return false };
     !error.may_be_appended && !matches!(error.cause, FailureCause::TimedOut)
+}
+
+fn is_too_large(error: &SendError) -> bool {
+    let SendError::Delivery(error) = error else { return false };
+    matches!(error.cause, FailureCause::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
 }
 
 fn origin(letter: &Letter) -> String {

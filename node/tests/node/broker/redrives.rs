@@ -7,6 +7,8 @@ use super::sharing::configure;
 use highwater_client::{
     AcknowledgeType, Cluster, ClusterOptions, FailureReason, ShareConsumer, ShareOptions, TcpDial,
 };
+use highwater_core::batch::{Builder, Codec};
+use highwater_core::time::Timestamp;
 use highwater_protocol::messages::*;
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -242,4 +244,46 @@ async fn a_group_that_works_on_its_own_letters_comes_to_an_end() {
     assert_eq!(copies(&client, "orders", 1).await, [2], "it is one record");
     assert!(highwater(&broker, &["dlq", "list", "--json"]).1.contains(r#""waiting":0"#));
     broker.stop_cleanly();
+}
+
+#[tokio::test]
+async fn a_record_that_fitted_only_compressed_goes_back_compressed() {
+    let broker = Serve::ephemeral().start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[("max.message.bytes", "10000")]).await;
+    billing(&client).await;
+    let mut batch = Builder::new(Codec::Gzip);
+    for value in [&b"small"[..], &[b'z'; 50_000], b"small"] {
+        batch.push(Timestamp(1_700_000_000_000), None, Some(value), &[]);
+    }
+    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("an answer");
+    reject(&broker, "orders", 3, &FailureReason::default()).await;
+    letters(&broker, 3).await;
+    let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
+    assert_eq!((code, told.contains("3 records went back")), (Some(0), true), "{told}");
+    let records = client.read_all("orders", 0).await;
+    let large = records.iter().filter(|(_, value)| value.len() == 50_000).count();
+    assert_eq!((records.len(), large), (6, 2));
+}
+
+#[tokio::test]
+async fn a_letter_without_a_key_waits_before_a_compacted_topic_and_holds_up_no_other() {
+    let broker = Serve::ephemeral().start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[]).await;
+    let compacted = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "compact")];
+    client.create_topic(LETTERS, 1, &compacted).await;
+    billing(&client).await;
+    let mut batch = Builder::new(Codec::None);
+    for key in [Some(&b"a"[..]), None, Some(b"b")] {
+        batch.push(Timestamp(1_700_000_000_000), key, Some(b"one pizza"), &[]);
+    }
+    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("an answer");
+    reject(&broker, "orders", 3, &FailureReason::default()).await;
+    broker.says(
+        "topic dlq.billing is compacted and takes no letter without a key, but their records have none",
+    );
+    assert_eq!(letters(&broker, 2).await.len(), 2);
+    highwater(&broker, &["topic", "alter", LETTERS, "--config", "cleanup.policy=delete"]);
+    letters(&broker, 3).await;
 }
