@@ -1,7 +1,8 @@
 //! How commands reach a broker.
 
 use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
-use crate::waiting::tell_waits;
+use crate::output::note;
+use crate::waiting::{Rarely, tell_waits};
 use clap::Args;
 use highwater_broker::config::{CLIENT_PORT, HostPort};
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
@@ -57,8 +58,16 @@ impl ConnectArgs {
     where
         F: Future<Output = Result<T, CliError>>,
     {
+        self.run_within(Duration::ZERO, work)
+    }
+
+    /// The same for a command that was told to wait: it tries for so long to reach a broker, which may restart just now.
+    pub fn run_within<T, F>(&self, patience: Duration, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
         block_on(async {
-            let cluster = self.connect().await?;
+            let cluster = reach_within(patience, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
             tokio::select! {
                 biased;
                 done = work(cluster.clone()) => done,
@@ -79,6 +88,15 @@ const STARTING_MAX: Duration = Duration::from_secs(2);
 
 /// Reaches the cluster at `bootstrap`, which `flag` named, or says soon why not: whoever types a command waits for it.
 pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Client, CliError> {
+    reach_within(Duration::ZERO, dial, bootstrap, flag).await
+}
+
+async fn reach_within(
+    patience: Duration,
+    dial: SecureDial,
+    bootstrap: &str,
+    flag: &str,
+) -> Result<Client, CliError> {
     let client = ClientOptions {
         client_id: "highwater-cli".into(),
         connect_max: Duration::from_secs(5),
@@ -89,7 +107,7 @@ pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Clie
     let protocol = dial.protocol();
     let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
-    let begun = Instant::now();
+    let (begun, mut rarely) = (Instant::now(), Rarely::new());
     loop {
         let reached = tokio::select! {
             biased;
@@ -98,6 +116,12 @@ pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Clie
         };
         match reached {
             Ok(_) => return Ok(cluster),
+            Err(error) if error.is_retriable() && begun.elapsed() < patience => {
+                if rarely.is_due(begun.elapsed()) {
+                    note(format!("waiting: no broker answers at {bootstrap} ({})", error_text(&error)));
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
             Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if begun.elapsed() < STARTING_MAX => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }

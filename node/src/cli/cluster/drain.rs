@@ -1,20 +1,21 @@
 //! `highwater cluster drain`, `undrain` and `decommission`
 
+use super::moving::{self, Placement};
+use super::quorum::Role;
 use super::spread::Aim;
-use super::state::{self, DRAINED, accept, until_none_left};
+use super::state::{self, DRAINED, Partition, accept, until_none_left};
 use super::{NodeArg, leaders, quorum, reassign, voters};
 use clap::Args;
+use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
-use highwater_cli_common::{Output, alter};
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::UnregisterBrokerRequest;
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::offsets::Place;
 use serde::Serialize;
 use std::time::Duration;
-
-/// How long replicas are waited for that leave a node.
-const MOVES_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Flags of `highwater cluster drain`.
 #[derive(Debug, Args)]
@@ -86,7 +87,7 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
         set_drained(&client, node, true).await?;
-        hand_over(&client, node, Duration::from_secs(args.wait)).await?;
+        hand_over(&client, node, Duration::from_secs(args.wait)).await;
         Ok(Drained { node, drained: true, leads: leads(&client, node).await? })
     })?;
     output.print(&drained, |drained| match drained.leads {
@@ -136,11 +137,19 @@ pub(super) fn run_decommission(args: &DecommissionArgs, output: Output) -> Resul
 }
 
 async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decommissioned, CliError> {
+    let mut placement = Placement::read(client).await?;
+    let holds = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
+    let holds: SortedSet<Place> = holds.map(Partition::place).collect();
+    if holds.is_empty() && is_forgotten(client, node).await? {
+        note(format!("no node {node} is in the cluster, so nothing is left to do"));
+        return Ok(Decommissioned { node, partitions: 0, dry_run, unregistered: true });
+    }
     let is_fenced = check_known(client, node).await?;
-    let all = state::partitions(client).await?;
-    let held: Vec<_> = all.iter().filter(|partition| partition.replicas.contains(&node)).cloned().collect();
     let to = reassign::usable(client, &[node]).await?;
-    let moves = reassign::spread_over(&all, &held, &to, None, Aim::Leave)?;
+    placement.keep_within(&to, |partition| holds.contains(&partition.place()));
+    let all = &placement.partitions;
+    let held: Vec<_> = all.iter().filter(|partition| holds.contains(&partition.place())).cloned().collect();
+    let moves = placement.with_under_way(reassign::spread_over(all, &held, &to, None, Aim::Leave)?, &held);
     let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
     if dry_run {
         return Ok(done);
@@ -153,9 +162,16 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
             "moving {} away from node {node}",
             count(moves.len() as u64, "partition", "partitions")
         ));
-        reassign::carry_out(client, &moves).await?;
-        if !reassign::wait(client, &moves, MOVES_MAX).await? {
-            return Err(CliError::new(format!("node {node} still holds partitions")));
+        moving::carry_out(client, &moves).await?;
+        moving::wait(client, &moves).await;
+        let taken_over: Vec<Place> = holds.into_iter().filter(|place| placement.is_moving(place)).collect();
+        if !taken_over.is_empty() {
+            reassign::lift_if_any(client, &taken_over).await;
+        }
+        // Another command may have cancelled a move meanwhile.
+        let now = state::partitions_of_controller(client).await?;
+        if now.iter().any(|partition| partition.replicas.contains(&node)) {
+            return Err(CliError::new(format!("node {node} still holds partitions; repeat this command")));
         }
     }
     // Only a cluster with a quorum of its own can tell.
@@ -168,6 +184,15 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     Ok(Decommissioned { unregistered: true, ..done })
+}
+
+/// Whether a node is neither a broker nor a voter.
+async fn is_forgotten(client: &Client, node: i32) -> Result<bool, CliError> {
+    if state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node) {
+        return Ok(false);
+    }
+    let role = quorum::describe(client).await.ok().and_then(|quorum| quorum.role(node));
+    Ok(matches!(role, None | Some(Role::Observer)))
 }
 
 async fn unregister(client: &Client, node: i32) -> Result<(), CliError> {
@@ -188,13 +213,7 @@ async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
 }
 
 async fn set_drained(client: &Client, node: i32, is_drained: bool) -> Result<(), CliError> {
-    let what = format!("node {node} cannot be drained");
-    let change = if is_drained { alter::set(DRAINED, "true") } else { alter::unset(DRAINED) };
-    let resource = alter::resource(alter::BROKER, node.to_string(), vec![change]);
-    for response in alter::alter(client, &what, vec![resource], false).await? {
-        accept(&what, response.error_code, response.error_message)?;
-    }
-    Ok(())
+    state::set_flag(client, &format!("node {node} cannot be drained"), node, DRAINED, is_drained).await
 }
 
 async fn leads(client: &Client, node: i32) -> Result<usize, CliError> {
@@ -203,7 +222,7 @@ async fn leads(client: &Client, node: i32) -> Result<usize, CliError> {
 }
 
 /// Waits until it leads nothing that another replica in sync could lead.
-async fn hand_over(client: &Client, node: i32, at_most: Duration) -> Result<bool, CliError> {
+async fn hand_over(client: &Client, node: i32, at_most: Duration) -> bool {
     let left = || async {
         let partitions = state::partitions(client).await?;
         let movable =

@@ -2,6 +2,7 @@
 //!
 //! Nothing is copied unasked. `cluster under-replicated` and `add-voter` name them, and `cluster reassign --internal` raises them.
 
+use super::moving::Placement;
 use super::reassign;
 use super::spread::{Aim, Move, Places};
 use super::state::{self, Partition};
@@ -9,6 +10,7 @@ use highwater_cli_common::output::{count, note};
 use highwater_core::coordinator::registry::CoordinatorTopic;
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::offsets::Place;
 use serde::Serialize;
 
 /// The command that raises them.
@@ -58,15 +60,20 @@ async fn wanted(client: &Client, places: &Places, setting: &str) -> Option<usize
     None
 }
 
-/// The moves that give them as many as they should have.
-pub(super) async fn plan(client: &Client, all: &[Partition]) -> Result<Vec<Move>, CliError> {
-    let places = reassign::usable(client, &[]).await?;
+/// The moves that give them as many as they should have, those under way included; and all of their partitions.
+pub(super) async fn plan(
+    client: &Client,
+    placement: &Placement,
+) -> Result<(Vec<Move>, Vec<Place>), CliError> {
+    let (all, places) = (&placement.partitions, reassign::usable(client, &[]).await?);
     let mut moves = Vec::new();
     for short in short(client, all, &places).await {
         let chosen: Vec<_> = all.iter().filter(|partition| partition.topic == short.topic).cloned().collect();
         moves.extend(reassign::spread_over(all, &chosen, &places, Some(short.wanted), Aim::Even)?);
     }
-    Ok(moves)
+    let is_internal = |p: &&Partition| CoordinatorTopic::all().any(|topic| topic.name == p.topic);
+    let internal: Vec<_> = all.iter().filter(is_internal).cloned().collect();
+    Ok((placement.with_under_way(moves, &internal), internal.iter().map(Partition::place).collect()))
 }
 
 /// Tells whoever has just made a cluster larger what is left to do.

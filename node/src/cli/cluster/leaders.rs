@@ -1,6 +1,7 @@
 //! `highwater cluster leaders` and `rebalance-leaders`
 
 use super::lead::{self, Led};
+use super::moving::{self, Placement};
 use super::spread::Move;
 use super::state::{self, Partition};
 use super::{elect, reassign};
@@ -133,14 +134,12 @@ pub(super) fn run_rebalance(args: &RebalanceArgs, output: Output) -> Result<(), 
 
 /// Lets other replicas come first where brokers lead more than their share; of how many partitions.
 async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
-    let partitions = state::partitions(client).await?;
+    let placement = Placement::read(client).await?;
+    let partitions = &placement.partitions;
     let usable = reassign::usable(client, &[]).await?;
     // Another order would take the place of the move that is under way.
-    let moving = reassign::moving(client).await?;
     let may_lead = |partition: &Partition, id: &i32| {
-        usable.contains_key(id)
-            && partition.isr.contains(id)
-            && !moving.contains(&(partition.topic.clone(), partition.index))
+        usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.place())
     };
     let led = partitions.iter().filter(|partition| !partition.replicas.is_empty()).map(|partition| Led {
         topic: &partition.topic,
@@ -158,9 +157,7 @@ async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
             Move { topic: partition.topic.clone(), index: partition.index, replicas }
         })
         .collect();
-    if !moves.is_empty() {
-        reassign::carry_out(client, &moves).await?;
-    }
+    moving::carry_out(client, &moves).await?;
     Ok(moves.len())
 }
 

@@ -1,5 +1,7 @@
 //! `highwater cluster`: who is in a cluster, what is amiss, and moving things about. All by Kafka's own requests, so
 //! that it works on any Kafka-compatible cluster; only draining is ours.
+//!
+//! Every command may be interrupted and typed again: it reads from the cluster what is done already, and does the rest.
 
 mod drain;
 mod each;
@@ -8,6 +10,7 @@ mod features;
 mod internal;
 mod lead;
 mod leaders;
+mod moving;
 mod nodes;
 mod partitions;
 mod plan;

@@ -6,14 +6,14 @@ use super::{quorum, reassign};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::error::error_text;
 use serde::Serialize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Flags of `highwater cluster under-replicated`.
 #[derive(Debug, Args)]
@@ -55,28 +55,21 @@ enum Verdict {
 
 /// Shows what is not whole, after waiting if that is wanted.
 pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliError> {
-    let found = args.connect.run(|client| async move {
-        if let Some(seconds) = args.wait {
-            let left = || async {
-                Ok(match verdict(&client, state::look(&client).await?).await? {
-                    Verdict::Known(lacking) => lacking.iter().map(Partition::lack).collect(),
-                    Verdict::Unknown(why) => vec![why],
-                })
-            };
-            until_none_left(&client, "partitions whole", Duration::from_secs(seconds), left).await?;
-        }
-        match verdict(&client, state::fresh_look(&client).await?).await? {
-            Verdict::Known(lacking) => {
-                let (all, places) =
-                    (state::partitions(&client).await?, reassign::usable(&client, &[]).await?);
-                let below_target = internal::short(&client, &all, &places).await;
-                Ok(UnderReplicated {
-                    partitions: lacking.into_iter().map(Lacking::of).collect(),
-                    below_target,
-                })
+    let begun = Instant::now();
+    let patience = Duration::from_secs(args.wait.unwrap_or(0));
+    let found = args.connect.run_within(patience, |client| async move {
+        // One look at which all was whole is the answer: the next one may find a replica that has just dropped out.
+        let is_whole =
+            args.wait.is_some() && until_whole(&client, patience.saturating_sub(begun.elapsed())).await;
+        let lacking = if is_whole { Vec::new() } else { lacking(&client).await? };
+        let below_target = match below_target(&client).await {
+            Err(error) if is_whole => {
+                note(error.context("whether internal topics have enough replicas is unknown"));
+                Vec::new()
             }
-            Verdict::Unknown(why) => Err(state::unknown(&client, "which replicas are in sync", &why).await),
-        }
+            short => short?,
+        };
+        Ok(UnderReplicated { partitions: lacking.into_iter().map(Lacking::of).collect(), below_target })
     })?;
     output.print(&found, human)?;
     match found.partitions.len() {
@@ -87,6 +80,28 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
         }
         _ => Ok(()),
     }
+}
+
+async fn until_whole(client: &Client, at_most: Duration) -> bool {
+    let left = || async {
+        Ok(match verdict(client, state::look(client).await?).await? {
+            Verdict::Known(lacking) => lacking.iter().map(Partition::lack).collect(),
+            Verdict::Unknown(why) => vec![why],
+        })
+    };
+    until_none_left(client, "partitions whole", at_most, left).await
+}
+
+async fn lacking(client: &Client) -> Result<Vec<Partition>, CliError> {
+    match verdict(client, state::fresh_look(client).await?).await? {
+        Verdict::Known(lacking) => Ok(lacking),
+        Verdict::Unknown(why) => Err(state::unknown(client, "which replicas are in sync", &why).await),
+    }
+}
+
+async fn below_target(client: &Client) -> Result<Vec<Short>, CliError> {
+    let (all, places) = (state::partitions(client).await?, reassign::usable(client, &[]).await?);
+    Ok(internal::short(client, &all, &places).await)
 }
 
 /// The partitions that are not whole, that of the metadata log among them.

@@ -105,6 +105,13 @@ fn as_text<S: serde::Serializer>(id: &Uuid, serializer: S) -> Result<S::Ok, S::E
     serializer.collect_str(id)
 }
 
+impl Member {
+    /// Whether the leader has heard from it within this time.
+    pub(super) fn was_heard_within(&self, time: Duration) -> bool {
+        self.silent_ms.is_some_and(|ms| u128::from(ms.unsigned_abs()) < time.as_millis())
+    }
+}
+
 impl Quorum {
     /// What a node is. One that comes with a new disk may be twice in it: then what it has the most right to.
     pub(super) fn role(&self, id: i32) -> Option<Role> {

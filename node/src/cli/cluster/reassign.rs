@@ -1,32 +1,21 @@
 //! `highwater cluster reassign`: replicas to other brokers (KIP-455).
 
-use super::internal;
-use super::leaders;
+use super::moving::{self, Moving, Placement};
 use super::partitions::ids;
-use super::plan;
 use super::spread::{Aim, Move, Places, spread};
-use super::state::{self, Partition, accept, until_none_left};
-use super::throttle::Throttled;
+use super::state::{self, Partition};
+use super::throttle::{self, Rates};
+use super::{internal, leaders, plan};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
-use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{
-    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
-    ReassignablePartition, ReassignableTopic,
-};
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::offsets::Place;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-const TIMEOUT_MS: i32 = 60_000;
-
-/// How long moves are waited for if nothing else is said.
-const WAIT_SECONDS: u64 = 24 * 3600;
 
 /// Flags of `highwater cluster reassign`.
 #[derive(Debug, Args)]
@@ -65,7 +54,7 @@ pub(in crate::cli) struct ReassignArgs {
     /// Show the moves that are under way
     #[arg(long, conflicts_with_all = ["topics", "file", "to", "replication_factor", "cancel"])]
     list: bool,
-    /// Undo the moves that are under way: of these topics, or all
+    /// Undo the moves that are under way, and lift their throttle: of these topics, or all
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor"])]
     cancel: bool,
     /// The most bytes per second that a broker may give, and take, for these moves
@@ -110,106 +99,158 @@ struct UnderWay {
     moves: Vec<Moving>,
 }
 
-#[derive(Serialize)]
-struct Moving {
-    topic: String,
-    partition: i32,
-    replicas: Vec<i32>,
-    adding: Vec<i32>,
-    removing: Vec<i32>,
-}
-
 /// Moves, shows or cancels.
 pub(super) fn run(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
     if args.list {
         let found = args.connect.run(|client| async move {
             state::check_fresh(&client, "which replicas move").await?;
-            Ok(UnderWay { moves: under_way(&client).await? })
+            Ok(UnderWay { moves: moving::under_way(&client).await? })
         })?;
         return output.print(&found, human_under_way);
     }
     if args.cancel {
-        let cancelled = args.connect.run(|client| async move { cancel(&client, &args.topics).await })?;
+        let cancelled = args.connect.run(|client| async move { cancel(&client, args).await })?;
+        let verb = if args.dry_run { "would be cancelled" } else { "cancelled" };
         return output.print(&UnderWay { moves: cancelled }, |cancelled| {
-            format!("{} cancelled\n", count(cancelled.moves.len() as u64, "move", "moves"))
+            format!("{} {verb}\n", count(cancelled.moves.len() as u64, "move", "moves"))
         });
     }
     if args.unthrottle {
-        args.connect.run(|client| async move { unthrottle(&client, &args.topics).await })?;
-        return output
-            .print(&Unthrottled { throttled: false }, |_| "no move is throttled any more\n".to_owned());
+        return unthrottle(args, output);
     }
     let moves = args.connect.run(|client| async move { reassign(&client, args).await })?;
     output.print(&moves, human)
 }
 
+impl ReassignArgs {
+    /// Whether the topics and partitions that were named include this one. No names stand for all.
+    fn names(&self, topic: &str, index: i32) -> bool {
+        (self.topics.is_empty() || self.topics.iter().any(|name| name == topic))
+            && (self.partition.is_empty() || self.partition.contains(&index))
+    }
+
+    /// The partitions that were named.
+    async fn named(&self, client: &Client) -> Result<Vec<Place>, CliError> {
+        let all = state::partitions(client).await?;
+        Ok(all.iter().filter(|p| self.names(&p.topic, p.index)).map(Partition::place).collect())
+    }
+}
+
 async fn reassign(client: &Client, args: &ReassignArgs) -> Result<Moves, CliError> {
-    let all = state::partitions(client).await?;
-    let from = |a: &Move| all.iter().find(|p| p.topic == a.topic && p.index == a.index);
-    let moves = match &args.file {
+    let mut placement = Placement::read(client).await?;
+    let (moves, named) = match &args.file {
         Some(path) => {
             let moves = plan::read(path)?;
-            check(client, path, &moves, &all).await?;
-            moves
+            check(client, path, &moves, &placement).await?;
+            let named = moves.iter().map(Move::place).collect();
+            (moves, named)
         }
-        None if args.internal => internal::plan(client, &all).await?,
-        None => plan_moves(client, args, &all).await?,
+        None if args.internal => internal::plan(client, &placement).await?,
+        None => plan_moves(client, args, &mut placement).await?,
     };
     let shown = |a: &Move| ShownMove {
         topic: a.topic.clone(),
         partition: a.index,
-        from: from(a).map(|partition| partition.replicas.clone()).unwrap_or_default(),
+        from: placement.origin(a),
         to: a.replicas.clone(),
     };
-    let shown: Vec<_> = moves.iter().map(shown).collect();
-    let mut done = false;
-    if !args.dry_run && !moves.is_empty() {
-        let throttled = Throttled::of(&moves, &all);
-        if let Some(bytes_per_second) = args.throttle {
-            throttled.limit(client, bytes_per_second).await?;
-        }
-        carry_out(client, &moves).await?;
-        done = !args.no_wait && wait(client, &moves, Duration::from_secs(WAIT_SECONDS)).await?;
-        if done {
-            // The cluster would do so by itself a little later.
-            leaders::elect(client, Some(&moves)).await?;
-        }
-        match (args.throttle, done) {
-            (Some(_), true) => throttled.lift(client).await?,
-            (Some(_), false) => {
-                note("the throttle stays in force; `highwater cluster reassign --unthrottle` lifts it");
-            }
-            (None, _) => {}
-        }
-    }
+    let shown = moves.iter().map(shown).collect();
+    let done = !args.dry_run && carry_out(client, args, &placement, &moves, &named).await?;
     Ok(Moves { moves: shown, dry_run: args.dry_run, done })
 }
 
-/// Lifts the throttles of these topics, or all, and the rates of all brokers.
-async fn unthrottle(client: &Client, topics: &[String]) -> Result<(), CliError> {
-    let brokers = state::brokers(client).await?.brokers;
-    let mut names: Vec<_> = state::partitions(client).await?.into_iter().map(|p| p.topic).collect();
-    names.dedup();
-    names.retain(|name| topics.is_empty() || topics.contains(name));
-    Throttled::all(brokers.iter().map(|broker| broker.broker_id), names).lift(client).await
+/// Whether replicas have moved, and all have arrived. `named` are the partitions that the command is about: an earlier run may
+/// have left a throttle on those that need not move any more.
+async fn carry_out(
+    client: &Client,
+    args: &ReassignArgs,
+    placement: &Placement,
+    moves: &[Move],
+    named: &[Place],
+) -> Result<bool, CliError> {
+    let rates = match args.throttle {
+        Some(bytes_per_second) if !moves.is_empty() => {
+            let moves: Vec<_> = moves.iter().map(|planned| (placement.origin(planned), planned)).collect();
+            throttle::limit(client, &moves, bytes_per_second).await?
+        }
+        _ => Rates::default(),
+    };
+    let begun = moving::carry_out(client, moves).await;
+    let is_begun = begun.is_ok() && !moves.is_empty();
+    if is_begun && (args.no_wait || !moving::wait(client, moves).await) {
+        if args.throttle.is_some() {
+            note("the throttle stays in force; `highwater cluster reassign --unthrottle` lifts it");
+        }
+        return Ok(false);
+    }
+    // Without --throttle, a throttle is this command's only if it has taken over a move that was under way.
+    let has_taken_over = named.iter().any(|place| placement.is_moving(place));
+    if args.throttle.is_some() {
+        throttle::lift(client, named, &rates).await?;
+    } else if has_taken_over {
+        lift_if_any(client, named).await;
+    }
+    begun?;
+    if is_begun {
+        moving::check_arrived(client, moves).await?;
+        // The cluster would do so by itself a little later.
+        leaders::elect(client, Some(moves)).await?;
+    }
+    Ok(is_begun)
 }
 
-async fn plan_moves(client: &Client, args: &ReassignArgs, all: &[Partition]) -> Result<Vec<Move>, CliError> {
-    let unknown = args.topics.iter().find(|name| !all.iter().any(|partition| partition.topic == **name));
-    if let Some(name) = unknown {
+/// Lifts what an earlier command may have left. Whoever may move replicas need not have the right to read settings.
+pub(super) async fn lift_if_any(client: &Client, partitions: &[Place]) {
+    if let Err(error) = throttle::lift(client, partitions, &Rates::default()).await {
+        note(error.context("if these moves were throttled"));
+    }
+}
+
+async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<Moving>, CliError> {
+    let mut moves = moving::under_way(client).await?;
+    moves.retain(|moving| args.names(&moving.topic, moving.partition));
+    if args.dry_run {
+        return Ok(moves);
+    }
+    let cancelled = moving::cancel(client, &moves).await;
+    // Also where nothing moves: an earlier run may have ended between these two steps.
+    lift_if_any(client, &args.named(client).await?).await;
+    cancelled.map(|()| moves)
+}
+
+fn unthrottle(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
+    if args.dry_run {
+        return Err(CliError::usage(
+            "--unthrottle has no dry run; `highwater topic describe TOPIC` shows what is throttled",
+        ));
+    }
+    args.connect.run(|client| async move {
+        throttle::lift_now(&client, &args.named(&client).await?, args.partition.is_empty()).await
+    })?;
+    let is_all = args.topics.is_empty() && args.partition.is_empty();
+    let which = if is_all { "no move" } else { "no move of these partitions" };
+    output.print(&Unthrottled { throttled: false }, |_| format!("{which} is throttled any more\n"))
+}
+
+/// The moves, and all partitions that were named.
+async fn plan_moves(
+    client: &Client,
+    args: &ReassignArgs,
+    placement: &mut Placement,
+) -> Result<(Vec<Move>, Vec<Place>), CliError> {
+    if let Some(name) = args.topics.iter().find(|name| placement.target(name, 0).is_none()) {
         return Err(CliError::refused(format!("topic {name}"), ErrorCode::UnknownTopicOrPartition, None));
     }
-    let is_chosen = |partition: &&Partition| {
-        args.topics.contains(&partition.topic)
-            && (args.partition.is_empty() || args.partition.contains(&partition.index))
-    };
-    let chosen: Vec<_> = all.iter().filter(is_chosen).cloned().collect();
     let mut to = usable(client, &[]).await?;
     if !args.to.is_empty() {
         // Who is named may be down, or nobody: the controller will say.
         to = args.to.iter().map(|id| (*id, to.remove(id).flatten())).collect();
     }
-    spread_over(all, &chosen, &to, args.replication_factor, Aim::Even)
+    let is_chosen = |partition: &Partition| args.names(&partition.topic, partition.index);
+    placement.keep_within(&to, is_chosen);
+    let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
+    let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor, Aim::Even)?;
+    Ok((placement.with_under_way(moves, &chosen), chosen.iter().map(Partition::place).collect()))
 }
 
 /// The brokers that may get replicas: active, not drained, and none of these.
@@ -240,13 +281,11 @@ pub(super) fn spread_over(
 }
 
 /// Refuses a plan for partitions or brokers that are not there, before anything moves.
-async fn check(client: &Client, path: &Path, moves: &[Move], all: &[Partition]) -> Result<(), CliError> {
+async fn check(client: &Client, path: &Path, moves: &[Move], placement: &Placement) -> Result<(), CliError> {
     let brokers = state::brokers(client).await?.brokers;
     let wrong = |why: String| Err(CliError::usage(format!("{}: {why}", path.display())));
-    let known: SortedSet<_> =
-        all.iter().map(|partition| (partition.topic.as_str(), partition.index)).collect();
     for Move { topic, index, replicas } in moves {
-        if !known.contains(&(topic.as_str(), *index)) {
+        if placement.target(topic, *index).is_none() {
             return wrong(format!("there is no partition {index} of topic '{topic}'"));
         }
         if let Some(id) = replicas.iter().find(|id| !brokers.iter().any(|broker| broker.broker_id == **id)) {
@@ -254,104 +293,6 @@ async fn check(client: &Client, path: &Path, moves: &[Move], all: &[Partition]) 
         }
     }
     Ok(())
-}
-
-/// Asks for the moves. What is refused is told; the rest moves.
-pub(super) async fn carry_out(client: &Client, moves: &[Move]) -> Result<(), CliError> {
-    let targets = moves.iter().map(|a| (a.topic.as_str(), a.index, Some(a.replicas.clone())));
-    alter(client, targets).await
-}
-
-async fn alter<'a>(
-    client: &Client,
-    targets: impl Iterator<Item = (&'a str, i32, Option<Vec<i32>>)>,
-) -> Result<(), CliError> {
-    let mut topics: SortedMap<&str, Vec<ReassignablePartition>> = SortedMap::new();
-    for (topic, partition_index, replicas) in targets {
-        topics.entry(topic).or_default().push(ReassignablePartition { partition_index, replicas });
-    }
-    let topics = topics.into_iter();
-    let request = AlterPartitionReassignmentsRequest {
-        timeout_ms: TIMEOUT_MS,
-        topics: topics
-            .map(|(name, partitions)| ReassignableTopic { name: name.to_owned(), partitions })
-            .collect(),
-        ..Default::default()
-    };
-    let what = "nothing was reassigned";
-    let failed = |error| CliError::call(what, &error);
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
-    accept(what, answer.error_code, answer.error_message)?;
-    let mut refused = Vec::new();
-    for topic in answer.responses {
-        for partition in topic.partitions.into_iter().filter(|p| p.error_code != ErrorCode::None) {
-            let what = format!("{}-{} stays", topic.name, partition.partition_index);
-            refused.push(CliError::refused(what, partition.error_code, partition.error_message).to_string());
-        }
-    }
-    if refused.is_empty() { Ok(()) } else { Err(CliError::new(refused.join("\n"))) }
-}
-
-async fn under_way(client: &Client) -> Result<Vec<Moving>, CliError> {
-    let what = "moves cannot be listed";
-    let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
-    let failed = |error| CliError::call(what, &error);
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
-    accept(what, answer.error_code, answer.error_message)?;
-    let mut moves = Vec::new();
-    for topic in answer.topics {
-        moves.extend(topic.partitions.into_iter().map(|partition| Moving::of(&topic.name, partition)));
-    }
-    Ok(moves)
-}
-
-async fn cancel(client: &Client, topics: &[String]) -> Result<Vec<Moving>, CliError> {
-    let mut moves = under_way(client).await?;
-    moves.retain(|moving| topics.is_empty() || topics.contains(&moving.topic));
-    if !moves.is_empty() {
-        alter(client, moves.iter().map(|moving| (moving.topic.as_str(), moving.partition, None))).await?;
-    }
-    Ok(moves)
-}
-
-/// The partitions whose replicas are on the move, each by its topic and number.
-pub(super) async fn moving(client: &Client) -> Result<SortedSet<(String, i32)>, CliError> {
-    let moves = under_way(client).await?;
-    Ok(moves.into_iter().map(|moving| (moving.topic, moving.partition)).collect())
-}
-
-/// Waits until the moves are over; false, with a word about it, if they are not in that time.
-pub(super) async fn wait(client: &Client, moves: &[Move], at_most: Duration) -> Result<bool, CliError> {
-    let left = || async {
-        let under_way = under_way(client).await?;
-        let is_ours =
-            |moving: &&Moving| moves.iter().any(|a| a.topic == moving.topic && a.index == moving.partition);
-        let told = |moving: &Moving| {
-            let Moving { topic, partition, adding, .. } = moving;
-            match adding.as_slice() {
-                [] => format!("{topic}-{partition} has not left its old replicas"),
-                new => format!("{topic}-{partition} is not yet in sync on {}", ids(new)),
-            }
-        };
-        Ok(under_way.iter().filter(is_ours).map(told).collect())
-    };
-    let done = until_none_left(client, "partitions moved", at_most, left).await?;
-    if !done {
-        note("the moves go on; `highwater cluster reassign --list` shows them");
-    }
-    Ok(done)
-}
-
-impl Moving {
-    fn of(topic: &str, partition: OngoingPartitionReassignment) -> Self {
-        Self {
-            topic: topic.to_owned(),
-            partition: partition.partition_index,
-            replicas: partition.replicas,
-            adding: partition.adding_replicas,
-            removing: partition.removing_replicas,
-        }
-    }
 }
 
 fn human(moves: &Moves) -> String {

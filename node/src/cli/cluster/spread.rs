@@ -8,6 +8,7 @@
 use super::lead::{self, Led};
 use super::state::Partition;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_report::offsets::Place;
 
 /// New replicas for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,12 @@ pub(super) struct Move {
     pub(super) topic: String,
     pub(super) index: i32,
     pub(super) replicas: Vec<i32>,
+}
+
+impl Move {
+    pub(super) fn place(&self) -> Place {
+        Place::new(&self.topic, self.index)
+    }
 }
 
 /// Why partitions cannot be spread so.

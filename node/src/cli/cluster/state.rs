@@ -3,14 +3,17 @@
 use highwater_cli_common::alter;
 use highwater_cli_common::output::{note, progress};
 use highwater_cli_common::waiting::{Outlook, Rarely, listed, stale};
+use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
-use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeConfigsRequest, DescribeConfigsResource,
+    MetadataRequest, MetadataResponse,
 };
+use highwater_protocol::{ErrorCode, Request};
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::offsets::Place;
 use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -25,6 +28,8 @@ const SETTING_MAX: Duration = Duration::from_secs(2);
 /// How often something that takes long is looked at.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
+const NO_TOPICS: &str = "the cluster does not tell its topics";
+
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
@@ -36,6 +41,10 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    pub(super) fn place(&self) -> Place {
+        Place::new(&self.topic, self.index)
+    }
+
     /// The replicas that are not in sync.
     pub(super) fn missing(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.isr.contains(id)).collect()
@@ -110,7 +119,25 @@ pub(super) async fn partitions(client: &Client) -> Result<Vec<Partition>, CliErr
 /// The same, with their age.
 pub(super) async fn look(client: &Client) -> Result<Look, CliError> {
     let answer = client.refresh(None).await;
-    let answer = answer.map_err(|error| CliError::call("the cluster does not tell its topics", &error))?;
+    Ok(look_at(answer.map_err(|error| CliError::call(NO_TOPICS, &error))?))
+}
+
+/// All partitions as the controller has them. Another broker may not have heard of the last change yet.
+pub(super) async fn partitions_of_controller(client: &Client) -> Result<Vec<Partition>, CliError> {
+    let request = MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    let answer = ask_controller(client, &request).await.map_err(|error| CliError::call(NO_TOPICS, &error))?;
+    Ok(look_at(answer).partitions)
+}
+
+/// Sends the controller a request that changes nothing, and so can be sent again if no answer comes.
+pub(super) async fn ask_controller<R: Request + Sync>(
+    client: &Client,
+    request: &R,
+) -> Result<R::Response, ClientError> {
+    client.retry(|| client.send_to_controller(request)).await
+}
+
+fn look_at(answer: MetadataResponse) -> Look {
     let stale = stale(&answer);
     let mut partitions = Vec::new();
     for topic in answer.topics {
@@ -124,7 +151,7 @@ pub(super) async fn look(client: &Client) -> Result<Look, CliError> {
         }));
     }
     partitions.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
-    Ok(Look { partitions, stale })
+    Look { partitions, stale }
 }
 
 /// Every broker that is registered, and the id of the active controller.
@@ -179,6 +206,22 @@ pub(super) async fn setting(client: &Client, id: i32, name: &str) -> Option<Stri
     configs.find(|config| config.name == name).and_then(|config| config.value)
 }
 
+/// Sets a broker's setting to `true`, or unsets it. `what` fails if that is refused.
+pub(super) async fn set_flag(
+    client: &Client,
+    what: &str,
+    id: i32,
+    name: &str,
+    is_set: bool,
+) -> Result<(), CliError> {
+    let change = if is_set { alter::set(name, "true") } else { alter::unset(name) };
+    let resource = alter::resource(alter::BROKER, id.to_string(), vec![change]);
+    for response in alter::alter(client, what, vec![resource], false).await? {
+        accept(what, response.error_code, response.error_message)?;
+    }
+    Ok(())
+}
+
 /// Nothing, or a broker's refusal in words.
 pub(super) fn accept(
     what: impl std::fmt::Display,
@@ -189,13 +232,13 @@ pub(super) fn accept(
 }
 
 /// Looks until nothing is left, with a bar of what is done, and now and then a line that names what is left and who does not
-/// answer. False if the time is over before.
+/// answer. False if the time is over before. A look that fails ends no wait: nodes may restart meanwhile.
 pub(super) async fn until_none_left<F>(
     client: &Client,
     what: &str,
     at_most: Duration,
     mut left: impl FnMut() -> F,
-) -> Result<bool, CliError>
+) -> bool
 where
     F: Future<Output = Result<Vec<String>, CliError>>,
 {
@@ -218,10 +261,11 @@ async fn until_empty(
     at_most: Duration,
     mut left: impl AsyncFnMut() -> Result<Vec<String>, CliError>,
     trouble: impl AsyncFn() -> Option<String>,
-) -> Result<bool, CliError> {
+) -> bool {
     let begun_at = Instant::now();
     let deadline = begun_at.checked_add(at_most);
-    let mut now = left().await?;
+    let mut left = async || left().await.unwrap_or_else(|error| vec![error.to_string()]);
+    let mut now = left().await;
     let begun = now.len();
     let bar = progress(Some(begun as u64), "{bar:30} {pos} of {len}  {msg}  {elapsed}");
     bar.set_message(what.to_owned());
@@ -229,19 +273,19 @@ async fn until_empty(
     while !now.is_empty() {
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             bar.finish_and_clear();
-            return Ok(false);
+            return false;
         }
         if rarely.is_due(begun_at.elapsed()) {
             let trouble = trouble().await.map_or_else(String::new, |trouble| format!("; {trouble}"));
             bar.suspend(|| note(format!("waiting: {}{trouble}", listed(&now))));
         }
         sleep(LOOK_INTERVAL).await;
-        now = left().await?;
+        now = left().await;
         bar.set_length(begun.max(now.len()) as u64);
         bar.set_position(begun.saturating_sub(now.len()) as u64);
     }
     bar.finish_and_clear();
-    Ok(true)
+    true
 }
 
 #[cfg(test)]
@@ -272,8 +316,18 @@ mod tests {
         let names = |count| Ok(vec!["t-0 moves".to_owned(); count]);
         let mut lefts = vec![0, 1, 2];
         let left = async || names(lefts.pop().unwrap());
-        assert!(until_empty("moving", Duration::from_secs(60), left, async || None).await.unwrap());
+        assert!(until_empty("moving", Duration::from_secs(60), left, async || None).await);
         let stuck = until_empty("moving", Duration::ZERO, async || names(3), async || None);
-        assert!(!stuck.await.unwrap());
+        assert!(!stuck.await);
+    }
+
+    #[tokio::test]
+    async fn a_look_that_fails_ends_no_wait() {
+        let mut looks = vec![Ok(Vec::new()), Err(CliError::new("the broker restarts"))];
+        assert!(
+            until_empty("moving", Duration::from_secs(60), async || looks.pop().unwrap(), async || None)
+                .await
+        );
+        assert!(looks.is_empty());
     }
 }

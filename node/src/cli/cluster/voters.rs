@@ -9,9 +9,9 @@ use highwater_broker::config::HostPort;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::listed;
-use highwater_protocol::Uuid;
+use highwater_cli_common::waiting::{Rarely, listed};
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
+use highwater_protocol::{ErrorCode, Uuid};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
@@ -23,6 +23,12 @@ const PEER_LISTENER: &str = "PEER";
 
 /// How long the quorum may take to take a voter: it first waits until that one has caught up.
 const VOTER_MS_MAX: i32 = 60_000;
+
+/// The setting of a node whose vote is on its way from a lost disk to a new one.
+const REPLACING: &str = "highwater.broker.replacing";
+
+/// How long a node with a new disk may take to follow the quorum.
+const NEW_DISK_MAX: Duration = Duration::from_secs(30);
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -59,7 +65,8 @@ pub(in crate::cli) struct RemoveVoterArgs {
   rm -r /data/highwater && highwater serve --node-id 3 ..   the disk was lost; the node starts with an empty one
   highwater cluster replace 3
 
-The command moves the vote from the lost disk to the new one, and waits until all replicas of the node are in sync.")]
+The command moves the vote from the lost disk to the new one, and waits until all replicas of the node are in sync. It may be \
+repeated at any time.")]
 pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -88,8 +95,9 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
     let voters = args.connect.run(|client| async move {
         let quorum = quorum::describe(&client).await?;
         if !quorum.members.iter().any(|member| member.id == node && votes(member)) {
-            let observer = observer(&client, node, Duration::ZERO).await?;
-            add(&client, node, observer, args.address.as_ref()).await?;
+            let observer = quorum.observer(node).ok_or_else(|| no_observer(node))?;
+            add(&client, node, observer.directory_id, args.address.as_ref()).await?;
+            end_replacing(&client, node).await?;
             tell_of_drawn_port(&client, node).await;
             internal::remind(&client).await;
         }
@@ -123,20 +131,13 @@ pub(super) fn run_replace(args: &ReplaceArgs, output: Output) -> Result<(), CliE
 
 async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliError> {
     let node = args.node.id;
-    let had_vote =
-        quorum::describe(client).await?.members.iter().any(|member| member.id == node && votes(member));
-    if had_vote {
-        let directory = observer(client, node, Duration::from_secs(30)).await?;
-        let quorum = quorum::describe(client).await?;
-        remove_all_of(client, &quorum, node).await?;
-        add(client, node, directory, None).await?;
-    }
+    let had_vote = move_vote(client, node).await?;
     let left = || async {
         let partitions = state::partitions(client).await?;
         let behind = partitions.iter().filter(|partition| partition.missing().contains(&node));
         Ok(behind.map(Partition::lack).collect())
     };
-    if !until_none_left(client, "replicas in sync", Duration::from_secs(args.wait), left).await? {
+    if !until_none_left(client, "replicas in sync", Duration::from_secs(args.wait), left).await {
         let left = listed(&left().await?);
         return Err(CliError::new(format!("node {node} has not all of its replicas yet: {left}")));
     }
@@ -145,26 +146,76 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     Ok(Replaced { node, votes: had_vote, replicas })
 }
 
+/// Gives the vote of a node to the disk with which it runs now. False for a node that is to have none.
+async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
+    let is_voter =
+        quorum::describe(client).await?.members.iter().any(|member| member.id == node && votes(member));
+    if !is_voter && !is_replacing(client, node).await {
+        note(format!("node {node} is no voter; `highwater cluster add-voter {node}` makes it one"));
+        return Ok(false);
+    }
+    if let Some(directory) = new_disk(client, node).await? {
+        // The quorum takes no second vote of a node, so for a moment only this setting tells that it had one.
+        let what =
+            format!("if this command is interrupted, `highwater cluster add-voter {node}` has to finish it");
+        if let Err(error) = state::set_flag(client, &what, node, REPLACING, true).await {
+            note(error);
+        }
+        remove_all_of(client, &quorum::describe(client).await?, node).await?;
+        add(client, node, directory, None).await?;
+    }
+    end_replacing(client, node).await?;
+    Ok(true)
+}
+
+async fn is_replacing(client: &Client, node: i32) -> bool {
+    state::setting_soon(client, node, REPLACING).await.as_deref() == Some("true")
+}
+
+async fn end_replacing(client: &Client, node: i32) -> Result<(), CliError> {
+    if !is_replacing(client, node).await {
+        return Ok(());
+    }
+    state::set_flag(client, &format!("node {node} votes, and keeps {REPLACING}"), node, REPLACING, false)
+        .await
+}
+
+/// The directory with which a node follows the quorum without a vote. `None` if it runs with the one that has its vote.
+async fn new_disk(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> {
+    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    loop {
+        let waited = begun.elapsed();
+        let quorum = quorum::describe(client).await?;
+        if let Some(member) = quorum.observer(node) {
+            return Ok(Some(member.directory_id));
+        }
+        // The lost disk may have spoken just before this command began, but not since.
+        if quorum
+            .members
+            .iter()
+            .any(|member| member.id == node && votes(member) && member.was_heard_within(waited))
+        {
+            return Ok(None);
+        }
+        if waited >= NEW_DISK_MAX {
+            return Err(no_observer(node));
+        }
+        if rarely.is_due(waited) {
+            note(format!("waiting: node {node} does not follow the quorum yet"));
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
 fn votes(member: &Member) -> bool {
     member.role != Role::Observer
 }
 
-/// The directory of a node that follows the quorum without a vote; waited for so long.
-async fn observer(client: &Client, node: i32, at_most: Duration) -> Result<Uuid, CliError> {
-    let deadline = Instant::now() + at_most;
-    loop {
-        let quorum = quorum::describe(client).await?;
-        if let Some(member) = quorum.observer(node) {
-            return Ok(member.directory_id);
-        }
-        if Instant::now() >= deadline {
-            return Err(CliError::new(format!(
-                "no node {node} follows the quorum without a vote: is it started, with --initial-controllers naming \
-                 the others? `highwater cluster quorum` shows who follows"
-            )));
-        }
-        sleep(LOOK_INTERVAL).await;
-    }
+fn no_observer(node: i32) -> CliError {
+    CliError::new(format!(
+        "no node {node} follows the quorum without a vote: is it started, with --initial-controllers naming the others? \
+         `highwater cluster quorum` shows who follows"
+    ))
 }
 
 /// A voter has to be found after a restart of all nodes. It takes the port that it had, but nobody keeps that for it.
@@ -201,6 +252,13 @@ async fn add(
     };
     let failed = |error| CliError::call(&what, &error);
     let answer = client.send_to_controller(&request).await.map_err(failed)?;
+    // The request of an interrupted run may have been granted just now.
+    let is_it = |member: &Member| member.id == node && member.directory_id == directory && votes(member);
+    if answer.error_code == ErrorCode::DuplicateVoter
+        && quorum::describe(client).await?.members.iter().any(is_it)
+    {
+        return Ok(());
+    }
     accept(&what, answer.error_code, answer.error_message)
 }
 
@@ -215,7 +273,10 @@ pub(super) async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -
         };
         let failed = |error| CliError::call(&what, &error);
         let answer = client.send_to_controller(&request).await.map_err(failed)?;
-        accept(&what, answer.error_code, answer.error_message)?;
+        // The request of an interrupted run may have been granted just now.
+        if answer.error_code != ErrorCode::VoterNotFound {
+            accept(&what, answer.error_code, answer.error_message)?;
+        }
     }
     Ok(())
 }

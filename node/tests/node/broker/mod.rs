@@ -33,6 +33,7 @@ mod quotas;
 mod recovery;
 mod redrives;
 mod refusals;
+mod repeating;
 mod requests;
 mod retention;
 mod roles;

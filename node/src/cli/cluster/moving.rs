@@ -1,0 +1,260 @@
+//! The moves that are under way, and where replicas will be after them.
+//!
+//! A partition that moves has its old and its new replicas. A plan that took these for its replicas would keep them all, and
+//! so raise the replication factor for good. Every plan therefore starts from a [`Placement`].
+
+use super::partitions::ids;
+use super::spread::{Move, Places};
+use super::state::{self, Partition, accept, until_none_left};
+use highwater_cli_common::output::note;
+use highwater_cli_common::waiting::listed;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, ReassignablePartition,
+    ReassignableTopic,
+};
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::offsets::Place;
+use serde::Serialize;
+use std::time::Duration;
+
+const TIMEOUT_MS: i32 = 60_000;
+
+/// How long moves are waited for.
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// A partition whose replicas move.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Moving {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    /// The old ones and the new ones.
+    pub(super) replicas: Vec<i32>,
+    pub(super) adding: Vec<i32>,
+    pub(super) removing: Vec<i32>,
+}
+
+impl Moving {
+    pub(super) fn place(&self) -> Place {
+        Place::new(&self.topic, self.partition)
+    }
+
+    fn origin(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
+    }
+
+    fn target(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
+    }
+
+    fn lack(&self) -> String {
+        match self.adding.as_slice() {
+            [] => format!("{} has not left its old replicas", self.place()),
+            new => format!("{} is not yet in sync on {}", self.place(), ids(new)),
+        }
+    }
+}
+
+/// Where all replicas are, and where they go.
+pub(super) struct Placement {
+    /// All partitions in the order of their names, each with the replicas that it has once its move is over.
+    pub(super) partitions: Vec<Partition>,
+    moving: SortedMap<Place, Moving>,
+}
+
+impl Placement {
+    /// Asks the controller.
+    pub(super) async fn read(client: &Client) -> Result<Self, CliError> {
+        // The partitions may show a move that ends just after they were read, or one that began just before.
+        let mut moving = under_way(client).await?;
+        let partitions = state::partitions_of_controller(client).await?;
+        moving.extend(under_way(client).await?);
+        Ok(Self::new(partitions, moving))
+    }
+
+    fn new(mut partitions: Vec<Partition>, moving: Vec<Moving>) -> Self {
+        let moving: SortedMap<_, _> = moving.into_iter().map(|moving| (moving.place(), moving)).collect();
+        for partition in &mut partitions {
+            if let Some(moving) = moving.get(&partition.place()) {
+                partition.replicas = moving.target();
+            }
+        }
+        Self { partitions, moving }
+    }
+
+    pub(super) fn is_moving(&self, partition: &Place) -> bool {
+        self.moving.contains_key(partition)
+    }
+
+    /// Whether a broker has a replica of a partition now, even one that it is about to lose.
+    pub(super) fn is_on(&self, partition: &Partition, broker: i32) -> bool {
+        let leaves =
+            self.moving.get(&partition.place()).is_some_and(|moving| moving.removing.contains(&broker));
+        leaves || partition.replicas.contains(&broker)
+    }
+
+    /// The replicas that a partition will have; `None` if there is no such partition.
+    pub(super) fn target(&self, topic: &str, index: i32) -> Option<&[i32]> {
+        let found = self.partitions.binary_search_by(|p| (p.topic.as_str(), p.index).cmp(&(topic, index)));
+        Some(&self.partitions[found.ok()?].replicas)
+    }
+
+    /// The replicas that a move starts from: those before the move that it continues or replaces.
+    pub(super) fn origin(&self, of: &Move) -> Vec<i32> {
+        match self.moving.get(&of.place()) {
+            Some(moving) => moving.origin(),
+            None => self.target(&of.topic, of.index).unwrap_or_default().to_vec(),
+        }
+    }
+
+    /// Where a move goes to a broker that is not among `places`, a replica that was to leave stays instead: it needs no copy.
+    pub(super) fn keep_within(&mut self, places: &Places, is_chosen: impl Fn(&Partition) -> bool) {
+        for partition in self.partitions.iter_mut().filter(|partition| is_chosen(partition)) {
+            let Some(moving) = self.moving.get(&partition.place()) else { continue };
+            let staying = moving.removing.iter().filter(|id| places.contains_key(id));
+            let unwanted = partition.replicas.iter_mut().filter(|id| !places.contains_key(id));
+            for (replica, stays) in unwanted.zip(staying) {
+                *replica = *stays;
+            }
+        }
+    }
+
+    /// The planned moves, and those of `chosen` that are under way and that the plan leaves as they are. A command that is
+    /// typed again waits for these, too.
+    pub(super) fn with_under_way(&self, mut moves: Vec<Move>, chosen: &[Partition]) -> Vec<Move> {
+        let planned: SortedSet<Place> = moves.iter().map(Move::place).collect();
+        let going_on = chosen.iter().filter(|p| self.is_moving(&p.place()) && !planned.contains(&p.place()));
+        moves.extend(going_on.map(|p| Move {
+            topic: p.topic.clone(),
+            index: p.index,
+            replicas: p.replicas.clone(),
+        }));
+        moves.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+        moves
+    }
+}
+
+/// Asks the controller which partitions move.
+pub(super) async fn under_way(client: &Client) -> Result<Vec<Moving>, CliError> {
+    let what = "moves cannot be listed";
+    let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
+    let answer =
+        state::ask_controller(client, &request).await.map_err(|error| CliError::call(what, &error))?;
+    accept(what, answer.error_code, answer.error_message)?;
+    let mut moves = Vec::new();
+    for topic in answer.topics {
+        moves.extend(topic.partitions.into_iter().map(|partition| Moving {
+            topic: topic.name.clone(),
+            partition: partition.partition_index,
+            replicas: partition.replicas,
+            adding: partition.adding_replicas,
+            removing: partition.removing_replicas,
+        }));
+    }
+    Ok(moves)
+}
+
+/// Asks for the moves. What is refused is told; the rest moves.
+pub(super) async fn carry_out(client: &Client, moves: &[Move]) -> Result<(), CliError> {
+    let targets = moves.iter().map(|a| (a.topic.as_str(), a.index, Some(a.replicas.clone())));
+    alter(client, targets).await
+}
+
+/// Undoes moves. One that has just ended stays as it is.
+pub(super) async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), CliError> {
+    alter(client, moves.iter().map(|moving| (moving.topic.as_str(), moving.partition, None))).await
+}
+
+async fn alter<'a>(
+    client: &Client,
+    targets: impl Iterator<Item = (&'a str, i32, Option<Vec<i32>>)>,
+) -> Result<(), CliError> {
+    let mut topics: SortedMap<&str, Vec<ReassignablePartition>> = SortedMap::new();
+    for (topic, partition_index, replicas) in targets {
+        topics.entry(topic).or_default().push(ReassignablePartition { partition_index, replicas });
+    }
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let topics = topics.into_iter();
+    let request = AlterPartitionReassignmentsRequest {
+        timeout_ms: TIMEOUT_MS,
+        topics: topics
+            .map(|(name, partitions)| ReassignableTopic { name: name.to_owned(), partitions })
+            .collect(),
+        ..Default::default()
+    };
+    let what = "nothing was reassigned";
+    let failed = |error| CliError::call(what, &error);
+    let answer = client.send_to_controller(&request).await.map_err(failed)?;
+    accept(what, answer.error_code, answer.error_message)?;
+    let is_refusal = |code| !matches!(code, ErrorCode::None | ErrorCode::NoReassignmentInProgress);
+    let mut refused = Vec::new();
+    for topic in answer.responses {
+        for partition in topic.partitions.into_iter().filter(|p| is_refusal(p.error_code)) {
+            let what = format!("{}-{} stays", topic.name, partition.partition_index);
+            refused.push(CliError::refused(what, partition.error_code, partition.error_message).to_string());
+        }
+    }
+    if refused.is_empty() { Ok(()) } else { Err(CliError::new(refused.join("\n"))) }
+}
+
+/// Waits until the moves are over; false, with a word about it, if they are not within a day.
+pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
+    let ours: SortedSet<Place> = moves.iter().map(Move::place).collect();
+    let left = || async {
+        let under_way = under_way(client).await?;
+        Ok(under_way.iter().filter(|moving| ours.contains(&moving.place())).map(Moving::lack).collect())
+    };
+    let done = until_none_left(client, "partitions moved", WAIT_MAX, left).await;
+    if !done {
+        note("the moves go on; `highwater cluster reassign --list` shows them");
+    }
+    done
+}
+
+/// Fails if moves have ended elsewhere than they were to: another command has cancelled or replaced them.
+pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(), CliError> {
+    let now = Placement::new(state::partitions_of_controller(client).await?, Vec::new());
+    // A topic that was deleted meanwhile misses nothing.
+    let is_astray = |planned: &&Move| {
+        let replicas = now.target(&planned.topic, planned.index);
+        replicas.is_some_and(|replicas| planned.replicas.iter().any(|id| !replicas.contains(id)))
+    };
+    let astray: Vec<String> = moves.iter().filter(is_astray).map(|a| a.place().to_string()).collect();
+    if astray.is_empty() {
+        return Ok(());
+    }
+    let astray = listed(&astray);
+    Err(CliError::new(format!("another command has cancelled or replaced the move of {astray}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::spread::{Aim, spread};
+    use super::*;
+
+    /// What `--to` plans for a partition with one replica that is on its way from broker 1 to broker 2.
+    fn planned(to: &[i32]) -> Vec<Vec<i32>> {
+        let topic = "t".to_owned();
+        let partition =
+            Partition { topic: topic.clone(), index: 0, leader: Some(1), replicas: vec![2, 1], isr: vec![1] };
+        let moving = Moving { topic, partition: 0, replicas: vec![2, 1], adding: vec![2], removing: vec![1] };
+        let mut placement = Placement::new(vec![partition], vec![moving]);
+        let places = to.iter().map(|id| (*id, None)).collect();
+        placement.keep_within(&places, |_| true);
+        let all = &placement.partitions;
+        let moves = placement.with_under_way(spread(all, all, &places, None, Aim::Even).unwrap(), all);
+        assert!(moves.iter().all(|planned| placement.origin(planned) == [1]));
+        moves.into_iter().map(|planned| planned.replicas).collect()
+    }
+
+    #[test]
+    fn a_plan_during_a_move_keeps_the_replication_factor_and_copies_as_little_as_it_can() {
+        assert_eq!(planned(&[2, 3]), [[2]], "the move goes on");
+        assert_eq!(planned(&[0, 1]), [[1]], "the old replica stays");
+        assert_eq!(planned(&[3]), [[3]]);
+    }
+}
