@@ -338,6 +338,15 @@ impl AclFilter {
         }
     }
 
+    /// The name that every rule has which it finds, if there is one.
+    pub(super) fn exact_name(&self) -> Option<&str> {
+        if self.0.pattern_type_filter == MATCH { None } else { self.0.resource_name_filter.as_deref() }
+    }
+
+    pub(super) fn principal(&self) -> Option<&str> {
+        self.0.principal_filter.as_deref()
+    }
+
     /// Whether it finds this rule.
     pub fn matches(&self, acl: &Acl) -> bool {
         let filter = &self.0;

@@ -1,6 +1,6 @@
 //! Decides by the rules, as Kafka's StandardAuthorizer does (KIP-801).
 
-use super::{Acl, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
+use super::{Acl, AclFilter, NODE, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
 use crate::config::{ConfigMap, parse_boolean};
 use crate::metadata::CowMap;
 use crate::sorted::SortedMap;
@@ -26,6 +26,30 @@ impl Acls {
 
     fn named(&self, kind: ResourceType, pattern: Pattern, name: &str) -> Option<&CowMap<Acl, ()>> {
         self.0.get(&(kind, pattern))?.get(name)
+    }
+
+    /// The rules that a filter may find, in the order of [`Acl`]. A filter with a name needs no scan of all rules, nor, if
+    /// it also has a principal, of all rules of that name.
+    pub fn candidates<'a>(&'a self, filter: &'a AclFilter) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
+        let Some(name) = filter.exact_name() else { return Box::new(self.iter()) };
+        let of_name = self.0.iter().filter_map(move |(kind, by_name)| Some((*kind, by_name.get(name)?)));
+        let Some(principal) = filter.principal() else {
+            return Box::new(of_name.flat_map(|(_, rules)| rules.iter()).map(|(acl, ())| acl));
+        };
+        Box::new(of_name.flat_map(move |((resource_type, pattern), rules)| {
+            // No rule of this principal sorts before this one.
+            let first = Acl {
+                resource_type,
+                pattern,
+                name: name.to_owned(),
+                principal: principal.to_owned(),
+                host: String::new(),
+                operation: Operation::ALL[0],
+                permission: Permission::ALL[0],
+            };
+            let from_first = rules.iter_from(&first).map(|(acl, ())| acl);
+            Vec::from_iter(from_first.take_while(|acl| acl.principal == principal))
+        }))
     }
 
     /// Adds a rule, or removes it.
@@ -168,5 +192,33 @@ impl Authorizer {
             .iter()
             .filter(|acl| acl.resource_type == ResourceType::Topic && who.meets(acl, Operation::Write));
         allows(FRESH) || own.any(|acl| allows(&acl.name) || allows(&format!("{}{FRESH}", acl.name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_filter_meets_only_the_rules_of_its_name_and_principal() {
+        let mut acls = Acls::default();
+        for n in 0..1000 {
+            let acl = Acl {
+                resource_type: ResourceType::Topic,
+                pattern: Pattern::ALL[n / 500],
+                name: format!("topic-{}", n % 5),
+                principal: format!("User:{}", n / 5 % 50),
+                host: WILDCARD.to_owned(),
+                operation: Operation::ALL[n / 250 % 2],
+                permission: Permission::ALL[n % 2],
+            };
+            acls.set(&acl, true);
+        }
+        for acl in acls.iter() {
+            let filter = AclFilter::of_deletion(AclFilter::only(acl)).unwrap();
+            let candidates = Vec::from_iter(acls.candidates(&filter));
+            assert_eq!(candidates.len(), 4, "two patterns, two operations");
+            assert!(candidates.contains(&acl));
+        }
     }
 }

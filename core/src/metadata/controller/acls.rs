@@ -13,6 +13,9 @@ use highwater_protocol::messages::{
 
 /// The most rules that the filters of one request may find.
 const DELETED_MAX: usize = 10_000;
+/// The most rules that they may be compared with. The controller does nothing else meanwhile, and a filter without a name
+/// meets every rule.
+const COMPARISONS_MAX: usize = 5_000_000;
 
 impl Controller {
     /// Refuses rules, credentials and tokens while a node may not be able to read them.
@@ -47,14 +50,30 @@ impl Controller {
 
     /// Plans the removal of the rules that filters find.
     pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
-        let (mut deleted, mut room) = (SortedSet::new(), DELETED_MAX);
+        let acls = &self.latest.security().acls;
+        let mut deleted = SortedSet::new();
+        let mut room = DELETED_MAX;
+        let mut comparisons = 0;
         let mut delete = |filter| {
             let filter = AclFilter::of_deletion(filter)?;
-            let found = Vec::from_iter(self.latest.security().acls.iter().filter(|acl| filter.matches(acl)));
+            if comparisons >= COMPARISONS_MAX {
+                return Err(
+                    "The filters before this one have searched too many rules. Send it again in another \
+                            request, or name the resources."
+                        .to_owned(),
+                );
+            }
+            let mut found = Vec::new();
+            for acl in acls.candidates(&filter) {
+                comparisons += 1;
+                if filter.matches(acl) {
+                    found.push(acl);
+                }
+            }
             room = room.checked_sub(found.len()).ok_or_else(|| {
                 format!("One request may delete at most {DELETED_MAX} rules. Use narrower filters.")
             })?;
-            deleted.extend(found.iter().copied());
+            deleted.extend(found.iter().copied().cloned());
             Ok(found.into_iter().map(matching).collect())
         };
         let filter_results = Vec::from_iter(request.filters.into_iter().map(|filter| match delete(filter) {
@@ -65,10 +84,8 @@ impl Controller {
                 ..Default::default()
             },
         }));
-        let records = deleted
-            .into_iter()
-            .map(|acl| Record::Security(SecurityRecord::Acl(acl.clone(), false)))
-            .collect();
+        let records =
+            deleted.into_iter().map(|acl| Record::Security(SecurityRecord::Acl(acl, false))).collect();
         Plan { records, response: DeleteAclsResponse { filter_results, ..Default::default() } }
     }
 }

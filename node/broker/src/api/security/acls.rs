@@ -27,7 +27,7 @@ pub(in crate::api) fn describe(call: Call<'_>, request: DescribeAclsRequest) {
         Err(why) => return call.refuse(ErrorCode::InvalidRequest, why),
     };
     let image = cluster.metadata().image();
-    let found = Vec::from_iter(image.security().acls.iter().filter(|acl| filter.matches(acl)));
+    let found = Vec::from_iter(image.security().acls.candidates(&filter).filter(|acl| filter.matches(acl)));
     let by_resource =
         found.chunk_by(|a, b| (a.resource_type, a.pattern, &a.name) == (b.resource_type, b.pattern, &b.name));
     let resources = by_resource.map(|acls| DescribeAclsResource {
