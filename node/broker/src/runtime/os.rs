@@ -311,6 +311,56 @@ pub fn ask_for_time_slice(slice: Duration) -> io::Result<()> {
         .map(drop)
 }
 
+/// Whether a filter of system calls ends the process at [`ask_for_time_slice`], as systemd's `SystemCallFilter=~@resources`
+/// does. No call tells what a filter would do, so where there is one, a child process tries it.
+#[cfg(target_os = "linux")]
+pub fn time_slice_is_fatal() -> bool {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+    if status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "0"])) {
+        return false;
+    }
+    // SAFETY: the child makes only system calls, allocates nothing, and ends without running any handler.
+    let child = unsafe { libc::fork() };
+    if child == 0 {
+        // SAFETY: takes integers only. A child that is killed shall leave no core dump.
+        unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
+        let _ = ask_for_time_slice(Duration::from_millis(1));
+        // SAFETY: ends the child at once.
+        unsafe { libc::_exit(0) };
+    }
+    let mut status = 0;
+    // SAFETY: `status` is a live variable.
+    let has_ended = child > 0 && check(|| unsafe { libc::waitpid(child, &raw mut status, 0) }).is_ok();
+    !(has_ended && libc::WIFEXITED(status))
+}
+
+/// Elsewhere no such call is made.
+#[cfg(not(target_os = "linux"))]
+pub fn time_slice_is_fatal() -> bool {
+    false
+}
+
+/// Lets a static program look up hosts in `/etc/hosts` and DNS alone, which glibc has built in. Any other module of
+/// `nsswitch.conf` is a shared library, and one with thread-local data crashes a static program. Call it before any look-up.
+pub fn avoid_name_modules_if_static() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        unsafe extern "C" {
+            /// Declared in glibc's `nss.h`.
+            fn __nss_configure_lookup(
+                database: *const libc::c_char,
+                services: *const libc::c_char,
+            ) -> libc::c_int;
+        }
+        // SAFETY: takes an integer only. The entry is the address of the dynamic loader, if one has loaded the program.
+        let has_loader = unsafe { libc::getauxval(libc::AT_BASE) } != 0;
+        if !has_loader {
+            // SAFETY: both texts end with a zero byte. If it fails, the file decides as before.
+            unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+        }
+    }
+}
+
 /// How the calling thread is scheduled.
 #[cfg(target_os = "linux")]
 fn scheduling() -> io::Result<libc::sched_attr> {
@@ -403,6 +453,37 @@ mod tests {
         // A kernel that knows no such slices tells 0.
         let has_slices = before.sched_runtime > 0 && before.sched_policy == libc::SCHED_OTHER as u32;
         assert_eq!(after.sched_runtime, if has_slices { 200_000 } else { before.sched_runtime });
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_filter_that_kills_at_a_time_slice_is_found_without_harm() {
+        // A filter holds for the thread that installs it, and for its children.
+        let is_fatal_with = |forbidden: libc::c_long| {
+            let filtered = move || {
+                let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+                let mut steps = [
+                    step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+                    step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, forbidden as u32),
+                    step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_KILL_PROCESS),
+                    step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
+                ];
+                let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
+                // SAFETY: takes integers only.
+                assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
+                // SAFETY: `program` and its steps are live, and the kernel copies them.
+                assert_eq!(
+                    unsafe {
+                        libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program)
+                    },
+                    0
+                );
+                time_slice_is_fatal()
+            };
+            std::thread::spawn(filtered).join().unwrap()
+        };
+        assert!(is_fatal_with(libc::SYS_sched_setattr));
+        assert!(!is_fatal_with(libc::SYS_reboot));
     }
 
     #[test]

@@ -120,13 +120,13 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
+    let time_slice = time_slice(&config);
     let runtime = |name: &str, workers: Option<usize>| {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         if let Some(workers) = workers {
             builder.worker_threads(workers);
         }
-        if config.broker.time_slice_micros > 0 {
-            let slice = std::time::Duration::from_micros(config.broker.time_slice_micros);
+        if let Some(slice) = time_slice {
             builder.on_thread_start(move || {
                 if let Err(error) = os::ask_for_time_slice(slice) {
                     tracing::debug!(%error, "the kernel refuses highwater.time.slice.us");
@@ -152,6 +152,20 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     io.shutdown_timeout(TASKS_END_MAX);
     control.shutdown_timeout(TASKS_END_MAX);
     ended
+}
+
+/// The time slice that the threads for requests ask for, if any.
+fn time_slice(config: &NodeConfig) -> Option<Duration> {
+    if config.broker.time_slice_micros == 0 {
+        return None;
+    }
+    if os::time_slice_is_fatal() {
+        tracing::info!(
+            "a filter of system calls forbids sched_setattr, so highwater.time.slice.us has no effect"
+        );
+        return None;
+    }
+    Some(Duration::from_micros(config.broker.time_slice_micros))
 }
 
 /// Where this run keeps its data.
