@@ -6,9 +6,9 @@ use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
 use highwater_report::CliError;
 use serde::Serialize;
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const FILE_BYTES_MAX: usize = 1 << 20;
@@ -64,6 +64,31 @@ impl Folder {
         text::read_file(&path, FILE_BYTES_MAX, Legacy::Latin1)
             .map_err(|why| CliError::new(format!("{}: {why}", path.display())))
     }
+
+    /// Gives some files to another account, and lets it find them. It cannot list or open the others.
+    pub(super) fn hand_over(&self, owner: u32, is_for_owner: impl Fn(&str) -> bool) -> Result<(), CliError> {
+        let failed = |path: &Path, error| CliError::new(format!("--owner: {}: {error}", path.display()));
+        for file in self.files.iter().filter(|file| is_for_owner(&file.name)) {
+            let path = self.dir.join(&file.name);
+            std::os::unix::fs::lchown(&path, Some(owner), None).map_err(|error| failed(&path, error))?;
+        }
+        let mode =
+            std::fs::metadata(&self.dir).map_err(|error| failed(&self.dir, error))?.permissions().mode();
+        std::fs::set_permissions(&self.dir, Permissions::from_mode(mode | 0o011))
+            .map_err(|error| failed(&self.dir, error))
+    }
+}
+
+/// The number of a local account. The C library's look-up may load modules, which a static program cannot do.
+pub(super) fn user_id(name: &str) -> Result<u32, CliError> {
+    let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let row = accounts.lines().find(|row| row.split(':').next() == Some(name));
+    let number = row.and_then(|row| row.split(':').nth(2)).unwrap_or(name);
+    number.parse().map_err(|_| {
+        CliError::usage(format!(
+            "--owner: /etc/passwd has no account {name}; make it with `useradd --system {name}`, or give its number"
+        ))
+    })
 }
 
 /// A name as part of a file's name.

@@ -40,6 +40,8 @@ pub(super) enum SecureCommand {
       for a cluster of three
   highwater secure init --client billing
       also a certificate for the principal User:CN=billing
+  sudo highwater secure init /etc/highwater/secure --owner highwater
+      for the systemd service
 
 Files that exist stay as they are. To renew a certificate, delete its file and run the same command again.")]
 pub(super) struct InitArgs {
@@ -52,6 +54,9 @@ pub(super) struct InitArgs {
     /// Make a certificate for this client; may be repeated
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
+    /// Give the files that nodes read to this account, such as that of the systemd service; needs root
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
     /// Days for which the certificates of nodes and clients are valid
     #[arg(long, value_name = "N", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
     days: u32,
@@ -88,6 +93,7 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
             "--node names {twice} twice: nodes on one machine need ports of their own"
         )));
     }
+    let owner = args.owner.as_deref().map(files::user_id).transpose()?;
     let mut folder = Folder::open(&args.dir)?;
     let authority = authority(&mut folder)?;
     let issue = |name: &str, hosts: &[String]| {
@@ -134,6 +140,10 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
         {
             folder.keep(&name, &purpose, &text)?;
         }
+    }
+    if let Some(owner) = owner {
+        // The authority's key and the clients' files stay with whoever runs this command.
+        folder.hand_over(owner, |name| name == "ca.pem" || name.starts_with("node-"))?;
     }
     output.print(&folder, |folder| human(folder, args))
 }
