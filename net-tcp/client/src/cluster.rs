@@ -67,10 +67,11 @@ pub struct BrokerAddress {
 }
 
 impl BrokerAddress {
-    /// Reads `host:port`, `[v6]:port` included.
+    /// Reads `host:port`, `[v6]:port` included. As in Java, a protocol before it (`SSL://`) is passed over.
     pub fn parse(address: &str) -> Result<Self, ClientError> {
         let wrong = || ClientError::Address(address.into());
-        let (host, port) = address.trim().rsplit_once(':').ok_or_else(wrong)?;
+        let without_protocol = address.split_once("://").map_or(address, |(_, rest)| rest);
+        let (host, port) = without_protocol.trim().rsplit_once(':').ok_or_else(wrong)?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
             return Err(wrong());

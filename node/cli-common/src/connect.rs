@@ -103,8 +103,15 @@ async fn reach_within(
         ..ClientOptions::default()
     };
     let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
-    let bootstrap = &addresses(bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
     let protocol = dial.protocol();
+    // As in Java, security.protocol decides and `SSL://` before an address means nothing. Only where nobody has set the
+    // protocol, the prefix shows a mistake.
+    let words = bootstrap.split(',').map(|word| match word.split_once("://") {
+        Some((_, address)) if protocol != SecurityProtocol::default() => address,
+        _ => word,
+    });
+    let bootstrap = &addresses(&Vec::from_iter(words).join(","))
+        .map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
     let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
     let (begun, mut rarely) = (Instant::now(), Rarely::new());
