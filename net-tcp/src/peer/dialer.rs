@@ -108,6 +108,9 @@ impl<D: Dial> Shared<D> {
             let begun = Instant::now();
             let dialed = self.dial(&dialing, class, &attempt).await;
             let is_up = dialed.is_ok();
+            let is_turned_away =
+                matches!(dialed, Err(DialError::Call(CallError::Handshake(HandshakeError::Io(_)))));
+            self.roster.lock().note_attempt(&dialing, class, is_turned_away);
             let next = match dialed {
                 Ok((stream, accepted)) => {
                     attempts.tried.clear();

@@ -43,6 +43,8 @@ struct Dialed {
     poke: Arc<Notify>,
     /// The attempt or connection of each class; none in the pause between attempts.
     queues: [Option<Arc<SendQueue>>; 2],
+    /// For each class, whether the peer closed the last attempt before its hello.
+    is_turned_away: [bool; 2],
 }
 
 struct Link {
@@ -74,7 +76,19 @@ impl Roster {
             is_elsewhere && link.is_accepted && link.class == class
         };
         let accepted = peer.links.iter().rev().find(may_answer);
-        dialed.or(accepted.map(|link| &link.queue)).cloned().ok_or(SendError::NotConnected)
+        let accepted = accepted.map(|link| &link.queue);
+        // A closed broker calls a plain controller, and refuses each of its calls. Frames that waited for those would be lost.
+        let is_turned_away =
+            peer.dialing.as_ref().is_some_and(|dialed| dialed.is_turned_away[class as usize]);
+        let queue = if is_turned_away { accepted.or(dialed) } else { dialed.or(accepted) };
+        queue.cloned().ok_or(SendError::NotConnected)
+    }
+
+    /// Notes whether the peer has closed an attempt before its hello.
+    pub(super) fn note_attempt(&mut self, dialing: &Dialing, class: Class, is_turned_away: bool) {
+        if let Some(dialed) = self.dialed(dialing) {
+            dialed.is_turned_away[class as usize] = is_turned_away;
+        }
     }
 
     /// Notes where a peer is by the newest word, or that it is gone; what is to be dialed, if that is news.
@@ -106,7 +120,13 @@ impl Roster {
         }
         let (sender, valid) = watch::channel(());
         let poke = Arc::new(Notify::new());
-        peer.dialing = Some(Dialed { addresses, _valid: sender, poke: poke.clone(), queues: [None, None] });
+        peer.dialing = Some(Dialed {
+            addresses,
+            _valid: sender,
+            poke: poke.clone(),
+            queues: [None, None],
+            is_turned_away: [false; 2],
+        });
         Some(Dialing { peer: id, valid, poke })
     }
 

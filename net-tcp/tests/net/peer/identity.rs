@@ -133,3 +133,18 @@ async fn who_accepted_is_told_why_the_caller_does_not() {
     let sent = one.peers.try_send(BrokerId(9), Class::Control, frame("?"));
     assert_eq!(sent, Err(SendError::UnknownPeer));
 }
+
+#[tokio::test]
+async fn a_peer_that_refuses_our_calls_is_answered_on_its_own_connection() {
+    let one = plan(1).start().await;
+    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = PeerAddress { host: "127.0.0.1".into(), port: closed.local_addr().unwrap().port() };
+    one.peers.set_address(BrokerId(2), Some(address));
+    let both_classes = async || (closed.accept().await.unwrap(), closed.accept().await.unwrap());
+    drop(both_classes().await);
+    let _attempts_under_way = both_classes().await;
+
+    let (mut caller, _) = Caller::hello(&one, &plan(2), Class::Control).await;
+    one.peers.try_send(BrokerId(2), Class::Control, frame("answer")).unwrap();
+    assert_eq!(caller.frame().await.map(|frame| frame.header), Some(frame("answer").header));
+}
