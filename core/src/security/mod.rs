@@ -13,7 +13,7 @@ pub use acl::{
     Acl, AclFilter, CLUSTER_NAME, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD,
 };
 pub use authorizer::{Acls, Authorizer, Decision, Subject};
-pub use settings::{ListenerSettings, SecurityProtocol, is_for_listeners};
+pub use settings::{ClientAuth, ListenerSettings, SecurityProtocol, decides_logins, is_for_listeners};
 pub use state::{Security, SecurityRecord};
 pub use token::{DelegationToken, TokenSettings};
 

@@ -46,6 +46,9 @@ impl Mechanism {
 
 /// Checks the tokens of OAUTHBEARER.
 pub trait BearerValidator: std::fmt::Debug + Send + Sync {
+    /// Whether it has got the provider's keys yet. Until then it can judge no token.
+    fn has_keys(&self) -> bool;
+
     /// The user of a token and when it expires, or why it is refused. Does not block.
     fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String>;
 }

@@ -42,6 +42,24 @@ impl SecurityProtocol {
     }
 }
 
+/// Whether a listener with TLS asks its clients for certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// It does not ask.
+    None,
+    /// A client without one is `User:ANONYMOUS`.
+    Requested,
+    /// A client without one is refused.
+    Required,
+}
+
+/// Whether a broker setting, with or without a listener before its name, helps to decide who a client or a node is.
+/// Whoever changes it can give itself another user's name.
+pub fn decides_logins(setting: &str) -> bool {
+    let name = BROKER.definition(setting).map_or(setting, |definition| definition.name);
+    name.starts_with("ssl.") || name.starts_with("sasl.")
+}
+
 /// Whether a security setting can be made for a single listener.
 pub fn is_for_listeners(setting: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.ms", "connection.failed."]
@@ -118,6 +136,18 @@ impl<'a> ListenerSettings<'a> {
             self.listener,
         )
         .unwrap_or_default()
+    }
+
+    /// The listener's `ssl.client.auth`.
+    pub fn client_auth(self) -> ClientAuth {
+        // The common setting is for SSL listeners alone (KIP-684).
+        let is_ssl = self.protocol() == SecurityProtocol { has_tls: true, has_sasl: false };
+        match self.find("ssl.client.auth") {
+            Some((name, _)) if !is_ssl && !name.starts_with("listener.") => ClientAuth::None,
+            Some((_, "required")) => ClientAuth::Required,
+            Some((_, "requested")) => ClientAuth::Requested,
+            _ => ClientAuth::None,
+        }
     }
 
     /// The mechanisms that clients may use.

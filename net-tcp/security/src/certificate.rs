@@ -4,7 +4,7 @@ use highwater_core::security::quoted;
 use std::net::IpAddr;
 use x509_parser::asn1_rs::ToDer;
 use x509_parser::prelude::{
-    ASN1Time, AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name,
+    ASN1Time, AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name, X509Version,
 };
 
 /// The attributes that RFC 2253 has a word for.
@@ -86,6 +86,37 @@ pub(crate) fn hosts(parsed: &X509Certificate<'_>) -> Vec<String> {
         _ => None,
     };
     names.filter_map(host).collect()
+}
+
+/// Whether the common name is this host. As in Java and OpenSSL, it counts only if subjectAltName has no DNS name, and
+/// never for an IP address.
+pub(crate) fn has_common_name(parsed: &X509Certificate<'_>, host: &str) -> bool {
+    let is_dns_name = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_));
+    let has_dns_names = match parsed.subject_alternative_name() {
+        Ok(names) => names.is_some_and(|names| names.value.general_names.iter().any(is_dns_name)),
+        Err(_) => true,
+    };
+    if has_dns_names || host.parse::<IpAddr>().is_ok() {
+        return false;
+    }
+    let Some(Ok(name)) = parsed.subject().iter_common_name().last().map(|name| name.as_str()) else {
+        return false;
+    };
+    match (name.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, of_host))) => domain.eq_ignore_ascii_case(of_host),
+        _ => name.eq_ignore_ascii_case(host),
+    }
+}
+
+/// Whether a certificate in a trust store may issue others. Any other entry stands for itself alone.
+pub(crate) fn is_authority(parsed: &X509Certificate<'_>) -> bool {
+    // Version 1 has no way to say it. Old roots have it, and so have clients' certificates, which another has signed.
+    if parsed.version() == X509Version::V1 {
+        return parsed.subject().as_raw() == parsed.issuer().as_raw();
+    }
+    let may_sign =
+        parsed.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+    parsed.is_ca() && may_sign
 }
 
 pub(crate) fn date(time: ASN1Time) -> String {

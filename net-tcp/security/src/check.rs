@@ -1,12 +1,14 @@
 //! Judges the other side's certificate in one handshake, and keeps the reason in words.
 
-use crate::certificate::{distinguished, hosts, parse, title, untimely};
-use crate::tls::{ClientAuth, Nodes, Role, Tls};
-use highwater_core::security::quoted;
+use crate::certificate::{distinguished, has_common_name, parse, title, untimely};
+use crate::signature::{SUPPORTED, unsupported_key};
+use crate::tls::{Nodes, Role, Tls};
+use crate::version1::{self, is_version1};
+use highwater_core::security::{ClientAuth, quoted};
 use highwater_core::sync::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -16,6 +18,13 @@ use rustls::{
 };
 use std::io;
 use std::sync::Arc;
+
+/// The side of a connection on which a certificate is shown.
+#[derive(Clone, Copy, Debug)]
+enum Usage {
+    Server,
+    Client,
+}
 
 #[derive(Debug)]
 pub(crate) struct Check {
@@ -42,15 +51,47 @@ impl Check {
         error.into()
     }
 
-    fn noted(&self, der: &CertificateDer<'_>, error: Error) -> Error {
-        self.refuse(der, &self.tls.reason(der, &error), error)
+    fn noted(&self, der: &CertificateDer<'_>, issuers: &[CertificateDer<'_>], error: Error) -> Error {
+        self.refuse(der, &self.tls.reason(der, issuers, &error), error)
     }
 
-    /// A certificate that is itself in the trust store needs no issuer, as in Java.
-    fn is_pinned(&self, der: &CertificateDer<'_>) -> bool {
-        self.tls.trusted.contains(der)
-            && parse(der).is_ok_and(|parsed| untimely(&parsed).is_none())
-            && ParsedCertificate::try_from(der).is_ok()
+    /// The other side has not proved that it has the key of its certificate.
+    fn unproven(&self, der: &CertificateDer<'_>, error: Error) -> Error {
+        let why = match parse(der).ok().and_then(|parsed| unsupported_key(&parsed)) {
+            Some(key) => format!("its key is {key}; Highwater checks {SUPPORTED}"),
+            None => "the handshake is not signed with its key".to_owned(),
+        };
+        self.refuse(der, &why, error)
+    }
+
+    /// Checks that the trust store vouches for a certificate in this use.
+    fn verify_chain(
+        &self,
+        usage: Usage,
+        der: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Tls { trusted, authorities, roots, provider, .. } = &*self.tls;
+        let algorithms = provider.signature_verification_algorithms.all;
+        // A certificate that is itself in the trust store needs no issuer, as in Java.
+        if trusted.contains(der) && parse(der).is_ok_and(|parsed| untimely(&parsed).is_none()) {
+            return Ok(());
+        }
+        if is_version1(der) {
+            return Ok(version1::verify(der, issuers, authorities, algorithms)?);
+        }
+        match usage {
+            Usage::Server => {
+                let parsed = ParsedCertificate::try_from(der)?;
+                verify_server_cert_signed_by_trust_anchor(&parsed, roots, issuers, now, algorithms)
+            }
+            Usage::Client => {
+                let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
+                let verifier = verifier.build().map_err(|_| Fault::UnknownIssuer)?;
+                verifier.verify_client_cert(der, issuers, now).map(drop)
+            }
+        }
     }
 
     /// The user that a trusted certificate names. Between nodes it has to be a node's.
@@ -59,7 +100,7 @@ impl Check {
         let subject = |der: &CertificateDer<'_>| parse(der).map(|parsed| distinguished(parsed.subject()));
         let name = subject(der).map_err(|why| refuse(&why))?;
         let user = self.tls.rules.user(&name);
-        let Role::Node(Nodes { principals, hosts }) = &self.tls.role else {
+        let Role::Node(Nodes { principals, hosts, .. }) = &self.tls.role else {
             return user.ok_or_else(|| refuse("none of ssl.principal.mapping.rules fits its name"));
         };
         let is_twin =
@@ -87,11 +128,16 @@ impl Check {
     pub(crate) fn words(&self, error: &Error) -> String {
         self.complaint.get().unwrap_or_else(|| match error {
             Error::AlertReceived(alert) => self.alert(*alert),
-            Error::NoCertificatesPresented => {
-                "the client has shown no certificate, and this listener requires one".to_owned()
-            }
+            Error::NoCertificatesPresented => format!(
+                "the client has shown no certificate, and this listener requires one; Java shows none whose issuer \
+                 is missing in {}",
+                self.tls.trust_origin
+            ),
             Error::InvalidMessage(_) => {
                 "this side speaks TLS, and the other side does not: compare their protocols".to_owned()
+            }
+            Error::PeerIncompatible(rustls::PeerIncompatible::NoSignatureSchemesInCommon) => {
+                "the two sides have no signature algorithm in common: the other side cannot check our key".to_owned()
             }
             Error::PeerIncompatible(why) => {
                 format!("the two sides have no version of TLS or no cipher in common ({why:?})")
@@ -122,45 +168,16 @@ impl Check {
     }
 }
 
+/// Checks that a certificate is for this host.
 pub(crate) fn check_host(der: &CertificateDer<'_>, host: &str) -> Result<(), Error> {
-    verify_server_name(
-        &ParsedCertificate::try_from(der)?,
-        &ServerName::try_from(host).map_err(|_| Fault::NotValidForName)?,
-    )
-}
-
-impl Tls {
-    /// Why a certificate is refused.
-    pub(crate) fn reason(&self, der: &CertificateDer<'_>, error: &Error) -> String {
-        let (Error::InvalidCertificate(fault), Ok(parsed)) = (error, parse(der)) else {
-            return error.to_string();
-        };
-        let trust = &self.trust_origin;
-        untimely(&parsed).unwrap_or_else(|| match fault {
-            _ if parsed.version().0 < 2 => {
-                "it has version 1 of X.509: sign it again with an extension, such as subjectAltName"
-                    .to_owned()
-            }
-            Fault::UnknownIssuer => {
-                format!("its issuer is not in {trust}, or an intermediate certificate is missing")
-            }
-            Fault::BadSignature => {
-                format!("it is signed by another authority than the one of that name in {trust}")
-            }
-            Fault::NotValidForNameContext { expected, .. } => match hosts(&parsed).join(", ").as_str() {
-                "" => {
-                    format!("it has no subjectAltName, so it is not valid for the host {}", expected.to_str())
-                }
-                hosts => format!("it is for {}, not for the host {}", quoted(hosts), expected.to_str()),
-            },
-            Fault::ExpiredContext { .. } => "an intermediate certificate has expired".to_owned(),
-            Fault::NotValidYetContext { .. } => "an intermediate certificate is not valid yet".to_owned(),
-            Fault::Other(_) if parsed.is_ca() => {
-                format!("it is marked as an authority, and is not itself in {trust}")
-            }
-            other => other.to_string(),
-        })
+    let name = ServerName::try_from(host).map_err(|_| Fault::NotValidForName)?;
+    if parse(der).is_ok_and(|parsed| has_common_name(&parsed, host)) {
+        return Ok(());
     }
+    if is_version1(der) {
+        return Err(Fault::NotValidForNameContext { expected: name.to_owned(), presented: Vec::new() }.into());
+    }
+    verify_server_name(&ParsedCertificate::try_from(der)?, &name)
 }
 
 /// A text that a verifier leaves for the socket. rustls lends verifiers by shared reference only.
@@ -187,7 +204,15 @@ macro_rules! signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, der, signed, &self.tls.provider.signature_verification_algorithms)
+            let supported = &self.tls.provider.signature_verification_algorithms;
+            if !is_version1(der) {
+                verify_tls12_signature(message, der, signed, supported)
+            } else if version1::has_signed_tls12(der, message, signed, supported) {
+                Ok(HandshakeSignatureValid::assertion())
+            } else {
+                Err(Fault::BadSignature.into())
+            }
+            .map_err(|error| self.unproven(der, error))
         }
 
         fn verify_tls13_signature(
@@ -196,7 +221,15 @@ macro_rules! signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, der, signed, &self.tls.provider.signature_verification_algorithms)
+            let supported = &self.tls.provider.signature_verification_algorithms;
+            match parse(der) {
+                Ok(parsed) if is_version1(der) => {
+                    let key = parsed.public_key().raw.into();
+                    verify_tls13_signature_with_raw_key(message, &key, signed, supported)
+                }
+                _ => verify_tls13_signature(message, der, signed, supported),
+            }
+            .map_err(|error| self.unproven(der, error))
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -214,16 +247,12 @@ impl ServerCertVerifier for Check {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let noted = |error| self.noted(der, error);
-        let parsed = ParsedCertificate::try_from(der).map_err(noted)?;
-        if !self.is_pinned(der) {
-            let algorithms = self.tls.provider.signature_verification_algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.tls.roots, issuers, now, algorithms)
-                .map_err(noted)?;
-        }
+        let noted = |error| self.noted(der, issuers, error);
+        self.verify_chain(Usage::Server, der, issuers, now).map_err(noted)?;
+        let must_name_a_node = matches!(&self.tls.role, Role::Node(nodes) if !nodes.must_log_in);
         if self.checks_host {
-            verify_server_name(&parsed, host).map_err(noted)?;
-        } else if let Role::Node(_) = self.tls.role {
+            check_host(der, &host.to_str()).map_err(noted)?;
+        } else if must_name_a_node {
             self.user_of(der)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -241,9 +270,8 @@ impl ClientCertVerifier for Check {
         self.tls.client_auth == ClientAuth::Required
     }
 
-    /// None: with hints, Java keeps a foreign certificate to itself, and no log could name it.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.tls.issuer_names
     }
 
     fn verify_client_cert(
@@ -252,17 +280,12 @@ impl ClientCertVerifier for Check {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if !self.is_pinned(der) {
-            let verifier = WebPkiClientVerifier::builder_with_provider(
-                self.tls.roots.clone(),
-                self.tls.provider.clone(),
-            )
-            .build();
-            verifier
-                .map_err(|_| Fault::UnknownIssuer)?
-                .verify_client_cert(der, issuers, now)
-                .map_err(|error| self.noted(der, error))?;
+        let mut verified = self.verify_chain(Usage::Client, der, issuers, now);
+        if verified.is_err() && matches!(self.tls.role, Role::Node(_)) {
+            // A node has one certificate for both sides, and public authorities issue them for servers only.
+            verified = self.verify_chain(Usage::Server, der, issuers, now).or(verified);
         }
+        verified.map_err(|error| self.noted(der, issuers, error))?;
         let user = self.user_of(der)?;
         self.user.keep(user);
         Ok(ClientCertVerified::assertion())

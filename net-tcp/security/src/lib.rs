@@ -19,11 +19,15 @@ mod authority;
 mod certificate;
 mod check;
 mod dial;
+mod jwt;
 mod mapping;
 mod oauth;
+mod refusal;
+mod signature;
 mod socket;
 mod store;
 mod tls;
+mod version1;
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use authority::Authority;
@@ -37,7 +41,8 @@ pub use socket::Socket;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use tls::{Nodes, Renewable, Role, Tls};
 
-use std::io::Read;
+use std::io::{self, Read};
+use std::path::Path;
 
 #[allow(
     deprecated,
@@ -47,16 +52,46 @@ fn cryptography() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
+/// The size of all keys and certificates in one file or directory.
+const BYTES_MAX: usize = 4 << 20;
+
 /// Reads a file of keys or certificates.
-fn read_file(path: &str) -> Result<Vec<u8>, String> {
-    const BYTES_MAX: u64 = 4 << 20;
+fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? as u64 {
-        0 => Err("the file is empty".to_owned()),
-        BYTES_MAX => Err("the file has more than 4 MiB, too much for keys and certificates".to_owned()),
-        _ => Ok(bytes),
+    let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes));
+    match read {
+        Ok(0) => Err("the file is empty".to_owned()),
+        Ok(BYTES_MAX) => Err("the file has more than 4 MiB, too much for keys and certificates".to_owned()),
+        Ok(_) => Ok(bytes),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(format!(
+            "{error}: the account of this process must be able to enter the directory and to read the file"
+        )),
+        Err(error) => Err(error.to_string()),
     }
+}
+
+/// Reads a store. For a directory, as librdkafka's `ssl.ca.location` may name one, that is all PEM files in it.
+fn read_store(path: &str) -> Result<Vec<u8>, String> {
+    let Ok(entries) = std::fs::read_dir(path) else { return read_file(path) };
+    // `openssl rehash` adds a link to each file, and each certificate is wanted once.
+    let mut files = Vec::from_iter(entries.filter_map(|entry| entry.ok()?.path().canonicalize().ok()));
+    files.retain(|file| file.is_file());
+    files.sort();
+    files.dedup();
+    let mut all = Vec::new();
+    for file in files {
+        let Ok(bytes) = read_file(file) else { continue };
+        if ascii(&bytes).contains("-----BEGIN CERTIFICATE") {
+            all.extend(bytes);
+        }
+        if all.len() > BYTES_MAX {
+            return Err("the directory has more than 4 MiB of certificates".to_owned());
+        }
+    }
+    if all.is_empty() {
+        return Err("the directory has no PEM file with a certificate that can be read".to_owned());
+    }
+    Ok(all)
 }
 
 /// The ASCII characters of a text, whether it was saved as UTF-8 or UTF-16, with a byte order mark or without.

@@ -1,17 +1,15 @@
 //! OAUTHBEARER with an identity provider (KIP-768): brokers check tokens with its keys, and clients ask it for tokens.
 
+use crate::jwt::{self, Key, TokenError};
 use crate::store::{Store, TRUSTED};
 use crate::{ascii, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::TokenSource;
 use highwater_core::config::{ConfigMap, list};
 use highwater_core::security::sasl::BearerValidator;
-use highwater_core::security::{ListenerSettings, Secret, jaas, quoted};
+use highwater_core::security::{ListenerSettings, Secret, jaas};
 use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
-use jsonwebtoken::{DecodingKey, Validation};
 use serde_json::Value;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,7 +20,8 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
 /// The shortest time between two downloads, however many tokens name an unknown key.
 const DOWNLOAD_PAUSE: Duration = Duration::from_secs(10);
-const TOKEN_BYTES_MAX: usize = 64 << 10;
+/// The pause while there are no keys at all, so that nobody can log in.
+const FIRST_DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// Where keys or tokens come from.
 #[derive(Debug)]
@@ -36,6 +35,11 @@ impl Source {
     fn of(url: &str, options: &ConfigMap) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
+        }
+        if !url.starts_with("http://") && !url.starts_with("https://") {
+            return Err(format!(
+                "the address {url} of the OAuth provider begins with none of https://, http:// and file:"
+            ));
         }
         let store = Store::load(ListenerSettings::fixed(options, ""), &TRUSTED)?;
         let trusted =
@@ -65,32 +69,22 @@ fn json_answer(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) ->
 pub struct Jwks {
     origin: String,
     source: Source,
-    keys: RwLock<Vec<Jwk>>,
+    keys: RwLock<Vec<Key>>,
     interval: Duration,
     asked_at: Mutex<Instant>,
     /// A token has named an unknown key, or the last download has failed.
     is_outdated: AtomicBool,
-    validation: Validation,
+    audiences: Vec<String>,
+    issuer: Option<String>,
     user_claim: String,
     skew_ms: i64,
 }
 
 impl Jwks {
-    /// Reads the keys. Blocks.
+    /// Reads the keys. If a provider does not answer, [`Jwks::renew`] asks it again. Blocks.
     pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
         let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
-        let mut validation = Validation::default();
-        // Times are compared with the broker's clock.
-        validation.validate_exp = false;
-        validation.required_spec_claims.clear();
-        if let Some(audiences) = settings.text("sasl.oauthbearer.expected.audience") {
-            validation.set_audience(&Vec::from_iter(list(audiences)));
-            validation.required_spec_claims.insert("aud".to_owned());
-        }
-        if let Some(issuer) = settings.text("sasl.oauthbearer.expected.issuer") {
-            validation.set_issuer(&[issuer]);
-            validation.required_spec_claims.insert("iss".to_owned());
-        }
+        let audiences = list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
         let jwks = Self {
             origin: format!("{setting}={url}"),
             source: Source::of(url, &jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?)?,
@@ -100,18 +94,32 @@ impl Jwks {
             ),
             asked_at: Mutex::new(Instant::now()),
             is_outdated: AtomicBool::new(false),
-            validation,
+            audiences: audiences.map(str::to_owned).collect(),
+            issuer: settings.text("sasl.oauthbearer.expected.issuer").map(str::to_owned),
             user_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
             skew_ms: settings.number("sasl.oauthbearer.clock.skew.seconds") * 1000,
         };
-        jwks.read().map(|()| jwks)
+        match (jwks.read(), &jwks.source) {
+            (Err(why), Source::File(_)) => return Err(why),
+            // The provider may start together with this node, or even need it.
+            (Err(why), Source::Http(..)) => {
+                tracing::warn!("{why}; logins by OAUTHBEARER wait until it gives its keys");
+            }
+            (Ok(()), _) => {}
+        }
+        Ok(jwks)
     }
 
     /// Reads the keys again: a file each time, an address when that is due. After an error the old keys stay. Blocks.
     pub fn renew(&self) -> Result<(), String> {
         let mut asked_at = self.asked_at.lock();
-        let pause =
-            if self.is_outdated.load(Relaxed) { DOWNLOAD_PAUSE.min(self.interval) } else { self.interval };
+        let pause = if !self.has_keys() {
+            FIRST_DOWNLOAD_PAUSE
+        } else if self.is_outdated.load(Relaxed) {
+            DOWNLOAD_PAUSE.min(self.interval)
+        } else {
+            self.interval
+        };
         if matches!(self.source, Source::Http(..)) && asked_at.elapsed() < pause {
             return Ok(());
         }
@@ -127,17 +135,7 @@ impl Jwks {
             Source::Http(agent, url) => json_answer(agent.get(url).call()),
         };
         let set = set.map_err(|why| format!("{}: {why}", self.origin))?;
-        let known = set["keys"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|key| serde_json::from_value::<Jwk>(key.clone()).ok());
-        // Whoever can read a symmetric key can sign with it.
-        let signs = |key: &Jwk| {
-            !matches!(key.algorithm, AlgorithmParameters::OctetKey(_))
-                && key.common.public_key_use != Some(PublicKeyUse::Encryption)
-        };
-        let keys = Vec::from_iter(known.filter(signs));
+        let keys = Vec::from_iter(set["keys"].as_array().into_iter().flatten().filter_map(Key::of));
         if keys.is_empty() {
             return Err(format!("{}: it has no public key for signatures under \"keys\"", self.origin));
         }
@@ -147,39 +145,34 @@ impl Jwks {
 
     /// The claims of a token with the right signature, issuer and audience.
     fn claims(&self, token: &str) -> Result<Value, String> {
-        let header =
-            (token.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(token).ok()).flatten();
-        let header = header.ok_or("the token is not a signed JWT of at most 64 KiB")?;
-        let keys = self.keys.read();
-        let Some(key) = keys
-            .iter()
-            .find(|key| key.common.key_id == header.kid || (header.kid.is_none() && keys.len() == 1))
-        else {
-            self.is_outdated.store(true, Relaxed);
-            return Err(format!(
-                "the token names the unknown key {}",
-                quoted(&header.kid.unwrap_or_default())
-            ));
+        let claims = jwt::verified_claims(token, &self.keys.read()).map_err(|error| {
+            // The provider may have a new key. A token without a key id shows that only by its signature.
+            if matches!(error, TokenError::NoKey { .. } | TokenError::WrongSignature) {
+                self.is_outdated.store(true, Relaxed);
+            }
+            error.to_string()
+        })?;
+        if self.issuer.as_ref().is_some_and(|issuer| claims["iss"] != **issuer) {
+            return Err("the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned());
+        }
+        let is_expected = |audience: &Value| self.audiences.iter().any(|expected| *audience == **expected);
+        let is_for_us = match &claims["aud"] {
+            Value::Null => self.audiences.is_empty(),
+            Value::Array(audiences) => audiences.iter().any(is_expected),
+            audience => is_expected(audience),
         };
-        let mut validation = self.validation.clone();
-        // The library refuses an algorithm that is not for this kind of key.
-        validation.algorithms = vec![header.alg];
-        let decoded =
-            DecodingKey::from_jwk(key).and_then(|key| jsonwebtoken::decode(token, &key, &validation));
-        decoded.map(|token| token.claims).map_err(|error| match error.kind() {
-            ErrorKind::InvalidAudience => {
-                "the token's audience is not in sasl.oauthbearer.expected.audience".to_owned()
-            }
-            ErrorKind::InvalidIssuer => {
-                "the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned()
-            }
-            ErrorKind::MissingRequiredClaim(claim) => format!("the token lacks the claim {claim}"),
-            _ => "the token's signature is wrong".to_owned(),
-        })
+        if !is_for_us {
+            return Err("the token's audience is not in sasl.oauthbearer.expected.audience".to_owned());
+        }
+        Ok(claims)
     }
 }
 
 impl BearerValidator for Jwks {
+    fn has_keys(&self) -> bool {
+        !self.keys.read().is_empty()
+    }
+
     fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
         let claims = self.claims(token)?;
         let ms = |claim: &str| {

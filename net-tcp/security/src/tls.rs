@@ -1,19 +1,21 @@
 //! From the settings `ssl.*` to what a handshake needs.
 
-use crate::certificate::{date, parse, title, untimely};
+use crate::certificate::{date, is_authority, parse, title, untimely};
 use crate::check::{Check, check_host};
 use crate::mapping::MappingRules;
 use crate::store::{KEYS, Store, TRUSTED};
 use highwater_core::config::list;
-use highwater_core::security::{ListenerSettings, Secret};
+use highwater_core::security::{ClientAuth, ListenerSettings, Secret};
 use highwater_core::sync::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, DistinguishedName, RootCertStore, ServerConfig, SupportedCipherSuite,
+    SupportedProtocolVersion,
+};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -24,8 +26,11 @@ const CHECKED: &str = "loading has checked that a cipher fits a version";
 pub struct Nodes {
     /// `super.users`
     pub principals: Vec<String>,
-    /// The hosts of the controllers.
+    /// The hosts of the controllers, where every client has all rights anyway. With ACLs this is empty: a client's
+    /// certificate may list such a host, too.
     pub hosts: Vec<String>,
+    /// Whether nodes prove themselves by a login. Then the node that calls needs no certificate.
+    pub must_log_in: bool,
 }
 
 /// Who speaks TLS.
@@ -39,24 +44,13 @@ pub enum Role {
     Node(Nodes),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClientAuth {
-    None,
-    Requested,
-    Required,
-}
-
-impl ClientAuth {
-    fn of(settings: ListenerSettings<'_>, role: &Role) -> Self {
-        // The common setting is for SSL listeners alone (KIP-684).
-        let is_ssl = settings.protocol().has_tls && !settings.protocol().has_sasl;
-        match (
-            role,
-            settings.find("ssl.client.auth").filter(|(name, _)| is_ssl || name.starts_with("listener.")),
-        ) {
-            (Role::Node(_), _) | (Role::Listener, Some((_, "required"))) => Self::Required,
-            (Role::Listener, Some((_, "requested"))) => Self::Requested,
-            _ => Self::None,
+impl Role {
+    fn client_auth(&self, settings: ListenerSettings<'_>) -> ClientAuth {
+        match self {
+            Self::Client => ClientAuth::None,
+            Self::Listener => settings.client_auth(),
+            Self::Node(nodes) if nodes.must_log_in => ClientAuth::None,
+            Self::Node(_) => ClientAuth::Required,
         }
     }
 }
@@ -67,8 +61,14 @@ pub struct Tls {
     pub(crate) role: Role,
     /// The key with its certificates, and where they came from.
     identity: Option<(Arc<CertifiedKey>, String)>,
-    pub(crate) roots: Arc<RootCertStore>,
+    /// All entries of the trust store.
     pub(crate) trusted: Vec<CertificateDer<'static>>,
+    /// Those of them that may issue certificates.
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    /// The authorities in the form that webpki needs.
+    pub(crate) roots: Arc<RootCertStore>,
+    /// What a client is told when it is asked for a certificate.
+    pub(crate) issuer_names: Vec<DistinguishedName>,
     pub(crate) trust_origin: String,
     pub(crate) provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
@@ -84,26 +84,36 @@ impl Tls {
         if identity.is_none() && !matches!(role, Role::Client) {
             return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
         }
-        let client_auth = ClientAuth::of(settings, &role);
+        let client_auth = role.client_auth(settings);
         let (trusted, trust_origin) = match Store::load(settings, &TRUSTED)? {
             Some(store) => (store.certificates, store.origin),
             None if matches!(role, Role::Client) => (
                 rustls_native_certs::load_native_certs().certs,
                 "the system's trust store (ssl.truststore.location names another)".to_owned(),
             ),
+            // As in Kafka, the system's authorities count. A node must also be able to call itself.
+            None if matches!(role, Role::Node(_)) => {
+                let mut trusted = rustls_native_certs::load_native_certs().certs;
+                trusted.extend(identity.iter().map(|(key, _)| key.cert[0].clone()));
+                (trusted, "the system's trust store (ssl.truststore.location names another)".to_owned())
+            }
             None if client_auth == ClientAuth::None => Default::default(),
             None => {
                 return Err("set ssl.truststore.location: it says whose certificates are accepted".to_owned());
             }
         };
+        let mut authorities = trusted.clone();
+        authorities.retain(|der| parse(der).is_ok_and(|parsed| is_authority(&parsed)));
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
+        roots.add_parsable_certificates(authorities.iter().cloned());
         let versions = versions(settings)?;
         let rules = MappingRules::parse(settings.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
         let tls = Arc::new(Self {
             role,
             identity,
             roots: Arc::new(roots),
+            authorities,
+            issuer_names: issuer_names(&trusted),
             trusted,
             trust_origin,
             provider: Arc::new(provider(settings, &versions)?),
@@ -131,21 +141,21 @@ impl Tls {
         };
         let (check, now, own, issuers) =
             (Check::new(self, false), UnixTime::now(), &key.cert[0], &key.cert[1..]);
-        let refused = |error| format!("{origin}: {}", check.words(&error));
         check
             .verify_server_cert(own, issuers, &ServerName::from(Ipv4Addr::LOCALHOST), &[], now)
-            .map_err(refused)?;
-        if let Role::Node(_) = self.role {
-            check.verify_client_cert(own, issuers, now).map_err(refused)?;
-        }
-        Ok(())
+            .map(drop)
+            .map_err(|error| format!("{origin}: {}", check.words(&error)))
     }
 
     /// Why somebody who connects to this host may refuse the certificate. Their trust may differ from ours, so it is no error.
     pub fn doubt(self: &Arc<Self>, host: &str) -> Option<String> {
         let (own, (_, origin)) = self.own().zip(self.identity.as_ref())?;
         let wrong_host = |error| {
-            format!("{origin}: the certificate {} does not fit: {}", title(own), self.reason(own, &error))
+            format!(
+                "{origin}: the certificate {} does not fit: {}",
+                title(own),
+                self.reason(own, &[], &error)
+            )
         };
         self.check_own().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
     }
@@ -155,6 +165,7 @@ impl Tls {
         let trusted = Vec::from_iter(self.own().cloned());
         Arc::new(Self {
             role: Role::Client,
+            authorities: Vec::new(),
             roots: Arc::new(RootCertStore::empty()),
             trusted,
             trust_origin: "the node's key store".to_owned(),
@@ -196,6 +207,23 @@ impl Tls {
             None => builder.with_no_client_auth(),
         })
     }
+}
+
+/// The names by which Java chooses among its keys: it shows only one whose chain has such an issuer.
+fn issuer_names(trusted: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
+    // Java refuses a message of the handshake above 32 KiB. Without any names, a client may show any certificate.
+    const BYTES_MAX: usize = 24 << 10;
+    let mut names = Vec::new();
+    for parsed in trusted.iter().filter_map(|der| parse(der).ok()) {
+        let name = if is_authority(&parsed) { parsed.subject() } else { parsed.issuer() };
+        names.push(name.as_raw().to_vec());
+    }
+    names.sort();
+    names.dedup();
+    if names.iter().map(Vec::len).sum::<usize>() > BYTES_MAX {
+        return Vec::new();
+    }
+    names.into_iter().map(DistinguishedName::from).collect()
 }
 
 fn identity(store: Store) -> Result<(Arc<CertifiedKey>, String), String> {
@@ -283,7 +311,7 @@ fn sources(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
         .map(|definition| definition.name)
         .filter(|name| name.starts_with("ssl."));
     let source = |name: &str| match settings.text(name)? {
-        path if name.ends_with(".location") => Some(Secret(crate::read_file(path).unwrap_or_default())),
+        path if name.ends_with(".location") => Some(Secret(crate::read_store(path).unwrap_or_default())),
         text => Some(text.into()),
     };
     names.map(source).collect()

@@ -141,7 +141,11 @@ async fn a_certificate_counts_only_in_its_time_and_a_client_is_no_node() {
         &["ssl.keystore.key", "CN=a", "expired at"],
     );
     has(&issued("a", "a", now + DAY..now + DAY * 2, Role::Listener).unwrap_err(), &["not valid before"]);
-    let nodes = Nodes { principals: vec!["User:CN=listed".to_owned()], hosts: vec!["voter".to_owned()] };
+    let nodes = Nodes {
+        principals: vec!["User:CN=listed".to_owned()],
+        hosts: vec!["voter".to_owned()],
+        must_log_in: false,
+    };
     let node = issued("node", "localhost", now - DAY..now + DAY, Role::Node(nodes)).unwrap();
     for (name, host, said) in [
         ("node", "a", "served"),
@@ -155,6 +159,98 @@ async fn a_certificate_counts_only_in_its_time_and_a_client_is_no_node() {
                 .1,
             &[said],
         );
+    }
+}
+
+const USUAL_TRUST: (&str, &str) = ("ssl.truststore.location", "tests/files/usual/trust.pem");
+
+fn usual(name: &str, role: Role, version: &str) -> Arc<Tls> {
+    load(&format!("usual/{name}.pem"), role, &[USUAL_TRUST, ("ssl.enabled.protocols", version)]).unwrap()
+}
+
+/// The server's own certificate has version 1, and its host in the common name.
+#[tokio::test]
+async fn only_authorities_vouch_for_others_in_version_1_too() {
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let server = usual("localhost", Role::Listener, version);
+        for client in ["localhost", "below-middle", "pinned"] {
+            let met = meet(&server, &usual(client, Role::Client, version), "localhost").await;
+            assert_eq!(met, (format!("CN={client}"), "served".to_owned()));
+        }
+        for (client, why) in [
+            ("foreign", "its issuer is not in"),
+            ("by-a-client", "is no authority"),
+            ("by-pinned", "is no authority"),
+            ("old-by-pinned", "is no authority"),
+            ("by-p521", "is P-521"),
+            ("sha1", "has signed with ECDSA and SHA-1"),
+            ("server-only", "client authentication"),
+        ] {
+            has(
+                &meet(&server, &usual(client, Role::Client, version), "localhost").await.0,
+                &["is refused", why],
+            );
+        }
+        has(&meet(&server, &server, "elsewhere").await.1, &["not valid for the host elsewhere"]);
+        has(
+            &meet(&usual("by-pinned", Role::Listener, version), &server, "by-pinned").await.1,
+            &["is no authority"],
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_node_shows_a_certificate_for_servers_on_both_sides() {
+    let node = usual("server-only", Role::Node(Nodes::default()), "");
+    assert_eq!(meet(&node, &node, "localhost").await.1, "served");
+    let without_trust_store = [("ssl.truststore.location", "")];
+    let node = load("usual/server-only.pem", Role::Node(Nodes::default()), &without_trust_store).unwrap();
+    assert_eq!(meet(&node, &node, "localhost").await.1, "served");
+}
+
+#[tokio::test]
+async fn keys_of_keytool_and_of_openssl_req_are_read() {
+    let own_trust = [
+        ("ssl.truststore.location", "tests/files/usual/keytool.p12"),
+        ("ssl.truststore.password", "of-store"),
+    ];
+    let directory = [("ssl.truststore.location", "tests/files/usual")];
+    for tls in [
+        load("usual/keytool.p12", Role::Listener, &own_trust),
+        load("usual/des3.pem", Role::Listener, &directory),
+    ] {
+        let tls = tls.unwrap();
+        assert_eq!(meet(&tls, &tls, "localhost").await.1, "served");
+    }
+    has(&load("usual/camellia.pem", Role::Listener, &[]).unwrap_err(), &["unknown encryption"]);
+    has(
+        &load("usual/des3.pem", Role::Listener, &[("ssl.key.password", "x")]).unwrap_err(),
+        &["does not open"],
+    );
+}
+
+#[tokio::test]
+async fn a_listener_names_the_issuers_that_it_trusts() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (mut from_client, _) = listener.accept().await.unwrap();
+    let mut to_server = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut server =
+        Socket::accept(usual("localhost", Role::Listener, "TLSv1.2"), listener.accept().await.unwrap().0);
+    // In TLS 1.2 the server's first answer is plain text, so the test can read it on its way.
+    let relay = async {
+        let mut bytes = vec![0; 16 << 10];
+        let hello = from_client.read(&mut bytes).await.unwrap();
+        to_server.write_all(&bytes[..hello]).await.unwrap();
+        let answer = to_server.read(&mut bytes).await.unwrap();
+        String::from_utf8_lossy(&bytes[..answer]).into_owned()
+    };
+    let client = usual("pinned", Role::Client, "TLSv1.2");
+    tokio::select! {
+        biased;
+        answer = relay => has(&answer, &["pinned", "p521"]),
+        _ = Socket::connect(&client, None, stream) => panic!("the client gets no answer"),
+        _ = std::future::poll_fn(|cx| server.poll_handshake(cx)) => panic!("the server gets no certificate"),
     }
 }
 

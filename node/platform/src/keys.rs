@@ -87,7 +87,11 @@ impl Keys {
         if mode != PeerTls::None {
             let voters = config.voters.iter().chain(controllers).map(|voter| voter.host.clone());
             let hosts = voters.chain(config.bootstrap_servers.iter().map(|at| at.host.clone())).collect();
-            let role = Role::Node(Nodes { principals: Authorizer::super_users(&config.fixed), hosts });
+            let role = Role::Node(Nodes {
+                principals: Authorizer::super_users(&config.fixed),
+                hosts,
+                must_log_in: false,
+            });
             keys.peers = Some((mode, Certified::load(config, "the listener for nodes", listener, role)?));
         }
         keys.admin = Self::of_admin(config)?;

@@ -1,10 +1,11 @@
 //! Key stores and trust stores. The content of a file decides how it is read, as Java does between JKS and PKCS12.
 
+mod ec_key;
 mod jks;
 mod pem;
 
 use crate::certificate::parse;
-use crate::{ascii, read_file};
+use crate::{ascii, read_store};
 use highwater_core::security::ListenerSettings;
 use p12_keystore::Pkcs12Archive;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -74,6 +75,8 @@ impl Store {
         let of_key = (names.password == KEYS.password).then(|| Password::of(settings, "ssl.key.password"));
         let all = names.texts.iter().chain(names.files).filter_map(|name| settings.find(name));
         let mut sources = Vec::from_iter(all.filter(|(_, value)| !value.is_empty()));
+        // To librdkafka this word means the system's trust store, which is used where no setting names one.
+        sources.retain(|source| *source != ("ssl.ca.location", "probe"));
         // A listener's own store replaces the common one, even if one is a file and the other a text.
         if sources.iter().any(|(setting, _)| setting.starts_with("listener.")) {
             sources.retain(|(setting, _)| setting.starts_with("listener."));
@@ -87,7 +90,7 @@ impl Store {
                         names.texts[0]
                     ));
                 }
-                true => (format!("{setting}={value}"), read_file(value)),
+                true => (format!("{setting}={value}"), read_store(value)),
                 false => (setting.to_owned(), Ok(value.into())),
             };
             bytes
@@ -139,9 +142,13 @@ impl Store {
     /// The private key with its certificate and that one's issuers, in whichever order the store has them.
     pub(crate) fn identity(&self) -> Result<CertifiedKey, String> {
         let key = match &self.keys[..] {
-            [key] => any_supported_type(key).map_err(
-                |_| "the private key is none of RSA (2048 to 4096 bits), ECDSA (P-256, P-384) and Ed25519",
-            )?,
+            [key] => any_supported_type(key)
+                .ok()
+                .or_else(|| ec_key::with_public_key(key, &self.certificates))
+                .ok_or(
+                    "the private key is none of RSA (2048 to 4096 bits), ECDSA (P-256, P-384) and Ed25519, or no \
+                     certificate in the store belongs to it",
+                )?,
             [] => return Err("there is no private key in it".to_owned()),
             keys => {
                 return Err(format!(

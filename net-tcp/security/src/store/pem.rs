@@ -29,18 +29,29 @@ pub(super) fn read(store: &mut Store, text: &str, of_key: Option<Password<'_>>) 
                 store.keys.push(PrivateKeyDer::try_from(der()?)?);
             }
             ("ENCRYPTEDPRIVATEKEY", Some(password)) => {
-                store.read_pkcs12(&archive_of(&der()?), password.text).map_err(|error| match error {
-                    p12_keystore::error::Error::UnsupportedEncryptionScheme => {
+                store.read_pkcs12(&archive_of(&der()?), password.text).map_err(|error| {
+                    if is_unknown_encryption(&error) {
                         "the private key has an unknown encryption: convert it with `openssl pkcs8 -topk8`"
                             .to_owned()
+                    } else {
+                        password.refusal("the private key")
                     }
-                    _ => password.refusal("the private key"),
                 })?;
             }
             _ => {}
         }
     }
     Ok(())
+}
+
+/// Whether the key could not be opened with any password.
+fn is_unknown_encryption(error: &p12_keystore::error::Error) -> bool {
+    use p12_keystore::error::Error;
+    match error {
+        Error::UnsupportedEncryptionScheme | Error::InvalidParameters => true,
+        Error::DerError(error) => matches!(error.kind(), pkcs5::der::ErrorKind::OidUnknown { .. }),
+        _ => false,
+    }
 }
 
 /// A PKCS12 archive around an encrypted key (RFC 7292). Its reader has both the encryption of OpenSSL and the older one of Java.

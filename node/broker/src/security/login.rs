@@ -128,12 +128,20 @@ impl Session {
             Some(_) if header.version == 0 && self.proven.is_some() => answer(ErrorCode::IllegalSaslState)
                 .then_close("a second login needs version 1 of SaslHandshake"),
             Some(Mechanism::Scram(_)) if !self.security.is_informed() => Reply::close(UNINFORMED),
+            // Clients connect again after a closed connection. A refused login would end them.
+            Some(Mechanism::OAuthBearer) if self.lacks_oauth_keys() => {
+                Reply::close("the OAuth provider has not given its keys yet, so no token can be checked")
+            }
             Some(mechanism) => {
                 self.phase.is_bare = header.version == 0;
                 self.stage = Stage::Proving(Box::new(Exchange::new(mechanism)));
                 answer(ErrorCode::None)
             }
         }
+    }
+
+    fn lacks_oauth_keys(&self) -> bool {
+        self.security.bearers.lock().get(&*self.conn.listener).is_some_and(|bearers| !bearers.has_keys())
     }
 
     fn prove(

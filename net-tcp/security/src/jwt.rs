@@ -1,0 +1,145 @@
+//! The signature of a JSON Web Token (RFC 7515), and the keys of a provider that check it (RFC 7517, RFC 7518).
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use highwater_core::security::quoted;
+use jsonwebtoken::{Algorithm, DecodingKey};
+use p521::ecdsa::signature::Verifier;
+use serde_json::Value;
+use std::fmt;
+
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+/// A token without `kid` is tried with at most so many keys.
+const KEYS_TRIED_MAX: usize = 8;
+
+/// Why a token is refused before its claims are read.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum TokenError {
+    Malformed,
+    /// The header lists extensions in `crit`. We know none.
+    Critical,
+    /// No key has this id and fits this algorithm.
+    NoKey {
+        id: Option<String>,
+        algorithm: String,
+    },
+    WrongSignature,
+}
+
+impl fmt::Display for TokenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Malformed => f.write_str("the token is not a signed JWT of at most 64 KiB"),
+            Self::Critical => f.write_str("the token's header demands an unknown extension in crit"),
+            Self::NoKey { id, algorithm } => {
+                write!(f, "the token is signed with {}", quoted(algorithm))?;
+                match id {
+                    Some(id) => write!(f, " by the unknown key {}", quoted(id)),
+                    None => f.write_str(", and the provider has no such key"),
+                }
+            }
+            Self::WrongSignature => f.write_str("the token's signature is wrong"),
+        }
+    }
+}
+
+enum Material {
+    Ring(DecodingKey),
+    P521(p521::ecdsa::VerifyingKey),
+}
+
+/// A public key for signatures.
+pub(crate) struct Key {
+    id: Option<String>,
+    /// The values of `alg` that a token may have. The token must not choose another use of the key's bytes.
+    algorithms: &'static [&'static str],
+    material: Material,
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl Key {
+    /// Reads an entry of a key set. `None` for a key that checks no signatures, and for a symmetric one: whoever can read
+    /// that can sign with it.
+    pub(crate) fn of(jwk: &Value) -> Option<Self> {
+        if jwk["use"] == "enc" {
+            return None;
+        }
+        let number = |name: &str| number(jwk[name].as_str()?);
+        let point =
+            |bytes| Some([&[4][..], &padded(&number("x")?, bytes)?, &padded(&number("y")?, bytes)?].concat());
+        let (algorithms, material): (&'static [&str], _) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+            ("RSA", _) => (
+                &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
+                Material::Ring(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
+            ),
+            ("EC", Some("P-256")) => (&["ES256"], Material::Ring(DecodingKey::from_ec_der(&point(32)?))),
+            ("EC", Some("P-384")) => (&["ES384"], Material::Ring(DecodingKey::from_ec_der(&point(48)?))),
+            ("EC", Some("P-521")) => {
+                (&["ES512"], Material::P521(p521::ecdsa::VerifyingKey::from_sec1_bytes(&point(66)?).ok()?))
+            }
+            ("OKP", Some("Ed25519")) => {
+                (&["EdDSA"], Material::Ring(DecodingKey::from_ed_der(&padded(&number("x")?, 32)?)))
+            }
+            _ => return None,
+        };
+        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithms, material })
+    }
+
+    fn has_signed(&self, algorithm: &str, message: &str, signature: &str) -> bool {
+        match &self.material {
+            Material::Ring(key) => algorithm.parse::<Algorithm>().is_ok_and(|algorithm| {
+                jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+            }),
+            Material::P521(key) => decode(signature)
+                .and_then(|bytes| p521::ecdsa::Signature::from_slice(&bytes).ok())
+                .is_some_and(|signature| key.verify(message.as_bytes(), &signature).is_ok()),
+        }
+    }
+}
+
+/// The claims of a token that one of the keys has signed.
+pub(crate) fn verified_claims(token: &str, keys: &[Key]) -> Result<Value, TokenError> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(TokenError::Malformed);
+    }
+    let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+    let (header, claims) = message.split_once('.').ok_or(TokenError::Malformed)?;
+    let header = object(header)?;
+    if header.get("crit").is_some() {
+        return Err(TokenError::Critical);
+    }
+    let algorithm = header["alg"].as_str().ok_or(TokenError::Malformed)?;
+    let id = header["kid"].as_str();
+    let fits = |key: &&Key| key.algorithms.contains(&algorithm) && (id.is_none() || key.id.as_deref() == id);
+    let candidates = Vec::from_iter(keys.iter().filter(fits).take(KEYS_TRIED_MAX));
+    if candidates.is_empty() {
+        return Err(TokenError::NoKey { id: id.map(str::to_owned), algorithm: algorithm.to_owned() });
+    }
+    if !candidates.iter().any(|key| key.has_signed(algorithm, message, signature)) {
+        return Err(TokenError::WrongSignature);
+    }
+    object(claims)
+}
+
+fn object(part: &str) -> Result<Value, TokenError> {
+    let value = decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+    value.filter(Value::is_object).ok_or(TokenError::Malformed)
+}
+
+/// Reads base64url. Some providers add padding, or use the alphabet of ordinary base64.
+fn decode(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+}
+
+/// A number without leading zeroes. Providers in Java write a sign byte (RFC 7518, 6.3.1.1).
+fn number(text: &str) -> Option<Vec<u8>> {
+    Some(decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
+    Some([&vec![0; bytes.checked_sub(number.len())?], number].concat())
+}

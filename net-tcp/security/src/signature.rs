@@ -1,0 +1,93 @@
+//! Checks signatures with the key of a certificate that webpki does not read, and names algorithms in words.
+
+use rustls::pki_types::SignatureVerificationAlgorithm;
+use x509_parser::prelude::X509Certificate;
+use x509_parser::public_key::PublicKey as ParsedKey;
+use yasna::models::TaggedDerValue;
+
+/// What ring can check, for messages.
+pub(crate) const SUPPORTED: &str = "RSA from 2048 bits with SHA-256, SHA-384 or SHA-512, ECDSA on P-256 or P-384 with \
+                                    SHA-256 or SHA-384, and Ed25519";
+
+/// Signature algorithms that people meet and that ring lacks.
+const UNSUPPORTED_SIGNATURES: [(&str, &str); 9] = [
+    ("1.2.840.113549.1.1.4", "RSA and MD5"),
+    ("1.2.840.113549.1.1.5", "RSA and SHA-1"),
+    ("1.2.840.113549.1.1.14", "RSA and SHA-224"),
+    ("1.2.840.10040.4.3", "DSA and SHA-1"),
+    ("2.16.840.1.101.3.4.3.2", "DSA"),
+    ("1.2.840.10045.4.1", "ECDSA and SHA-1"),
+    ("1.2.840.10045.4.3.1", "ECDSA and SHA-224"),
+    ("1.2.840.10045.4.3.4", "ECDSA and SHA-512"),
+    ("1.3.101.113", "Ed448"),
+];
+const UNSUPPORTED_CURVES: [(&str, &str); 2] = [("1.3.132.0.35", "P-521"), ("1.3.132.0.10", "secp256k1")];
+const RSA_BITS_MIN: usize = 2048;
+
+/// A certificate's SubjectPublicKeyInfo (RFC 5280, 4.1).
+pub(crate) struct PublicKey {
+    pub(crate) algorithm: TaggedDerValue,
+    pub(crate) bits: Vec<u8>,
+}
+
+impl PublicKey {
+    pub(crate) fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
+        let parsed = yasna::parse_der(certificate.public_key().raw, |from| {
+            from.read_sequence(|fields| {
+                let algorithm = fields.next().read_tagged_der()?;
+                let (bits, _length) = fields.next().read_bitvec_bytes()?;
+                Ok(Self { algorithm, bits })
+            })
+        });
+        parsed.ok()
+    }
+
+    /// Whether the owner of this key has signed the message with this algorithm.
+    pub(crate) fn has_signed(
+        &self,
+        algorithm: &dyn SignatureVerificationAlgorithm,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        let is_for_this_key = algorithm.public_key_alg_id().as_ref() == self.algorithm.value();
+        is_for_this_key && algorithm.verify_signature(&self.bits, message, signature).is_ok()
+    }
+
+    /// Whether the owner of this key has signed a certificate, with one of these algorithms.
+    pub(crate) fn has_issued(&self, der: &[u8], algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
+        let parts = yasna::parse_der(der, |from| {
+            from.read_sequence(|fields| {
+                Ok((
+                    fields.next().read_der()?,
+                    fields.next().read_tagged_der()?,
+                    fields.next().read_bitvec_bytes()?,
+                ))
+            })
+        });
+        let Ok((content, named, (signature, _length))) = parts else { return false };
+        algorithms.iter().any(|algorithm| {
+            algorithm.signature_alg_id().as_ref() == named.value()
+                && self.has_signed(*algorithm, &content, &signature)
+        })
+    }
+}
+
+/// The algorithm that signed a certificate, if ring is known to lack it.
+pub(crate) fn unsupported_signature(certificate: &X509Certificate<'_>) -> Option<&'static str> {
+    name_in(&UNSUPPORTED_SIGNATURES, &certificate.signature_algorithm.algorithm.to_id_string())
+}
+
+/// The kind of a certificate's key, if ring is known to lack it.
+pub(crate) fn unsupported_key(certificate: &X509Certificate<'_>) -> Option<String> {
+    let key = certificate.public_key();
+    if let Ok(ParsedKey::RSA(rsa)) = key.parsed() {
+        let bits = rsa.modulus.iter().skip_while(|byte| **byte == 0).count() * 8;
+        return (bits < RSA_BITS_MIN).then(|| format!("RSA with {bits} bits"));
+    }
+    let curve = key.algorithm.parameters.as_ref()?.as_oid().ok()?;
+    name_in(&UNSUPPORTED_CURVES, &curve.to_id_string()).map(str::to_owned)
+}
+
+fn name_in(names: &[(&str, &'static str)], oid: &str) -> Option<&'static str> {
+    names.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name)
+}
