@@ -22,6 +22,10 @@ impl Caller {
         Self { from, service: Arc::default() }
     }
 
+    pub(super) const fn address(&self) -> std::net::IpAddr {
+        self.from.ip()
+    }
+
     /// The account of the service that has connected to this port of ours. `None` for people, for this process's own account, and
     /// where the system does not tell.
     #[expect(clippy::disallowed_methods, reason = "the simulator has no page")]

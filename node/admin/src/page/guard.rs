@@ -6,11 +6,27 @@
 use super::account::Caller;
 use super::passed_on;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
+use highwater_broker::security::Attempts;
+use highwater_core::notices::Notices;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// Scripts of the page send this header, and those of other sites cannot: browsers would ask the node whether they may, and it
 /// says nothing to that. It holds where a proxy has changed `Host`, too.
 const OF_THE_PAGE: header::HeaderName = header::HeaderName::from_static("highwater-page");
+
+/// How long the answer to a first wrong password waits. It doubles while an address keeps failing, as for SASL.
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(100);
+
+/// The wrong passwords of the last minutes.
+#[derive(Debug, Default)]
+struct Guesses {
+    attempts: Attempts,
+    notices: Notices<IpAddr>,
+}
 
 /// What protects the page.
 #[derive(Clone, Debug)]
@@ -18,6 +34,8 @@ pub(super) struct Guard {
     /// `highwater.admin.password`
     password: Option<String>,
     listens_at: SocketAddr,
+    guesses: Arc<Mutex<Guesses>>,
+    started: std::time::Instant,
 }
 
 /// Why somebody is sent away.
@@ -73,7 +91,28 @@ impl Denial {
 
 impl Guard {
     pub(super) fn new(password: Option<String>, listens_at: SocketAddr) -> Self {
-        Self { password, listens_at }
+        Self { password, listens_at, guesses: Arc::default(), started: std::time::Instant::now() }
+    }
+
+    /// Logs a wrong password, and says how long the answer to a request with this verdict waits.
+    pub(super) fn note_attempt(
+        &self,
+        from: IpAddr,
+        headers: &HeaderMap,
+        verdict: &Result<(), Denial>,
+    ) -> Duration {
+        let is_wrong = *verdict == Err(Denial::Password);
+        // A browser first asks without any password, to learn whether it needs one.
+        let has_tried = self.password.is_some() && headers.contains_key(header::AUTHORIZATION);
+        if !has_tried || (verdict.is_err() && !is_wrong) {
+            return Duration::ZERO;
+        }
+        let now = Instant::ZERO + self.started.elapsed();
+        let mut guesses = self.guesses.lock();
+        if is_wrong && let Some(suppressed) = guesses.notices.are_due(now, from) {
+            tracing::warn!(suppressed, "login failed at the page: the password from {from} is wrong");
+        }
+        WRONG_PASSWORD_DELAY * guesses.attempts.delays(now, from, "", is_wrong)
     }
 
     /// Whether whoever has connected may ask at all.
@@ -250,6 +289,20 @@ mod tests {
         assert_eq!(posted(("sec-fetch-site", "same-origin")), Ok(()), "the browser says so");
         assert_eq!(posted(("sec-fetch-site", "cross-site")), Err(Denial::Origin));
         assert_eq!(posted(("accept", "*/*")), Err(Denial::Origin), "nobody vouches for it");
+    }
+
+    #[test]
+    fn wrong_passwords_wait_ever_longer_and_a_request_without_one_does_not() {
+        let guard = Guard::new(Some("s".to_owned()), "0.0.0.0:9644".parse().unwrap());
+        let wait_ms = |from: u8, authorization: Option<&str>| {
+            let mut request = Request::new(());
+            request
+                .headers_mut()
+                .extend(authorization.map(|text| (header::AUTHORIZATION, text.parse().unwrap())));
+            guard.note_attempt([10, 0, 0, from].into(), request.headers(), &guard.check(&request)).as_millis()
+        };
+        assert_eq!([Some("Bearer a"), None, Some("Bearer b")].map(|given| wait_ms(1, given)), [100, 0, 200]);
+        assert_eq!([2, 1, 1].map(|from| wait_ms(from, Some("Bearer s"))), [0, 400, 0]);
     }
 
     #[test]

@@ -81,7 +81,14 @@ pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) 
 /// Lets in who may see the page. Nobody but its reader misses one that panics.
 async fn watch(guard: Guard, request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<ConnectInfo<Caller>>().map(|ConnectInfo(caller)| caller.clone());
-    let seen = match guard.check(&request) {
+    let verdict = guard.check(&request);
+    if let Some(caller) = &caller {
+        let delay = guard.note_attempt(caller.address(), request.headers(), &verdict);
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+    }
+    let seen = match verdict {
         Ok(()) => guard.knows(caller).await,
         refused => refused,
     };

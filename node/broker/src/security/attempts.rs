@@ -13,7 +13,7 @@ const DOUBLINGS_MAX: u32 = 4;
 
 /// Recent failures by address and claimed user, so that others behind the same address do not wait.
 #[derive(Debug, Default)]
-pub(super) struct Attempts {
+pub struct Attempts {
     newer: SortedMap<(IpAddr, String), u32>,
     older: SortedMap<(IpAddr, String), u32>,
     turned_at: Instant,
@@ -21,7 +21,7 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// By how many usual delays the verdict waits. After a failure a success waits, too: else silence would give a failure away.
-    pub(super) fn delays(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
+    pub fn delays(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
         if now.since(self.turned_at) >= MEMORY || self.newer.len() >= CLIENTS_MAX {
             (self.older, self.turned_at) = (std::mem::take(&mut self.newer), now);
         }

@@ -2,20 +2,25 @@
 
 mod attempts;
 mod login;
+mod revocation;
 mod rights;
 
+pub use attempts::Attempts;
 pub(crate) use login::Session;
 pub(crate) use rights::Rights;
 
 use crate::runtime::counters::Counters;
+use crate::start::features::CHECKS_ACLS;
 use crate::view::{UNREGISTERED, View};
-use attempts::Attempts;
-use highwater_core::metadata::MetadataImage;
+use highwater_core::config::ConfigMap;
+use highwater_core::metadata::{Changes, MetadataImage, Record};
 use highwater_core::notices::Notices;
 use highwater_core::security::sasl::BearerValidator;
-use highwater_core::security::{Authorizer, ListenerSettings};
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::{Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
+use revocation::{Account, LoggedIn, Standing};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
