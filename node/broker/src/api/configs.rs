@@ -1,11 +1,14 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44), ListConfigResources (74).
 
 use super::Call;
-use crate::api::doors::Operation::{AlterConfigs, DescribeConfigs, Write};
+use crate::api::doors::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
 use crate::api::doors::{Access, lacks};
 use highwater_core::config::ConfigMap;
-use highwater_core::metadata::{answer_config_resources, answer_configs, resource_type};
-use highwater_core::security::Resource;
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::{
+    ConfigResource, MetadataImage, answer_config_resources, answer_configs, resource_type,
+};
+use highwater_core::security::{Resource, decides_logins};
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, DescribeConfigsRequest, DescribeConfigsResult,
     IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
@@ -20,28 +23,50 @@ const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// Who names a topic for dead letters has the broker write there, and so needs the right to write there.
+/// Checks the rights for a change of these settings.
 fn check_change<'a>(
     broker: &Access,
     resource_type: i8,
     name: &'a str,
     settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AlterConfigsResourceResponse> {
-    let targets = settings
-        .filter(|(setting, _)| *setting == "errors.deadletterqueue.topic.name")
-        .filter_map(|(_, topic)| topic);
-    let writes =
-        targets.map(str::trim).filter(|topic| !topic.is_empty()).map(|topic| (Write, Resource::topic(topic)));
-    [(AlterConfigs, protected(resource_type, name))].into_iter().chain(writes).try_for_each(
-        |(operation, resource)| {
-            broker.check(operation, resource).map_err(|error_code| AlterConfigsResourceResponse {
-                error_code,
-                error_message: Some(lacks(operation, &resource.to_string())),
-                resource_type,
-                resource_name: name.to_owned(),
-            })
-        },
-    )
+    let check = |operation, resource: Resource<'_>, reason: &str| {
+        broker.check(operation, resource).map_err(|error_code| AlterConfigsResourceResponse {
+            error_code,
+            error_message: Some(lacks(operation, &resource.to_string()) + reason),
+            resource_type,
+            resource_name: name.to_owned(),
+        })
+    };
+    check(AlterConfigs, protected(resource_type, name), "")?;
+    for (setting, value) in settings {
+        // Who names a topic for dead letters has the broker write there.
+        let topic = value.map(str::trim).filter(|topic| !topic.is_empty());
+        if let ("errors.deadletterqueue.topic.name", Some(topic)) = (setting, topic) {
+            check(Write, Resource::topic(topic), "")?;
+        }
+        // Who sets passwords or trusted certificates can become any user, and so needs the right that changes users.
+        if resource_type == resource_type::BROKER && decides_logins(setting) {
+            check(
+                Alter,
+                Resource::CLUSTER,
+                " A setting of TLS or SASL needs it, since it decides who can log in.",
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// The settings that a running broker has been given, and that a replacement of all would take back.
+fn present_settings<'a>(image: &'a MetadataImage, resource_type: i8, name: &str) -> Vec<&'a str> {
+    if resource_type != resource_type::BROKER {
+        return Vec::new();
+    }
+    let resource = match name.trim().parse() {
+        Ok(id) => ConfigResource::Broker(BrokerId(id)),
+        Err(_) => ConfigResource::BrokerDefault,
+    };
+    image.config(&resource).keys().map(String::as_str).collect()
 }
 
 /// Serves DescribeConfigs: every setting with its source, synonyms and documentation.
@@ -67,9 +92,12 @@ pub(super) fn describe(call: Call<'_>, request: DescribeConfigsRequest) {
 
 /// Serves AlterConfigs: replaces all settings of a resource.
 pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
+    let image = call.metadata().image();
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
+        let present = present_settings(&image, resource.resource_type, &resource.resource_name);
         let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
+        let settings = settings.chain(present.into_iter().map(|name| (name, None)));
         check_change(call.broker, resource.resource_type, &resource.resource_name, settings)
             .map_err(|refusal| denied.push(refusal))
             .is_ok()
