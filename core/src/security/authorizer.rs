@@ -160,6 +160,11 @@ impl Authorizer {
         names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
     }
 
+    /// `allow.everyone.if.no.acl.found`
+    pub const fn allows_unprotected(&self) -> bool {
+        self.allows_unprotected
+    }
+
     /// Whether no rule applies to this principal.
     pub fn is_super_user(&self, principal: &str) -> bool {
         principal == NODE || self.super_users.iter().any(|user| user == principal)

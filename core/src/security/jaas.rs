@@ -37,7 +37,7 @@ fn tokens(text: &str) -> Result<Vec<(Token, usize)>, String> {
     Ok(tokens)
 }
 
-fn unquote(quote: char, text: &str) -> Option<(String, &str)> {
+pub(super) fn unquote(quote: char, text: &str) -> Option<(String, &str)> {
     let (mut word, mut chars) = (String::new(), text.chars());
     loop {
         word.push(match chars.next()? {
@@ -77,6 +77,33 @@ pub fn options(text: &str) -> Result<ConfigMap, String> {
         }
     }
     Ok(options)
+}
+
+/// Replaces each `${NAME}` in the words of some entries by a system property of Java, as Java does for a JAAS file.
+pub fn expand(entries: &str, properties: &ConfigMap) -> Result<String, String> {
+    let mut expanded = Vec::new();
+    for (token, _) in tokens(entries)? {
+        expanded.push(match token {
+            Token::Sign(sign) => sign.to_string(),
+            Token::Word(word) => quote(&expand_word(&word, properties)?),
+        });
+    }
+    Ok(expanded.join(" "))
+}
+
+fn expand_word(mut word: &str, properties: &ConfigMap) -> Result<String, String> {
+    let mut expanded = String::new();
+    while let Some((before, opened)) = word.split_once("${")
+        && let Some((name, after)) = opened.split_once('}')
+    {
+        // The name is not repeated: it may be a part of a password that only looks like a placeholder.
+        let value = properties
+            .get(name)
+            .ok_or("it has a placeholder ${NAME}, and KAFKA_OPTS has no -DNAME=VALUE for it")?;
+        expanded.extend([before, value]);
+        word = after;
+    }
+    Ok(expanded + word)
 }
 
 /// The entries of a section in a JAAS file: `NAME { ENTRIES };`.

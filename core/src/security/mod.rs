@@ -2,6 +2,7 @@
 
 mod acl;
 mod authorizer;
+pub mod first_users;
 pub mod jaas;
 pub mod sasl;
 pub mod scram;
@@ -46,6 +47,12 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[hidden]")
     }
+}
+
+/// Whether a password is nothing but `${NAME}`: a template that nobody has filled, and that anybody can guess.
+pub fn is_placeholder(password: &str) -> bool {
+    let password = password.trim();
+    password.starts_with("${") && password.ends_with('}')
 }
 
 /// A client's text for a message: in quotes, without control characters, and not too long.

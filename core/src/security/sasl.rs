@@ -1,7 +1,7 @@
 //! The broker's side of one login: PLAIN (RFC 4616), SCRAM, or OAUTHBEARER (RFC 7628).
 
 use super::scram::{ClientFirst, Hash, split_header};
-use super::{ListenerSettings, Security, TokenSettings, jaas};
+use super::{ListenerSettings, Security, TokenSettings, is_placeholder, jaas};
 use crate::time::Timestamp;
 
 /// What a client hears for a wrong password and for an unknown name.
@@ -156,8 +156,8 @@ impl Exchange {
         check_acts_as(Some(acts_as).filter(|name| !name.is_empty()), user)?;
         let options =
             jaas::options(realm.settings.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
-        let known =
-            options.get(&format!("user_{user}")).filter(|known| !known.is_empty() && !user.is_empty());
+        let is_usable = |known: &&String| !known.is_empty() && !user.is_empty() && !is_placeholder(known);
+        let known = options.get(&format!("user_{user}")).filter(is_usable);
         // Digests have one length, whatever the passwords have.
         let digest = |text: &str| Hash::Sha256.digest(text.as_bytes());
         match known.is_some_and(|known| digest(known) == digest(password)) {

@@ -88,6 +88,12 @@ impl Credential {
         }
     }
 
+    /// The credential of a password, with the usual number of iterations.
+    pub fn of_password(hash: Hash, password: &Secret, salt: &[u8]) -> Self {
+        let iterations = *ITERATIONS.start();
+        Self::new(hash, salt.to_vec(), iterations, &hash.salted_password(&password.0, salt, iterations))
+    }
+
     /// One that no password fits, in the shape of `like`.
     pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], like: Option<&Self>) -> Self {
         let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);
@@ -107,6 +113,20 @@ impl Credential {
 
     fn server_final(&self, hash: Hash, transcript: &str) -> String {
         format!("v={}", BASE64.encode(hash.hmac(&self.server_key.0, transcript.as_bytes())))
+    }
+}
+
+/// Refuses a name that no SCRAM user can have.
+pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
+    const BYTES_MAX: usize = 255;
+    if !(1..=BYTES_MAX).contains(&user.len()) {
+        Err(format!("The name of a user has 1 to {BYTES_MAX} characters."))
+    } else if !user.chars().all(|c| c.is_ascii_graphic() || c == ' ') {
+        Err("The name of a SCRAM user can have only printable ASCII characters: clients do not agree on how to send others.".to_owned())
+    } else if matches!(user, "*" | "ANONYMOUS") {
+        Err(format!("{user} has a meaning in ACLs, so no user can have this name."))
+    } else {
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! The security settings of one listener (KIP-103).
 
-use super::jaas;
 use super::sasl::Mechanism;
+use super::{is_placeholder, jaas};
 use crate::config::{BROKER, ConfigMap, Layers, list, parse_long};
 
 /// What a connection begins with.
@@ -129,7 +129,7 @@ impl<'a> ListenerSettings<'a> {
         self.text(name).and_then(parse_long).unwrap_or_default()
     }
 
-    /// The listener's protocol. Only listeners of nodes are not in the map, and they have no login.
+    /// The listener's protocol. Only listeners of nodes may be missing in the map, which means plain text.
     pub fn protocol(self) -> SecurityProtocol {
         SecurityProtocol::of_listener(
             self.text("listener.security.protocol.map").unwrap_or_default(),
@@ -179,6 +179,11 @@ impl<'a> ListenerSettings<'a> {
         }
         let (setting, text) = self.find("sasl.jaas.config").unwrap_or_default();
         let options = jaas::options(text).map_err(|why| format!("{setting}: {why}"))?;
+        if let Some((option, _)) = options.iter().find(|(_, value)| is_placeholder(value)) {
+            return Err(format!(
+                "{setting}: the JAAS option {option} is a placeholder that nothing has filled"
+            ));
+        }
         match mechanism {
             Mechanism::Plain if !options.keys().any(|name| name.starts_with("user_")) => Err(format!(
                 "PLAIN has no users: set {}=org.apache.kafka.common.security.plain.PlainLoginModule required user_NAME=\"PASSWORD\";",

@@ -23,6 +23,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use highwater_broker::api::NodeService;
+use highwater_broker::config::Doors;
 use highwater_broker::node::Node;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Server, TcpListen, contained};
@@ -44,14 +45,13 @@ use tokio::time::Instant;
 pub struct Admin {
     inner: Arc<Inner>,
     keys: Arc<Keys>,
-    /// Whether the cluster keeps anybody out. The page must not be a way around that.
-    is_closed: bool,
 }
 
 #[derive(Debug)]
 struct Inner {
     process: Process,
     stage: Mutex<Stage>,
+    doors: Mutex<Doors>,
 }
 
 /// Where the broker is in its life.
@@ -90,15 +90,24 @@ impl Admin {
     pub fn new(log_lines_lost: Arc<AtomicU64>) -> Self {
         let process = Process::started(log_lines_lost);
         Self {
-            inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting) }),
+            inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting), doors: Mutex::default() }),
             keys: Arc::default(),
-            is_closed: false,
         }
     }
 
     /// The same for a node with TLS, logins or ACLs.
-    pub fn secured(self, keys: Arc<Keys>, is_closed: bool) -> Self {
-        Self { keys, is_closed, ..self }
+    pub fn secured(self, keys: Arc<Keys>, doors: Doors) -> Self {
+        self.show_doors(doors);
+        Self { keys, ..self }
+    }
+
+    /// Takes the table of doors again, once it has the addresses that were really bound.
+    pub fn show_doors(&self, doors: Doors) {
+        *self.inner.doors.lock() = doors;
+    }
+
+    fn doors(&self) -> Doors {
+        self.inner.doors.lock().clone()
     }
 
     /// The node runs, and listens at this address for other nodes.
@@ -145,7 +154,7 @@ impl Admin {
 
     /// Serves everything until the task is aborted.
     pub async fn serve(self, listener: TcpListen, page: PageSettings) -> io::Result<()> {
-        let page = match self.is_closed && page.password.is_none() {
+        let page = match self.doors().page_needs_password && page.password.is_none() {
             true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
             false => page::routes(self.clone(), page, listener.local_addr()?),
         };
@@ -170,7 +179,7 @@ impl Admin {
     }
 }
 
-const NEEDS_PASSWORD: &str = "This cluster has logins or ACLs, and the page shows every record. So it needs a password: set \
+const NEEDS_PASSWORD: &str = "This cluster keeps strangers out, and the page shows every record. So it needs a password: set \
                               highwater.admin.password and restart the node. Metrics and health need none.\n";
 
 /// What a panic in a page is told to have ended.

@@ -567,6 +567,7 @@ impl Host for Node {
             }
         }
         let mut changes = Changes::of(&committed.records, self.id());
+        self.security.applied(&committed.records, &changes);
         if let Err(error) = self.replicas.follow(&before, image, &changes) {
             self.halt(format!("the log directories cannot be listed: {error}"));
         }
@@ -595,6 +596,10 @@ impl Host for Node {
         let cluster_id = self.data_dir.cluster_id().unwrap_or_else(|| new_cluster_id(&self.config.seed));
         let features = crate::start::features::FINALIZED;
         self.controller.submit(move |controller| controller.plan_cluster(&cluster_id, features), |_| {});
+        if self.fixed().contains_key(highwater_core::security::first_users::SETTING) {
+            self.controller
+                .submit(|controller| crate::start::first_users::plan(controller, self.fixed()), |_| {});
+        }
         self.place_voters();
     }
 

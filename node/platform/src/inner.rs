@@ -11,7 +11,8 @@
 
 use crate::Keys;
 use crate::door::Door;
-use highwater_broker::config::PeerTls;
+use crate::node_login::{self, NodeLogin};
+use highwater_broker::config::Demand;
 use highwater_broker::view::View;
 use highwater_client::{Dial, TcpDial};
 use highwater_core::ids::BrokerId;
@@ -139,11 +140,28 @@ async fn secure(keys: &Keys, stream: TcpStream) -> io::Result<Socket> {
             std::future::poll_fn(|cx| socket.poll_handshake(cx)).await.map(|_| socket)
         }
         (None, [TLS_HANDSHAKE]) => refuse("it speaks TLS, and highwater.peer.tls is none here"),
-        (Some((PeerTls::Required, _)), _) if has_spoken => {
-            refuse("it does not speak TLS, and highwater.peer.tls is required here")
-        }
-        (Some((PeerTls::Required, _)), _) => Err(io::ErrorKind::TimedOut.into()),
+        (Some((Demand::Required, _)), _) if has_spoken => refuse(
+            "it does not speak TLS, and highwater.peer.tls is required here; while other nodes have no TLS yet, set \
+                 it to accepted",
+        ),
+        (Some((Demand::Required, _)), _) => Err(io::ErrorKind::TimedOut.into()),
         _ => Ok(Socket::plain(stream)),
+    }
+}
+
+/// Lets the other side log in if it wants to. Nobody gets past without, where it is required.
+async fn log_in(keys: &Keys, stream: &mut Socket) -> io::Result<()> {
+    let is_required = keys.login.as_ref().is_some_and(|login| login.demand == Demand::Required);
+    match timeout(SILENCE_MAX, stream.begins_with(node_login::MAGIC)).await {
+        Ok(Ok(true)) => NodeLogin::accept(keys.login.as_ref(), stream).await,
+        _ if !is_required => Ok(()),
+        Ok(Ok(false)) => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it does not log in, and highwater.peer.login is required here; while other nodes do not log in yet, set it \
+             to accepted",
+        )),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
@@ -155,6 +173,7 @@ async fn sort(
     visitors: mpsc::Sender<Arrived>,
 ) -> io::Result<Option<Socket>> {
     let mut stream = secure(keys, stream).await?;
+    log_in(keys, &mut stream).await?;
     if !matches!(timeout(SILENCE_MAX, stream.begins_with(PREFACE)).await, Ok(Ok(true))) {
         return Ok(Some(stream));
     }
@@ -193,7 +212,19 @@ impl Dial for NodeDial {
     type Stream = Socket;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
-        self.0.call_node(Some(host), TcpDial::default().dial(host, port).await?).await
+        let call = async |protocol| {
+            self.0.call_node(protocol, Some(host), TcpDial::default().dial(host, port).await?).await
+        };
+        let called = call(self.0.protocol_of_calls()).await;
+        // A controller that is also a broker demands all that this node does, so that is tried first.
+        if let Err(error) = &called
+            && let Some((controllers, protocol)) = &self.0.weaker_controllers
+            && controllers.iter().any(|at| at.host == host && at.port == port)
+            && (is_turned_away(error) || error.kind() == io::ErrorKind::Unsupported)
+        {
+            return call(*protocol).await;
+        }
+        called
     }
 }
 
@@ -217,7 +248,11 @@ impl InnerDial {
         let is_here = host.parse() == Ok(self.here.ip()) && port == self.here.port();
         let mut stream = self
             .keys
-            .call_node((!is_here).then_some(host), TcpDial::default().dial(host, port).await?)
+            .call_node(
+                self.keys.protocol_of_calls(),
+                (!is_here).then_some(host),
+                TcpDial::default().dial(host, port).await?,
+            )
             .await?;
         stream.write_all(&PREFACE).await?;
         let mut answer = [0; PREFACE.len()];
@@ -248,7 +283,9 @@ impl Dial for InnerDial {
             endpoints.iter().partition(|at| at.listener.eq_ignore_ascii_case(PEER_LISTENER));
         let Some(peer) = peer.first() else { return self.meet(host, port).await };
         match self.meet(&peer.host, peer.port).await {
-            Err(error) if is_turned_away(&error) && self.keys.peers.is_none() => {
+            Err(error)
+                if is_turned_away(&error) && self.keys.peers.is_none() && self.keys.login.is_none() =>
+            {
                 // A release without this listener for clients: one of those that clients are told of may do.
                 for at in others {
                     let dialed = timeout(CONNECT_MAX, TcpDial::default().dial(&at.host, at.port)).await;

@@ -1,11 +1,12 @@
-//! A node's certificates and OAuth keys: read at the start, and again when they change.
+//! A node's certificates, account and OAuth keys: read at the start, and again when they change.
 
-use highwater_broker::config::{NodeConfig, PeerTls};
+use crate::node_login::NodeLogin;
+use highwater_broker::config::{Demand, HostPort, NodeConfig, Port};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::Node;
 use highwater_broker::view::View;
 use highwater_core::security::sasl::Mechanism;
-use highwater_core::security::{Authorizer, ListenerSettings};
+use highwater_core::security::{Authorizer, ListenerSettings, SecurityProtocol};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{Listen, TcpListen};
 use highwater_security::{Jwks, Nodes, Renewable, Role, Socket};
@@ -58,7 +59,11 @@ pub struct Keys {
     /// The listeners for clients that have TLS, by name.
     pub listeners: SortedMap<String, Arc<Certified>>,
     /// TLS between nodes, and how strictly it is demanded.
-    pub peers: Option<(PeerTls, Arc<Certified>)>,
+    pub peers: Option<(Demand, Arc<Certified>)>,
+    /// Logins between nodes.
+    pub(crate) login: Option<NodeLogin>,
+    /// The controllers of the settings, if their listener asks for less than this node does, and what it asks for.
+    pub(crate) weaker_controllers: Option<(Vec<HostPort>, SecurityProtocol)>,
     /// TLS of the admin port.
     pub admin: Option<Arc<Certified>>,
     bearers: Vec<(String, Arc<Jwks>)>,
@@ -70,7 +75,7 @@ impl Keys {
         let mut keys = Self::default();
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let settings = ListenerSettings::fixed(&config.fixed, name);
-            if settings.protocol().has_tls {
+            if config.doors.row(&Port::Clients(name.clone())).is_some_and(|door| door.has_tls) {
                 keys.listeners.insert(
                     name.clone(),
                     Certified::load(config, &format!("listener {name}"), name, Role::Listener)?,
@@ -83,24 +88,33 @@ impl Keys {
                     .push((name.clone(), Arc::new(Jwks::load(settings.with(Mechanism::OAuthBearer))?)));
             }
         }
-        let (mode, listener) = PeerTls::of(&config.fixed);
-        if mode != PeerTls::None {
-            let voters = config.voters.iter().chain(controllers).map(|voter| voter.host.clone());
-            let hosts = voters.chain(config.bootstrap_servers.iter().map(|at| at.host.clone())).collect();
-            let role = Role::Node(Nodes {
+        let door = &config.doors.nodes;
+        let voters = config.voters.iter().chain(controllers);
+        let mut addresses =
+            Vec::from_iter(voters.map(|voter| HostPort { host: voter.host.clone(), port: voter.port }));
+        addresses.extend(config.bootstrap_servers.iter().cloned());
+        if door.tls != Demand::None {
+            let mut nodes = Nodes {
                 principals: Authorizer::super_users(&config.fixed),
-                hosts,
-                must_log_in: false,
-            });
-            keys.peers = Some((mode, Certified::load(config, "the listener for nodes", listener, role)?));
+                hosts: Vec::new(),
+                must_log_in: door.login == Demand::Required,
+            };
+            if Authorizer::of(&config.fixed).is_none() {
+                nodes.hosts.extend(addresses.iter().map(|at| at.host.clone()));
+            }
+            let certified =
+                Certified::load(config, "the listener for nodes", &door.tls_listener, Role::Node(nodes))?;
+            keys.peers = Some((door.tls, certified));
         }
+        keys.login = NodeLogin::of(config);
+        keys.weaker_controllers = door.of_controllers.map(|protocol| (addresses, protocol));
         keys.admin = Self::of_admin(config)?;
         Ok(keys)
     }
 
     /// The admin port's certificate, if it has one.
     pub fn of_admin(config: &NodeConfig) -> Result<Option<Arc<Certified>>, String> {
-        let has_tls = config.fixed.get("highwater.admin.tls").is_some_and(|value| value == "true");
+        let has_tls = config.doors.row(&Port::Page).is_some_and(|door| door.has_tls);
         has_tls.then(|| Certified::load(config, "the admin port", ADMIN, Role::Listener)).transpose()
     }
 
@@ -118,6 +132,9 @@ impl Keys {
 
     /// Gives the node its keys, and follows files and settings for as long as it runs.
     pub fn follow(self: Arc<Self>, node: &Node) -> io::Result<()> {
+        if let Some(login) = &self.login {
+            *login.view.lock() = Arc::downgrade(node.view());
+        }
         if self.certified().next().is_none() && self.bearers.is_empty() {
             return Ok(());
         }
@@ -154,7 +171,7 @@ impl Keys {
         }
         for (listener, jwks) in &self.bearers {
             troubles.extend(
-                jwks.renew().err().map(|why| format!("listener {listener} keeps its old OAuth keys: {why}")),
+                jwks.renew().err().map(|why| format!("listener {listener} gets no new OAuth keys: {why}")),
             );
         }
         for trouble in troubles.iter().filter(|trouble| !known.contains(trouble)) {
@@ -163,14 +180,34 @@ impl Keys {
         troubles
     }
 
-    /// Begins TLS on a connection to another node, if nodes are to. A node that calls itself names no host.
-    pub(crate) async fn call_node(&self, host: Option<&str>, stream: TcpStream) -> io::Result<Socket> {
-        match &self.peers {
-            Some((mode, certified)) if *mode >= PeerTls::Preferred => {
-                Socket::connect(&certified.tls.current(), host, stream).await
-            }
-            _ => Ok(Socket::plain(stream)),
+    /// What this node begins with when it calls another.
+    pub(crate) fn protocol_of_calls(&self) -> SecurityProtocol {
+        SecurityProtocol {
+            has_tls: self.peers.as_ref().is_some_and(|(demand, _)| *demand >= Demand::Preferred),
+            has_sasl: self.login.as_ref().is_some_and(|login| login.demand >= Demand::Preferred),
         }
+    }
+
+    /// Begins TLS and logs in on a connection to another node, as far as the protocol says. A node that calls itself names
+    /// no host.
+    pub(crate) async fn call_node(
+        &self,
+        protocol: SecurityProtocol,
+        host: Option<&str>,
+        stream: TcpStream,
+    ) -> io::Result<Socket> {
+        let mut socket = match &self.peers {
+            Some((_, certified)) if protocol.has_tls => {
+                Socket::connect(&certified.tls.current(), host, stream).await?
+            }
+            _ => Socket::plain(stream),
+        };
+        if let Some(login) = &self.login
+            && protocol.has_sasl
+        {
+            login.call(&mut socket).await?;
+        }
+        Ok(socket)
     }
 }
 

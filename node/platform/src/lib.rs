@@ -9,6 +9,7 @@ mod clients;
 mod door;
 mod inner;
 mod keys;
+mod node_login;
 pub mod sendfile;
 mod sled_store;
 

@@ -3,7 +3,7 @@
 mod running;
 
 use clap::{Args, Subcommand, ValueEnum};
-use highwater_broker::config::{Explanation, TopicSetting, explain, group_settings, topic_settings};
+use highwater_broker::config::{DoorRow, Explanation, TopicSetting, explain, group_settings, topic_settings};
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{note, table, text};
 use highwater_cli_common::settings::{self, SettingsArgs};
@@ -30,7 +30,7 @@ pub(super) enum ConfigCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config explain --config server.properties
-      shows every setting of a broker that is started with this file
+      shows every setting of a broker that is started with this file, and who gets in at which port
   highwater config explain --changed --config server.properties
       shows only the settings that the file, a variable or a flag changes
   highwater config explain retention
@@ -84,7 +84,7 @@ impl ClassFilter {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Explanations {
-    Broker { settings: Vec<Explanation>, warnings: Vec<String> },
+    Broker { settings: Vec<Explanation>, doors: Vec<DoorRow>, warnings: Vec<String> },
     Topic { settings: Vec<TopicSetting> },
 }
 
@@ -115,9 +115,11 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         settings.retain(|setting| {
             is_wanted(setting.name, setting.class) && (!args.changed || setting.source != "default")
         });
-        Explanations::Broker { settings, warnings: config.warnings }
+        Explanations::Broker { settings, doors: config.doors.rows, warnings: config.warnings }
     };
-    output.print(&explanations, human)?;
+    // Who looks for one setting does not want the table of doors below it.
+    let shows_doors = args.filter.is_none() && args.class.is_none();
+    output.print(&explanations, |explanations| human(explanations, shows_doors))?;
     let file = args.filter.as_ref().filter(|filter| Path::new(filter).is_file());
     if let Some(file) = file.filter(|_| explanations.is_empty()) {
         note(format!("--config {file} reads settings from that file"));
@@ -134,16 +136,17 @@ impl Explanations {
     }
 }
 
-fn human(explanations: &Explanations) -> String {
+fn human(explanations: &Explanations, shows_doors: bool) -> String {
     match explanations {
-        Explanations::Broker { settings, warnings } => {
+        Explanations::Broker { settings, doors, warnings } => {
             let mut table = table(["SETTING", "VALUE", "SOURCE", "CLASS", "MEANING"]);
             for setting in settings {
                 let value = setting.value.as_deref().unwrap_or("-");
                 table.add_row([setting.name, value, &setting.source, setting.class, setting.doc]);
             }
             let warnings: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
-            format!("{}{warnings}", listing(settings.len(), &table))
+            let doors = if shows_doors { format!("\n{}", door_table(doors)) } else { String::new() };
+            format!("{}{doors}{warnings}", listing(settings.len(), &table))
         }
         Explanations::Topic { settings } => {
             let mut table = table(["SETTING", "DEFAULT", "CLASS", "BROKER SETTING", "MEANING"]);
@@ -157,6 +160,15 @@ fn human(explanations: &Explanations) -> String {
             listing(settings.len(), &table)
         }
     }
+}
+
+fn door_table(doors: &[DoorRow]) -> String {
+    let mut table = table(["DOOR", "ADDRESS", "TLS", "WHO GETS IN", "RIGHTS"]);
+    for door in doors {
+        let tls = if door.has_tls { "yes" } else { "no" };
+        table.add_row([door.port.to_string().as_str(), &door.address, tls, &door.who, door.rights]);
+    }
+    text(&table)
 }
 
 fn listing(settings: usize, table: &comfy_table::Table) -> String {

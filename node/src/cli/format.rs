@@ -1,6 +1,7 @@
 //! `highwater format`: makes a data directory for a node that is to be started later, as Kafka's `kafka-storage format`.
 //! `highwater random-uuid`: an id for a cluster, or for a directory.
 
+use super::first_users;
 use clap::{ArgGroup, Args};
 use highwater_broker::config::NodeConfig;
 use highwater_broker::controller::InitialController;
@@ -68,6 +69,9 @@ pub(super) struct FormatArgs {
     /// For a node that joins later: name the cluster when you start `highwater serve`
     #[arg(long)]
     no_initial_controllers: bool,
+    /// A SCRAM user with which a new cluster begins; may be repeated. Give all controllers the same
+    #[arg(long, short = 'S', value_name = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]")]
+    add_scram: Vec<String>,
     /// Succeed and change nothing if the directory is formatted already
     #[arg(long, short = 'g')]
     ignore_formatted: bool,
@@ -102,6 +106,7 @@ pub(super) fn run(args: &FormatArgs, output: Output) -> Result<(), CliError> {
     let path = &config.data_dir;
     check(args, &config)?;
     let controllers = controllers(args, &config)?;
+    let users = first_users::of_flags(&args.add_scram)?;
     let formatted = match format(args, &config, path, &controllers) {
         Err(DataDirError::Formatted(_)) if args.ignore_formatted => found(path)?,
         Err(error @ DataDirError::Formatted(_)) => {
@@ -109,6 +114,9 @@ pub(super) fn run(args: &FormatArgs, output: Output) -> Result<(), CliError> {
         }
         result => result.map_err(CliError::new)?,
     };
+    if formatted.formatted && !users.is_empty() {
+        first_users::save(path, &users)?;
+    }
     output.print(&formatted, human)
 }
 

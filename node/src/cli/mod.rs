@@ -7,6 +7,7 @@ mod config;
 mod demo;
 mod dev;
 mod dlq;
+mod first_users;
 mod format;
 mod group;
 mod habits;

@@ -75,8 +75,9 @@ definitions! {
     "controller.socket.timeout.ms", Int, Some("30000"), Valid::Any, Medium, ReadOnly, Accepted,
         "Milliseconds for which a Kafka broker waits for an answer from the controller.";
     "default.replication.factor", Int, Some("1"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Replicas of each partition of a new topic if its creator names no number. Where this is not \
-         set, there is one on each broker, and three at most; Kafka has one.";
+        "Replicas of each partition of a new topic if its creator names no number. DescribeConfigs \
+         reports Kafka's default of 1, but unless you set this, a topic gets one replica on each \
+         broker, and three at most.";
     "early.start.listeners", List, None, Valid::Any, High, ReadOnly, Accepted,
         "Listeners that Kafka opens before its authorizer is ready.";
     "follower.replication.throttled.rate", Long, Some("9223372036854775807"),
@@ -93,8 +94,8 @@ definitions! {
         "Milliseconds after which a Kafka broker gives up its start if no controller has registered \
          it.";
     "inter.broker.listener.name", String, None, Valid::Any, Medium, ReadOnly, Implemented,
-        "If this listener has TLS, nodes speak TLS among themselves, with its settings. They connect at \
-         highwater.peer.listener all the same.";
+        "If this listener has TLS or SASL, nodes use that among themselves, with its settings. They \
+         connect at highwater.peer.listener all the same.";
     "internal.metadata.delete.delay.millis", Long, Some("60000"), Valid::Any, Low, ReadOnly, Accepted,
         "Milliseconds for which old files of Kafka's metadata log stay on the disk. For Kafka's own \
          tests.";

@@ -16,8 +16,8 @@ definitions! {
         "Milliseconds after which a failed login is answered. They double while an address keeps failing \
          as one user, up to 16 times as many.";
     "connections.max.reauth.ms", Long, Some("0"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which a client must log in again; 0 is never. A removed user keeps its \
-         connections until then.";
+        "Milliseconds after which a client must log in again; 0 is never. A changed password counts for \
+         open connections only then.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         Valid::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two checks for expired delegation tokens.";
@@ -31,9 +31,16 @@ definitions! {
     "highwater.admin.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
         "Whether the page, metrics and health are served by HTTPS. They use the ssl settings of a \
          listener named admin.";
+    "highwater.peer.login", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
+        "Logins between nodes, with username and password of sasl.jaas.config. A running cluster goes \
+         from 'none' over 'accepted' and 'preferred' to 'required'. If it is not set, Kafka's settings \
+         for controllers and between brokers decide.";
     "highwater.peer.tls", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "TLS between nodes. A running cluster goes from 'none' over 'accepted' and 'preferred' to \
          'required'. If it is not set, Kafka's settings for controllers and between brokers decide.";
+    "highwater.sasl.first.users", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "SCRAM users that the active controller adds if the cluster has never had one, as \
+         SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons.";
     "highwater.sasl.jaas.file", String, None, Valid::Any, Low, ReadOnly, Implemented,
         "JAAS file whose section KafkaServer has the users of PLAIN. -Djava.security.auth.login.config in \
          KAFKA_OPTS sets it, too.";
@@ -46,7 +53,8 @@ definitions! {
         "Mechanisms by which clients log in: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A SASL \
          listener needs this setting, because there is no GSSAPI here.";
     "sasl.jaas.config", Password, None, Valid::Any, Medium, PerBroker, Implemented,
-        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN.";
+        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN. With username and \
+         password a node logs in to the others.";
     "sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), Valid::Any, Medium, PerBroker, Accepted,
         "Path of the kinit program for Kerberos.";
     "sasl.kerberos.min.time.before.relogin", Long, Some("60000"), Valid::Any, Medium, PerBroker, Accepted,
@@ -79,10 +87,11 @@ definitions! {
         "Milliseconds to which the pause between failed logins at the OAuth provider grows.";
     "sasl.login.retry.backoff.ms", Long, Some("100"), Valid::Any, Low, ReadOnly, Accepted,
         "Milliseconds of the first pause after a failed login at the OAuth provider.";
-    "sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Valid::Any, High, ReadOnly, Accepted,
-        "SASL mechanism by which Kafka's brokers log in to controllers.";
-    "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Valid::Any, Medium, PerBroker, Accepted,
-        "SASL mechanism by which Kafka's brokers log in to each other.";
+    "sasl.mechanism.controller.protocol", String, Some("GSSAPI"), Valid::Any, High, ReadOnly, Implemented,
+        "SASL mechanism whose JAAS entry has the nodes' username and password, if the listener of \
+         controllers has SASL.";
+    "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), Valid::Any, Medium, PerBroker, Implemented,
+        "The same for the listener between brokers. Nodes read it when they start.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         Valid::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
         "Algorithm that signs the assertion that Kafka shows to the OAuth provider.";
@@ -152,7 +161,8 @@ definitions! {
         "Bytes that a client may send in one message before its SASL login is complete.";
     "security.inter.broker.protocol", String, Some("PLAINTEXT"),
         Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Implemented,
-        "With SSL or SASL_SSL, nodes speak TLS among themselves; see highwater.peer.tls.";
+        "Whether nodes speak TLS and log in among themselves; see highwater.peer.tls and \
+         highwater.peer.login.";
     "security.providers", String, None, Valid::Any, Low, ReadOnly, Refused,
         "Java classes that supply cryptography to Kafka. This broker runs no Java plug-ins.";
     "ssl.allow.dn.changes", Boolean, Some("false"), Valid::Any, Low, ReadOnly, Accepted,

@@ -1,9 +1,10 @@
-//! AlterUserScramCredentials (KIP-554).
+//! AlterUserScramCredentials (KIP-554), and the first users of a cluster (KIP-900).
 
 use super::{ApiError, Controller, Plan};
 use crate::metadata::records::Record;
+use crate::security::first_users::FirstUser;
 use crate::security::sasl::Mechanism;
-use crate::security::scram::{Credential, Hash, ITERATIONS};
+use crate::security::scram::{Credential, Hash, ITERATIONS, check_user_name};
 use crate::security::{Secret, SecurityRecord};
 use crate::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
@@ -12,7 +13,6 @@ use highwater_protocol::messages::{
     ScramCredentialUpsertion,
 };
 
-const NAME_BYTES_MAX: usize = 255;
 const SALT_BYTES_MAX: usize = 512;
 
 /// The code of a mechanism, and its new credential or none.
@@ -49,9 +49,25 @@ impl Controller {
         Plan { records, response: AlterUserScramCredentialsResponse { results, ..Default::default() } }
     }
 
+    /// Plans the first users, unless the cluster has ever had one: a user that was removed must not come back.
+    pub fn plan_first_users(&self, users: impl FnOnce() -> Vec<FirstUser>, random: Secret) -> Plan<()> {
+        // The key comes with the first user, and stays.
+        let has_had_users = self.latest.security().decoy_key.is_some();
+        let mut records = Vec::new();
+        if !has_had_users && self.check_takes_security().is_ok() {
+            for FirstUser { name, hash, credential } in users() {
+                records.push(Record::Security(SecurityRecord::Credential(name, hash, Some(credential))));
+            }
+        }
+        if !records.is_empty() {
+            records.push(Record::Security(SecurityRecord::DecoyKey(random)));
+        }
+        Plan { records, response: () }
+    }
+
     fn plan_user(&self, user: &str, changes: Vec<Change<'_>>) -> Result<Vec<Record>, ApiError> {
         self.check_takes_security()?;
-        check_name(user)?;
+        check_user_name(user).map_err(|why| ApiError::new(ErrorCode::UnacceptableCredential, why))?;
         let mut seen = SortedSet::new();
         let plan = |(code, upsertion): Change<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {
@@ -80,19 +96,6 @@ impl Controller {
         };
         changes.into_iter().map(plan).collect()
     }
-}
-
-fn check_name(user: &str) -> Result<(), ApiError> {
-    let why = if !(1..=NAME_BYTES_MAX).contains(&user.len()) {
-        format!("The name of a user has 1 to {NAME_BYTES_MAX} characters.")
-    } else if !user.chars().all(|c| c.is_ascii_graphic() || c == ' ') {
-        "The name of a SCRAM user can have only printable ASCII characters: clients do not agree on how to send others.".to_owned()
-    } else if matches!(user, "*" | "ANONYMOUS") {
-        format!("{user} has a meaning in ACLs, so no user can have this name.")
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::new(ErrorCode::UnacceptableCredential, why))
 }
 
 fn credential(hash: Hash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, ApiError> {

@@ -17,7 +17,7 @@ macro_rules! assets {
 const ASSETS: &[Asset] = assets! {
     "index.html" "style.css" "icon.svg"
     "main.js" "dom.js" "format.js" "json.js" "live.js" "list.js" "chart.js" "command.js"
-    "parts.js" "record.js" "stream.js" "worker.js"
+    "doors.js" "parts.js" "record.js" "stream.js" "worker.js"
     "overview.js" "topics.js" "topic.js" "messages.js" "groups.js" "group.js" "share.js" "letters.js" "transactions.js"
 };
 

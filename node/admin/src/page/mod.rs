@@ -28,7 +28,7 @@ pub use live::{View, json, refused, show};
 pub(super) use viewer::Viewer;
 
 use crate::Admin;
-use axum::extract::{ConnectInfo, FromRequestParts, Path, Query, Request};
+use axum::extract::{ConnectInfo, FromRequestParts, Path, Query, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -64,6 +64,7 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/records", get(record_list))
         .route("/api/record", get(record))
         .route("/api/letters", get(letter_list))
+        .route("/api/doors", get(doors))
         .route("/api/about", get(move |looking| about(looking, settings.may_write)));
     if settings.may_write {
         routes = routes.route("/api/records", post(send)).route("/api/redrive", post(redrive));
@@ -152,6 +153,14 @@ async fn about(Looking(viewer): Looking, may_write: bool) -> Response {
             bootstrap: endpoint.map(|at| format!("{}:{}", at.host, at.port)),
         }
     }))
+}
+
+/// Who gets in at which port of this node.
+async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response {
+    let doors = admin.doors();
+    let ignored_acls = viewer.node().ok().and_then(|node| node.security().ignored_acls());
+    let warnings = Vec::from_iter(doors.warning().into_iter().chain(ignored_acls));
+    live::json(&serde_json::json!({ "doors": doors.rows, "warnings": warnings }))
 }
 
 async fn overview(Looking(viewer): Looking, headers: HeaderMap) -> Response {

@@ -2,9 +2,9 @@
 
 use super::environment::{self, Source};
 use super::security::JAAS_FILE;
-use super::{ConfigError, Origin, foreign, toml_file};
+use super::{ConfigError, Origin, foreign, images, toml_file};
 use crate::config::text::{self, Legacy};
-use highwater_core::config::{BROKER, TOPIC, properties, topic_synonyms};
+use highwater_core::config::{BROKER, ConfigMap, TOPIC, properties, topic_synonyms};
 use highwater_core::security::is_for_listeners;
 use highwater_core::sorted::SortedMap;
 use std::path::Path;
@@ -29,6 +29,10 @@ pub struct Loader {
     pub(super) doubts: Vec<String>,
     /// By listener: why clients are not told the address that is written down for it.
     pub(super) untold: SortedMap<String, String>,
+    /// The options `-DNAME=VALUE` of `KAFKA_OPTS`.
+    pub(super) java_properties: ConfigMap,
+    /// Variables from which the scripts of images make security settings.
+    pub(super) image_variables: ConfigMap,
 }
 
 impl Loader {
@@ -106,12 +110,15 @@ impl Loader {
         ignored: &[&str],
     ) -> Self {
         let read = |(variable, value): (String, String)| {
-            if variable == JAVA_OPTIONS
-                && let Some(path) = value
-                    .split_whitespace()
-                    .find_map(|option| option.strip_prefix("-Djava.security.auth.login.config="))
-            {
-                self.set(JAAS_FILE.to_owned(), path.to_owned(), Origin::Environment(variable.clone()));
+            if variable == JAVA_OPTIONS {
+                self.java_options(&value);
+            }
+            if images::is_security_variable(&variable) {
+                // Compose files set variables to nothing where they mean to leave them out.
+                if !value.is_empty() {
+                    self.image_variables.insert(variable, value);
+                }
+                return None;
             }
             let source = environment::source(&variable, &value)?;
             (!ignored.contains(&variable.as_str())).then_some((source, variable, value))
@@ -122,6 +129,21 @@ impl Loader {
             self.set_if_known(environment::setting(&variable), value, Origin::Environment(variable));
         }
         self
+    }
+
+    /// Kafka's scripts split these at blanks, whatever quotes they have.
+    fn java_options(&mut self, options: &str) {
+        for option in options.split_whitespace() {
+            if let Some((name, value)) = option.strip_prefix("-D").and_then(|option| option.split_once('=')) {
+                self.java_properties.insert(name.to_owned(), value.to_owned());
+            }
+        }
+        if let Some(path) = self.java_properties.get("java.security.auth.login.config") {
+            // Java takes a second `=` to mean "this file alone", and a URL as well as a path.
+            let path = path.trim_start_matches('=');
+            let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
+            self.set(JAAS_FILE.to_owned(), path.to_owned(), Origin::Environment(JAVA_OPTIONS.to_owned()));
+        }
     }
 
     /// Adds `NAME=VALUE` from a `--set`.

@@ -5,14 +5,17 @@
 //! settings stand there, too; elsewhere it is an error. Nothing here follows a setting.
 
 mod address;
+mod doors;
 mod doubts;
 mod environment;
 mod explain;
 mod flags;
 mod foreign;
 mod hidden;
+mod images;
 mod listeners;
 mod loader;
+mod node_door;
 mod quorum;
 mod roles;
 mod security;
@@ -20,12 +23,13 @@ pub mod text;
 mod toml_file;
 
 pub use address::{CLIENT_PORT, HostPort};
+pub use doors::{DoorRow, Doors, Port};
 pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
 pub use listeners::Listener;
 pub use loader::Loader;
 use loader::is_known;
+pub use node_door::{Demand, NodeAccount, NodeDoor};
 pub use roles::Roles;
-pub use security::{PeerTls, is_closed};
 
 use crate::controller::InitialController;
 use highwater_core::config::{
@@ -116,13 +120,24 @@ pub struct NodeConfig {
     pub fixed: ConfigMap,
     /// Where each of them was written.
     pub origins: SortedMap<String, Origin>,
+    /// Who gets in at which port.
+    pub doors: Doors,
     /// For the log, once at start.
     pub warnings: Vec<String>,
+}
+
+impl NodeConfig {
+    fn with_doors(mut self) -> Self {
+        self.doors = Doors::of(&self);
+        self.warnings.extend(security::warnings(&self));
+        self
+    }
 }
 
 impl Loader {
     /// Checks everything.
     pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
+        self.follow_images();
         self.warnings.extend(std::mem::take(&mut self.untold).into_values());
         self.warnings.extend(hidden::hidden(&self.settings));
         let (mut fixed, origins) = self.check_each();
@@ -141,14 +156,14 @@ impl Loader {
             false => Some(Vec::new()),
         };
         if let Some(listeners) = &listeners {
-            self.checked(security::prepare_sasl(&mut fixed, listeners));
-            self.warnings.extend(security::warnings(&fixed, listeners));
+            self.checked(security::prepare_sasl(&mut fixed, listeners, &self.java_properties));
         }
+        self.checked(security::check_secrets(&fixed));
         let data_dir = self.checked(data_dir(&fixed));
         let admin = self.checked(admin_listener(&fixed));
         let voters = self.checked(quorum::voters(&fixed));
         let own = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
-        let peer = self.checked(peer(&fixed, own));
+        let peer = self.checked(peer(&fixed, &origins, own));
         let bootstrap_servers = match &peer {
             Some((bind, advertised)) => {
                 let own: Vec<&HostPort> = std::iter::once(bind).chain(advertised).collect();
@@ -179,7 +194,7 @@ impl Loader {
         for name in ["node.id", "broker.id"] {
             fixed.insert(name.to_owned(), node_id.to_string());
         }
-        Ok(NodeConfig {
+        let config = NodeConfig {
             node_id,
             roles,
             data_dir: data_dir.expect(all),
@@ -196,8 +211,10 @@ impl Loader {
             broker,
             fixed,
             origins,
+            doors: Doors::default(),
             warnings: self.warnings,
-        })
+        };
+        Ok(config.with_doors())
     }
 
     /// Each setting for itself, with where it was written.
@@ -332,10 +349,25 @@ fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, String> {
 /// Where other nodes connect, and where they are told to: as set, else as Kafka's settings say of controllers.
 fn peer(
     fixed: &ConfigMap,
+    origins: &SortedMap<String, Origin>,
     voter: Option<&InitialController>,
 ) -> Result<(HostPort, Option<HostPort>), String> {
+    let is_weaker = matches!(
+        (origins.get(PEER_LISTENER_SETTING), origins.get("listeners")),
+        (Some(Origin::File(..)), Some(Origin::Environment(_)))
+    );
     let set = fixed.contains_key(PEER_LISTENER_SETTING);
-    let controllers = if set { None } else { quorum::controller_listener(fixed)? };
+    let controllers = if set {
+        // Our image always sets it. Where the list of voters sends others to Kafka's listener, the node has to be there.
+        let is_where_others_look =
+            |(bind, _): &(HostPort, _)| voter.is_some_and(|voter| voter.port == bind.port);
+        quorum::controller_listener(fixed)
+            .ok()
+            .flatten()
+            .filter(|listener| is_weaker && is_where_others_look(listener))
+    } else {
+        quorum::controller_listener(fixed)?
+    };
     let (bind, advertised) = match controllers {
         Some(both) => both,
         None => {

@@ -4,11 +4,10 @@
 //! `highwater.peer.listener`, which is the first of those listeners where it is not set itself.
 
 use super::address::HostPort;
-use super::{PeerTls, Roles, effective, listeners};
+use super::{Roles, effective, listeners};
 use crate::controller::InitialController;
 use highwater_core::config::{ConfigMap, list};
 use highwater_core::ids::BrokerId;
-use highwater_core::security::ListenerSettings;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
@@ -45,8 +44,7 @@ pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialControlle
     }
 }
 
-/// The listener of controllers, and where it is advertised: that of other nodes, if nothing else is said of it. None if
-/// only SASL is to protect it, which nodes do not have.
+/// The listener of controllers, and where it is advertised: that of other nodes, if nothing else is said of it.
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort, Option<HostPort>)>, String> {
     let text = |name| effective(fixed, name).unwrap_or_default();
     let names: Vec<String> = list(text("controller.listener.names")).map(str::to_ascii_uppercase).collect();
@@ -58,9 +56,6 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort,
         let endpoints = endpoints.map_err(|(_, why)| why)?;
         Ok(endpoints.into_iter().find(|(name, _)| name == first).map(|(_, at)| at))
     };
-    if ListenerSettings::fixed(fixed, first).protocol().has_sasl && PeerTls::of(fixed).0 == PeerTls::None {
-        return Ok(None);
-    }
     let advertised = at("advertised.listeners")?;
     Ok(at("listeners")?.map(|bind| (bind, advertised)))
 }

@@ -346,5 +346,6 @@ fn a_protected_controller_listener_is_not_opened_in_plain_text() {
     let config =
         quorum("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n").expect("it is valid");
     assert_eq!(config.peer.to_string(), ":9093");
-    assert_eq!(super::PeerTls::of(&config.fixed), (super::PeerTls::Required, "CONTROLLER"));
+    let nodes = config.doors.nodes;
+    assert_eq!((nodes.tls, nodes.tls_listener.as_str()), (super::Demand::Required, "CONTROLLER"));
 }

@@ -1,5 +1,6 @@
 //! SaslHandshake (17) and SaslAuthenticate (36) on a listener with SASL, and which other requests may pass (KIP-43, KIP-152, KIP-368).
 
+use super::revocation::{Account, Standing};
 use super::{NodeSecurity, UNINFORMED};
 use bytes::Bytes;
 use highwater_client::random_text;
@@ -38,6 +39,8 @@ pub(crate) struct Session {
     phase: LoginPhase,
     stage: Stage,
     proven: Option<(Mechanism, Proven)>,
+    /// Whether the account of the last login is still there.
+    standing: Option<Arc<Standing>>,
 }
 
 impl Session {
@@ -55,6 +58,7 @@ impl Session {
                 phase,
                 stage: Stage::New,
                 proven: None,
+                standing: None,
             })
         })
     }
@@ -84,6 +88,10 @@ impl Session {
             (_, ApiKey::SaslAuthenticate) => {
                 let why = "SaslAuthenticate came without a SaslHandshake before it";
                 reply(header, &refusal(ErrorCode::IllegalSaslState, why.to_owned())).then_close(why)
+            }
+            (Stage::Open(_), _) if self.standing.as_ref().is_some_and(|standing| standing.is_revoked()) => {
+                let who = quoted(self.proven().map_or("", |proven| &proven.principal));
+                Reply::close(format!("the account with which {who} has logged in was removed"))
             }
             (Stage::Open(Some(end)), _) if end <= received_at => {
                 let who = quoted(self.proven().map_or("", |proven| &proven.principal));
@@ -205,6 +213,8 @@ impl Session {
             Stage::Open(lifetime_ms.map(|ms| now.mono + delay + Duration::from_millis(ms.unsigned_abs())));
         tracing::debug!(peer = %self.conn.peer, principal = proven.principal, mechanism = mechanism.name(), "logged in");
         let reply = self.say(header, proven.message.clone(), lifetime_ms.unwrap_or(0));
+        let account = Account::of(mechanism, &listener, &exchange.user, proven.is_token);
+        self.standing = account.map(|account| security.enter(account));
         self.proven = Some((mechanism, proven));
         (reply, delay)
     }

@@ -39,11 +39,13 @@ pub struct NodeSecurity {
     bearers: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
     attempts: Mutex<Attempts>,
     refusals: Mutex<Notices<String>>,
+    logged_in: Mutex<LoggedIn>,
+    has_warned_of_acls: AtomicBool,
 }
 
 impl NodeSecurity {
     pub(crate) fn new(view: Arc<View>, counters: Arc<Counters>) -> Arc<Self> {
-        Arc::new(Self {
+        let security = Arc::new(Self {
             authorizer: Authorizer::of(view.fixed()).map(Arc::new),
             view,
             counters,
@@ -51,7 +53,87 @@ impl NodeSecurity {
             bearers: Mutex::default(),
             attempts: Mutex::default(),
             refusals: Mutex::default(),
-        })
+            logged_in: Mutex::default(),
+            has_warned_of_acls: AtomicBool::new(false),
+        });
+        security.warn_of_ignored_acls();
+        security
+    }
+
+    /// Follows records whose image is published.
+    pub(crate) fn applied(&self, records: &[Record], changes: &Changes) {
+        let is_about_security = records.iter().any(|record| matches!(record, Record::Security(_)));
+        if is_about_security || changes.are_settings {
+            let mut logged_in = self.logged_in.lock();
+            logged_in.revoke_unless(self.accounts_of(&self.view.image()));
+        }
+        if is_about_security || changes.is_activity || changes.is_registration {
+            self.warn_of_ignored_acls();
+        }
+    }
+
+    /// Notes a login, so that the removal of its account ends the connection.
+    fn enter(&self, account: Account) -> Arc<Standing> {
+        let mut logged_in = self.logged_in.lock();
+        // The account may have been removed since its password was checked.
+        if self.accounts_of(&self.view.image())(&account) {
+            return logged_in.enter(account);
+        }
+        let standing = Standing::default();
+        standing.revoke();
+        Arc::new(standing)
+    }
+
+    /// Tells whether an account exists in this image.
+    fn accounts_of<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
+        let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
+        move |account| match account {
+            Account::Scram { hash, user } => {
+                image.security().credentials.contains_key(&(*hash, user.clone()))
+            }
+            Account::Token { id } => image
+                .security()
+                .tokens
+                .get(id)
+                .is_some_and(|token| self.view.clock().now().wall < token.expires),
+            Account::Plain { listener, user } => {
+                let options = jaas_options.entry(listener.clone()).or_insert_with(|| {
+                    let entry =
+                        self.settings(image, listener).with(Mechanism::Plain).text("sasl.jaas.config");
+                    jaas::options(entry.unwrap_or_default()).unwrap_or_default()
+                });
+                options.contains_key(&format!("user_{user}"))
+            }
+        }
+    }
+
+    /// Why this node is a way around the ACLs of its cluster, if it is one.
+    pub fn ignored_acls(&self) -> Option<String> {
+        if self.has_acls() {
+            return None;
+        }
+        let image = self.view.image();
+        let checker = image.brokers().find(|(id, broker)| {
+            *id != self.view.id() && broker.features.iter().any(|feature| feature.name == CHECKS_ACLS)
+        });
+        let evidence = match checker {
+            Some((id, _)) => format!("broker {id} checks ACLs"),
+            None => image.security().acls.iter().next().map(|_| "the cluster has ACLs".to_owned())?,
+        };
+        Some(format!(
+            "{evidence}, but this node has no authorizer. Its clients may do everything, and while it is the active \
+             controller every client may change topics, settings and users: set \
+             authorizer.class.name=StandardAuthorizer here, too"
+        ))
+    }
+
+    fn warn_of_ignored_acls(&self) {
+        if !self.has_warned_of_acls.load(Relaxed)
+            && let Some(why) = self.ignored_acls()
+        {
+            self.has_warned_of_acls.store(true, Relaxed);
+            tracing::warn!("{why}");
+        }
     }
 
     /// Lets clients of a listener log in by OAUTHBEARER.

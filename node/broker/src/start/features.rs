@@ -50,10 +50,13 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
 /// could be finalized.
 pub(crate) const OBSERVES_ONLY: &str = "highwater.observes.only";
 
+/// What a broker announces that has an authorizer, so that a node without one can warn. No feature either.
+pub(crate) const CHECKS_ACLS: &str = "highwater.checks.acls";
+
 /// What this node can serve, as it announces itself to the controller.
-pub fn supported(roles: Roles) -> Vec<FeatureRange> {
+pub fn supported(roles: Roles, checks_acls: bool) -> Vec<FeatureRange> {
     let observes = (!roles.controller).then_some((OBSERVES_ONLY, 0, 0));
-    let all = SUPPORTED.iter().copied().chain(observes);
+    let all = SUPPORTED.iter().copied().chain(observes).chain(checks_acls.then_some((CHECKS_ACLS, 0, 0)));
     all.map(|(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
 }
 

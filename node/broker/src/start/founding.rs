@@ -17,6 +17,7 @@ use highwater_core::ids::{BrokerEpoch, DirectoryId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{Controller, Endpoint, Registration};
 use highwater_core::registration::{self, LifecycleConfig};
+use highwater_core::security::Authorizer;
 use highwater_core::time::Now;
 use highwater_core::transport::{LocalPeer, PEER_LISTENER, PeerAddress, PeerIdentity};
 use std::sync::Arc;
@@ -291,7 +292,7 @@ fn begin(
         directory_id: data_dir.directory_id().0,
         endpoints,
         rack,
-        features: crate::start::features::supported(config.roles),
+        features: crate::start::features::supported(config.roles, Authorizer::of(&config.fixed).is_some()),
         clean_stop_of: match starting.is_leading() {
             // A directory of a release without broker epochs tells only whether it was closed in order.
             true => data_dir.last_run().broker_epoch.or(before).filter(|_| data_dir.last_run().was_clean),
@@ -328,6 +329,9 @@ fn found(
     }
     let features = crate::start::features::FINALIZED;
     starting.append(now, |controller| controller.plan_cluster(&cluster_id, features))?;
+    if config.fixed.contains_key(highwater_core::security::first_users::SETTING) {
+        starting.append(now, |controller| crate::start::first_users::plan(controller, &config.fixed))?;
+    }
     let epoch = match config.roles.broker {
         true => {
             let planned = |controller: &Controller| controller.plan_register_only_broker(registration);

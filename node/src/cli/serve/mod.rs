@@ -240,6 +240,7 @@ async fn serve(
         told: clients.endpoints,
         page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
+    admin.pages.show_doors(ports::log_doors(config, &addresses.clients, addresses.peer, admin.page));
     admin.pages.running(broker.node(), broker.server(), door.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;
@@ -265,6 +266,8 @@ async fn serve(
 /// What the configuration says of the node, before its ports are known.
 fn node_setup(args: &ServeArgs, config: &NodeConfig, data_dir: &Path) -> Result<NodeSetup, CliError> {
     let address = |HostPort { host, port }: &HostPort| PeerAddress { host: host.clone(), port: *port };
+    let mut fixed = config.fixed.clone();
+    super::first_users::add_saved(data_dir, &mut fixed)?;
     Ok(NodeSetup {
         node_id: config.node_id,
         roles: config.roles,
@@ -275,7 +278,7 @@ fn node_setup(args: &ServeArgs, config: &NodeConfig, data_dir: &Path) -> Result<
             false => args.initial_controllers.clone(),
         },
         bootstrap_servers: config.bootstrap_servers.iter().map(address).collect(),
-        fixed: config.fixed.clone(),
+        fixed,
         endpoints: Vec::new(),
         peer_address: None,
         open_files_max: 0,

@@ -6,7 +6,7 @@ use super::advice::NoPort;
 use super::log_output::LogOutput;
 use highwater_admin::{Admin, PageSettings};
 use highwater_broker::broker::Broker;
-use highwater_broker::config::{AdminListener, CLIENT_PORT, HostPort, Listener, NodeConfig, is_closed};
+use highwater_broker::config::{AdminListener, CLIENT_PORT, Doors, HostPort, Listener, NodeConfig, Port};
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
@@ -115,8 +115,7 @@ impl AdminPort {
         log: &LogOutput,
         keys: &Arc<Keys>,
     ) -> Result<Self, CliError> {
-        let pages =
-            Admin::new(log.losses()).secured(keys.clone(), is_closed(&config.fixed, &config.listeners));
+        let pages = Admin::new(log.losses()).secured(keys.clone(), config.doors.clone());
         let listener = match &config.admin {
             AdminListener::None => None,
             AdminListener::Usual => usual(clients, wish).await,
@@ -136,6 +135,28 @@ impl AdminPort {
         let address = if config.admin == AdminListener::Usual { None } else { page };
         Ok(Self { pages, address, page })
     }
+}
+
+/// Logs the table of doors with the addresses that were really bound, and returns it.
+pub(super) fn log_doors(
+    config: &NodeConfig,
+    clients: &[(String, SocketAddr)],
+    peer: SocketAddr,
+    page: Option<SocketAddr>,
+) -> Doors {
+    let mut doors = config.doors.clone();
+    for (name, address) in clients {
+        doors.bound(&Port::Clients(name.clone()), address);
+    }
+    doors.bound(&Port::Nodes, peer);
+    if let Some(address) = page {
+        doors.bound(&Port::Page, address);
+        doors.bound(&Port::Metrics, address);
+    }
+    for door in &doors.rows {
+        tracing::info!("door: {door}");
+    }
+    doors
 }
 
 /// The usual port of the page beside a listener for clients; `None` where any free port is taken.

@@ -163,3 +163,84 @@ fn a_signed_token_logs_its_subject_in() {
     has(&list("token.jwt"), &["no rules"]);
     has(&list("jwks.json"), &["not a signed JWT"]);
 }
+
+fn as_user(broker: &Broker, user: &str, words: &str) -> String {
+    let login = format!("-X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password={}", &user[..1]);
+    broker.command(&format!("{words} -X security.protocol=SASL_PLAINTEXT {login}"))
+}
+
+#[tokio::test]
+async fn a_first_user_is_added_once_and_loses_its_connections_when_it_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let formatted = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .args([
+            "format",
+            "--standalone",
+            "--add-scram",
+            "SCRAM-SHA-256=[name=eve,password=hunter2]",
+            "--data-dir",
+        ])
+        .arg(dir.path())
+        .output()
+        .unwrap();
+    assert!(formatted.status.success(), "{formatted:?}");
+    assert!(!std::fs::read_to_string(dir.path().join("first-users")).unwrap().contains("hunter2"));
+    let serve = Serve::at(dir.path())
+        .listen("SASL_PLAINTEXT://127.0.0.1:0")
+        .set("sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256")
+        .set("sasl.jaas.config=Module required user_ada=a;");
+    let broker = serve.start();
+    let eve = Login::Scram(Hash::Sha256, "eve".to_owned(), "hunter2".into());
+    let (busy, idle) = (connect(&broker, &eve).await.unwrap(), connect(&broker, &eve).await.unwrap());
+    let request = MetadataRequest::default();
+
+    has(&as_user(&broker, "ada", "user add eve --replace"), &["eve"]);
+    busy.send(&request).await.expect("a new password ends no connection");
+    has(&as_user(&broker, "ada", "user remove eve"), &["removed"]);
+    busy.send(&request).await.unwrap_err();
+    as_user(&broker, "ada", "user add eve");
+    idle.send(&request).await.expect_err("a new user of that name is another one");
+    broker.says("the account with which \"User:eve\" has logged in was removed");
+
+    as_user(&broker, "ada", "user remove eve");
+    broker.stop_cleanly();
+    connect(&serve.start(), &eve).await.expect_err("a restart does not bring it back");
+}
+
+#[tokio::test]
+async fn who_changes_logins_needs_the_right_that_changes_users() {
+    let broker = serve().set("authorizer.class.name=StandardAuthorizer").set("super.users=User:ada").start();
+    as_user(&broker, "ada", "acl allow -u bob -o alter-configs,describe --cluster");
+    let set = |user, setting: &str| as_user(&broker, user, &format!("config set --broker 1 {setting}"));
+    assert!(!set("bob", "log.retention.ms=900000").contains("lacks"));
+    let jaas = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M\trequired\tuser_ada=a;";
+    for setting in [jaas, "listener.name.sasl_plaintext.ssl.truststore.location=/mine"] {
+        has(&set("bob", setting), &["lacks the right alter on the cluster"]);
+    }
+
+    let bob = connect(&broker, &plain("bob")).await.unwrap();
+    set("ada", "listener.name.sasl_plaintext.ssl.client.auth=required");
+    let mut replace_all = AlterConfigsRequest { resources: vec![Default::default()], ..Default::default() };
+    (replace_all.resources[0].resource_type, replace_all.resources[0].resource_name) = (4, "1".into());
+    let answer = bob.send(&replace_all).await.unwrap();
+    assert_eq!(answer.responses[0].error_code, ErrorCode::ClusterAuthorizationFailed);
+    set("ada", jaas);
+    bob.send(&MetadataRequest::default()).await.expect_err("the new entry has no user bob");
+}
+
+#[tokio::test]
+async fn a_placeholder_is_filled_or_refused_and_never_a_password() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"KafkaServer { a.Module required user_ada="${ada.password}"; };"#).unwrap();
+    let with_options = |options: &str| {
+        let options =
+            format!("KAFKA_OPTS={options} -Djava.security.auth.login.config={}", file.path().display());
+        let serve =
+            Serve::ephemeral().listen("SASL_PLAINTEXT://127.0.0.1:0").set("sasl.enabled.mechanisms=PLAIN");
+        serve.under(&["env", &options])
+    };
+    connect(&with_options("-Dada.password=a").start(), &plain("ada")).await.unwrap();
+    has(&with_options("").refused().1, &["placeholder"]);
+    let entry = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M required user_ada=\"${PASSWORD}\";";
+    has(&serve().set(entry).refused().1, &["user_ada is a placeholder"]);
+}

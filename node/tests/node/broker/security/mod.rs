@@ -2,6 +2,7 @@
 
 mod commands;
 mod logins;
+mod nodes;
 
 #[track_caller]
 fn has(text: &str, parts: &[&str]) {

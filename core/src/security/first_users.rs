@@ -1,0 +1,181 @@
+//! The SCRAM users with which a cluster begins, in the syntax of Kafka's `kafka-storage format --add-scram` (KIP-900):
+//! `SCRAM-SHA-512=[name=ada,password=secret]`. Semicolons separate several. No error repeats a password.
+
+use super::sasl::Mechanism;
+use super::scram::{self, Credential, Hash, ITERATIONS, SALT_BYTES};
+use super::{is_placeholder, jaas};
+use crate::config::ConfigMap;
+use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use std::fmt;
+
+/// The setting that has them.
+pub const SETTING: &str = "highwater.sasl.first.users";
+/// The controller hashes each password when it is elected.
+const USERS_MAX: usize = 200;
+const FORM: &str = "the form is SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
+
+/// One password of one user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FirstUser {
+    /// The user's name.
+    pub name: String,
+    /// For which mechanism.
+    pub hash: Hash,
+    /// What the cluster keeps of the password.
+    pub credential: Credential,
+}
+
+/// What is wrong with one entry of the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FirstUserError {
+    /// Counted from 1.
+    entry: usize,
+    why: String,
+}
+
+impl fmt::Display for FirstUserError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "user {}: {}", self.entry, self.why)
+    }
+}
+
+impl std::error::Error for FirstUserError {}
+
+/// An entry with a password.
+pub fn entry(hash: Hash, name: &str, password: &str) -> String {
+    format!(
+        "{}=[name={},password={}]",
+        Mechanism::Scram(hash).name(),
+        jaas::quote(name),
+        jaas::quote(password)
+    )
+}
+
+impl FirstUser {
+    /// An entry from which the password cannot be read, and with which nobody can log in.
+    pub fn entry(&self) -> String {
+        let credential = postcard::to_allocvec(&self.credential).expect("a credential can be encoded");
+        let mechanism = Mechanism::Scram(self.hash).name();
+        format!("{mechanism}=[name={},credential={}]", jaas::quote(&self.name), BASE64.encode(credential))
+    }
+}
+
+/// Reads a list. Salts that it does not have follow from `random`.
+pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError> {
+    let mut users = Vec::new();
+    let mut rest = text;
+    loop {
+        rest = rest.trim_start_matches(|c: char| c == ';' || c.is_whitespace());
+        if rest.is_empty() {
+            return Ok(users);
+        }
+        let wrong = |why: String| FirstUserError { entry: users.len() + 1, why };
+        if users.len() == USERS_MAX {
+            return Err(wrong(format!("a cluster begins with at most {USERS_MAX}; add others when it runs")));
+        }
+        let (hash, fields, after) = split_entry(rest).ok_or_else(|| wrong(FORM.to_owned()))?;
+        let user = user(hash, &fields, random).map_err(wrong)?;
+        users.push(user);
+        rest = after;
+    }
+}
+
+/// The mechanism and fields of the first entry, and the text after it.
+fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
+    let (mechanism, mut rest) = text.split_once("=[")?;
+    let Ok(Mechanism::Scram(hash)) = Mechanism::of(mechanism.trim()) else { return None };
+    let mut fields = ConfigMap::new();
+    loop {
+        let (name, after_name) = rest.split_once('=')?;
+        let (value, after_value) = match after_name.strip_prefix('"') {
+            Some(quoted) => jaas::unquote('"', quoted)?,
+            None => {
+                let (value, after) = after_name.split_at(after_name.find([',', ']'])?);
+                (value.to_owned(), after)
+            }
+        };
+        fields.insert(name.trim().to_owned(), value);
+        match after_value.strip_prefix(',') {
+            Some(more) => rest = more,
+            None => return Some((hash, fields, after_value.strip_prefix(']')?)),
+        }
+    }
+}
+
+fn user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, String> {
+    const FIELDS: [&str; 6] = ["name", "password", "salt", "saltedpassword", "iterations", "credential"];
+    if fields.keys().any(|field| !FIELDS.contains(&field.as_str())) {
+        return Err(format!(
+            "it has an unknown field; {FORM}, with quotes around a password that has a comma"
+        ));
+    }
+    let name = fields.get("name").ok_or(FORM)?.clone();
+    scram::check_user_name(&name)?;
+    let bytes = |field: &str| {
+        let decoded = fields.get(field).map(|text| BASE64.decode(text));
+        decoded.transpose().map_err(|_| format!("{field} is not base64"))
+    };
+    if let Some(encoded) = bytes("credential")? {
+        let credential = postcard::from_bytes(&encoded).map_err(|_| "the credential is damaged")?;
+        return Ok(FirstUser { name, hash, credential });
+    }
+    let iterations = match fields.get("iterations") {
+        None => *ITERATIONS.start(),
+        Some(text) => text.parse().ok().filter(|count| ITERATIONS.contains(count)).ok_or_else(|| {
+            format!("iterations must be between {} and {}", ITERATIONS.start(), ITERATIONS.end())
+        })?,
+    };
+    let (salt, salted) = match (fields.get("password"), bytes("salt")?, bytes("saltedpassword")?) {
+        (Some(password), _, _) if password.is_empty() || is_placeholder(password) => {
+            return Err("the password is empty, or a placeholder that nothing has filled".to_owned());
+        }
+        (Some(password), salt, None) => {
+            let drawn =
+                || scram::letters(&hash.hmac(random.as_bytes(), name.as_bytes())[..SALT_BYTES]).into_bytes();
+            let salt = salt.unwrap_or_else(drawn);
+            let salted = hash.salted_password(password.as_bytes(), &salt, iterations);
+            (salt, salted)
+        }
+        (None, Some(salt), Some(salted)) if salted.len() == hash.bytes() => (salt, salted),
+        _ => {
+            return Err(format!(
+                "it needs a password, or a salt and a saltedpassword of {} bytes",
+                hash.bytes()
+            ));
+        }
+    };
+    Ok(FirstUser { name, hash, credential: Credential::new(hash, salt, iterations, &salted) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_and_its_salted_form_give_the_same_credential() {
+        let salted = BASE64.encode(Hash::Sha256.salted_password(b"a,b]\"", b"salt", 8192));
+        let text = format!(
+            r#"SCRAM-SHA-256=[name=ada,password="a,b]\"",salt="c2FsdA==",iterations=8192];
+               SCRAM-SHA-256=[name=ada, iterations=8192, salt=c2FsdA==, saltedpassword={salted}]"#
+        );
+        let users = parse(&text, "random").unwrap();
+        assert_eq!(users[0], users[1]);
+        assert_eq!(parse(&users[0].entry(), "other").unwrap(), users[..1]);
+    }
+
+    #[test]
+    fn a_wrong_entry_is_refused_without_its_password() {
+        for (text, why) in [
+            ("PLAIN=[name=a,password=hunter2]", "the form is"),
+            ("SCRAM-SHA-256=[name=a,password=hunter2", "the form is"),
+            ("SCRAM-SHA-256=[name=a,password=x,hunter2=y]", "unknown field"),
+            ("SCRAM-SHA-256=[name=a]", "needs a password"),
+            ("SCRAM-SHA-256=[name=a,password=${hunter2}]", "placeholder"),
+            ("SCRAM-SHA-256=[name=*,password=hunter2]", "a meaning in ACLs"),
+            ("SCRAM-SHA-256=[name=a,password=hunter2,iterations=1]", "between 4096"),
+        ] {
+            let error = parse(text, "random").unwrap_err().to_string();
+            assert!(error.contains(why) && !error.contains("hunter2"), "{text}: {error}");
+        }
+    }
+}

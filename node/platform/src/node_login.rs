@@ -1,0 +1,203 @@
+//! Logins between nodes. They come after TLS, if there is any, and before the hello.
+//!
+//! ```text
+//!  caller                                       node
+//!    MAGIC, mechanism, first message of SCRAM ─▶
+//!                                             ◀─ challenge
+//!    proof                                    ─▶
+//!                                             ◀─ the node's own proof
+//! ```
+//!
+//! Each message is its length in two bytes and its text. In place of its message the node may send `e=` and why it refuses.
+//! SCRAM sends no password, and shows the caller that the node knows the password, too. A node checks its own account and
+//! the super users of PLAIN without any metadata, so that controllers can log in before there is a quorum.
+
+use highwater_broker::config::{Demand, NodeAccount, NodeConfig};
+use highwater_broker::view::View;
+use highwater_client::random_text;
+use highwater_core::config::ConfigMap;
+use highwater_core::security::sasl::{Exchange, Mechanism, Realm, Step};
+use highwater_core::security::scram::{ClientFirst, Credential, Hash};
+use highwater_core::security::{
+    Authorizer, ListenerSettings, Secret, Security, is_placeholder, jaas, quoted,
+};
+use highwater_core::sync::Mutex;
+use highwater_core::time::Timestamp;
+use highwater_security::Socket;
+use std::io;
+use std::sync::Weak;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+/// What a login begins with. No hello of a node begins so, and no request of Kafka's.
+pub(crate) const MAGIC: [u8; 4] = *b"HWL1";
+const REFUSAL: &str = "e=";
+const NO_LOGINS: &str = "highwater.peer.login is none on the node that is called";
+const MESSAGE_BYTES_MAX: usize = 2048;
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a caller with a wrong password waits for the answer.
+const REFUSAL_DELAY: Duration = Duration::from_millis(500);
+
+/// Both sides of a node's logins.
+#[derive(Debug)]
+pub(crate) struct NodeLogin {
+    pub(crate) demand: Demand,
+    account: NodeAccount,
+    /// The users whose passwords the settings have.
+    credentials: Vec<((Hash, String), Credential)>,
+    super_users: Vec<String>,
+    /// For the super users of SCRAM, once the node runs.
+    pub(crate) view: Mutex<Weak<View>>,
+}
+
+impl NodeLogin {
+    /// `None` if nodes do not log in.
+    pub(crate) fn of(config: &NodeConfig) -> Option<Self> {
+        let door = &config.doors.nodes;
+        if door.login == Demand::None {
+            return None;
+        }
+        // Without an account, only this process can call its own port, as the page does.
+        let account = door.account.clone().unwrap_or_else(|| NodeAccount {
+            user: format!("node-{}", config.node_id),
+            password: random_text().as_str().into(),
+            hash: Hash::Sha512,
+        });
+        let super_users = Authorizer::super_users(&config.fixed);
+        let plain = ListenerSettings::fixed(&config.fixed, &door.login_listener).with(Mechanism::Plain);
+        let options = jaas::options(plain.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
+        let mut passwords: Vec<(&str, Secret)> = Vec::new();
+        for user in super_users.iter().filter_map(|principal| principal.strip_prefix("User:")) {
+            let password = options.get(&format!("user_{user}"));
+            if let Some(password) = password.filter(|text| !text.is_empty() && !is_placeholder(text)) {
+                passwords.push((user, password.as_str().into()));
+            }
+        }
+        // The last entry of a user counts.
+        passwords.push((&account.user, account.password.clone()));
+        let mut credentials = Vec::new();
+        for (user, password) in passwords {
+            for hash in Hash::ALL {
+                let credential = Credential::of_password(hash, &password, random_text().as_bytes());
+                credentials.push(((hash, user.to_owned()), credential));
+            }
+        }
+        Some(Self { demand: door.login, account, credentials, super_users, view: Mutex::default() })
+    }
+
+    /// Logs in to another node. The error is `Unsupported` if that one takes no logins.
+    pub(crate) async fn call(&self, stream: &mut Socket) -> io::Result<()> {
+        let NodeAccount { user, password, hash } = &self.account;
+        let first = ClientFirst::new(user, false, random_text());
+        let opening = [MAGIC.to_vec(), framed(Mechanism::Scram(*hash).name()), framed(&first.message())];
+        stream.write_all(&opening.concat()).await?;
+        stream.flush().await?;
+        let impostor = || refused("it has not proved that it knows the password of the nodes");
+        let challenge = answer(stream, user).await?;
+        let (proof, expected) = first.prove(*hash, password, &challenge).ok_or_else(impostor)?;
+        send(stream, &proof).await?;
+        if answer(stream, user).await? == expected { Ok(()) } else { Err(impostor()) }
+    }
+
+    /// Lets a caller log in whose first bytes are [`MAGIC`]. The error says why it stays outside.
+    pub(crate) async fn accept(login: Option<&Self>, stream: &mut Socket) -> io::Result<()> {
+        let exchange = async {
+            stream.read_exact(&mut [0; MAGIC.len()]).await?;
+            let mechanism = receive(stream).await?;
+            let first = receive(stream).await?;
+            let Some(login) = login else {
+                send(stream, &format!("{REFUSAL}{NO_LOGINS}")).await?;
+                return Err(refused("it wants to log in, and highwater.peer.login is none here"));
+            };
+            login.check(stream, &mechanism, first).await
+        };
+        timeout(LOGIN_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(refused("its login takes too long")))
+    }
+
+    async fn check(&self, stream: &mut Socket, mechanism: &str, mut message: String) -> io::Result<()> {
+        let Ok(mechanism @ Mechanism::Scram(_)) = Mechanism::of(mechanism) else {
+            return Err(refused("it names an unknown mechanism for its login"));
+        };
+        let (security, nonce) = (self.users(), random_text());
+        // Without settings there are no delegation tokens, and so nothing depends on the time.
+        let no_settings = ConfigMap::new();
+        let settings = ListenerSettings::fixed(&no_settings, "");
+        let realm = Realm { settings, security: &security, bearers: None, now: Timestamp(0), nonce: &nonce };
+        let mut exchange = Exchange::new(mechanism);
+        let (told, cause) = loop {
+            match exchange.step(realm, message.as_bytes()) {
+                Ok(Step::Challenge(challenge)) => {
+                    send(stream, &challenge).await?;
+                    message = receive(stream).await?;
+                }
+                Ok(Step::Proven(proven)) => {
+                    if exchange.user == self.account.user || self.super_users.contains(&proven.principal) {
+                        return send(stream, &proven.message).await;
+                    }
+                    let why = "it is not known as a node; if it is one, add it to super.users".to_owned();
+                    break (why.clone(), why);
+                }
+                Err(failure) => break (failure.told, failure.cause),
+            }
+        };
+        sleep(REFUSAL_DELAY).await;
+        // The log must have the cause, also if the caller has not waited.
+        let _ = send(stream, &format!("{REFUSAL}{told}")).await;
+        Err(refused(format!(
+            "login failed for user {}: {cause}; nodes need the same account, or accounts of super users",
+            quoted(&exchange.user)
+        )))
+    }
+
+    fn users(&self) -> Security {
+        let view = self.view.lock().upgrade();
+        let mut security = view.map(|view| view.image().security().clone()).unwrap_or_default();
+        for (user, credential) in &self.credentials {
+            security.credentials.insert(user.clone(), credential.clone());
+        }
+        security
+    }
+}
+
+/// An error that trying again does not mend.
+fn refused(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+fn framed(message: &str) -> Vec<u8> {
+    // The other side refuses a message above its limit by its length alone.
+    let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
+    [&length.to_be_bytes(), message.as_bytes()].concat()
+}
+
+async fn send(stream: &mut Socket, message: &str) -> io::Result<()> {
+    stream.write_all(&framed(message)).await?;
+    stream.flush().await
+}
+
+async fn receive(stream: &mut Socket) -> io::Result<String> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > MESSAGE_BYTES_MAX {
+        return Err(refused("a message of the login is too long"));
+    }
+    let mut bytes = vec![0; length];
+    stream.read_exact(&mut bytes).await?;
+    String::from_utf8(bytes).map_err(|_| refused("a message of the login is no text"))
+}
+
+/// The next message of the node that is called, unless it refuses.
+async fn answer(stream: &mut Socket, user: &str) -> io::Result<String> {
+    let message = receive(stream).await.map_err(|error| match error.kind() {
+        kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => io::Error::new(
+            kind,
+            "it closed the connection at our login; while nodes of an older release run, set highwater.peer.login=accepted",
+        ),
+        _ => error,
+    })?;
+    match message.strip_prefix(REFUSAL) {
+        None => Ok(message),
+        Some(NO_LOGINS) => Err(io::Error::new(io::ErrorKind::Unsupported, NO_LOGINS)),
+        Some(why) => Err(refused(format!("it refuses our login as {}: {}", quoted(user), quoted(why)))),
+    }
+}

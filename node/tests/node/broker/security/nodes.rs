@@ -1,0 +1,133 @@
+//! The port for nodes, and the page, as the settings of Kafka's users close them.
+
+use super::super::harness::{Broker, PATIENCE, Serve, http_page_at};
+use super::has;
+use crate::ports::lasting_addresses;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net-tcp/security/tests/files/usual");
+
+/// Whether somebody without a password or a certificate is served at the port for nodes.
+fn is_open(broker: &Broker) -> bool {
+    let mut stranger = TcpStream::connect(broker.told("peer").unwrap()).unwrap();
+    stranger.set_read_timeout(Some(PATIENCE)).unwrap();
+    stranger.write_all(b"KFK1").unwrap();
+    stranger.read_exact(&mut [0; 4]).is_ok()
+}
+
+/// A node whose listener of controllers has this protocol.
+fn node(id: u8, protocol: &str, voter: &str) -> Serve {
+    let own = if id == 1 { voter } else { "127.0.0.1:0" };
+    Serve::ephemeral()
+        .listen("")
+        .set(&format!("node.id={id}"))
+        .set(if id == 1 { "process.roles=broker,controller" } else { "process.roles=broker" })
+        .set(&format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"))
+        .set(&format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,IN:SSL,CONTROLLER:{protocol}"))
+        .set(&format!("controller.quorum.voters=1@{}", voter.replace("127.0.0.1", "localhost")))
+}
+
+fn account(user: &str, password: &str) -> String {
+    format!(
+        "sasl.jaas.config=M required username={user} password={password} user_node=pw user_second=2 user_ada=a;"
+    )
+}
+
+fn with_key(serve: Serve, name: &str) -> Serve {
+    serve
+        .set(&format!("ssl.keystore.location={FILES}/{name}.pem"))
+        .set(&format!("ssl.truststore.location={FILES}/trust.pem"))
+}
+
+#[test]
+fn nodes_log_in_with_the_same_account_or_as_super_users() {
+    let [voter] = lasting_addresses();
+    let sasl = |id| node(id, "SASL_PLAINTEXT", &voter).set("super.users=User:node;User:second");
+    let first = sasl(1).set(&account("node", "pw")).args(["--admin", "127.0.0.1:0"]).start();
+    assert!(!is_open(&first));
+    first.says("it does not log in, and highwater.peer.login is required here");
+    first.says("without TLS: nodes that log in as node or as a super user; rights: everything");
+
+    let guesser = sasl(3).set(&account("node", "guess")).spawn();
+    let client = sasl(4).set(&account("ada", "a")).spawn();
+    let second = sasl(2).set(&account("second", "2")).start();
+    has(&second.command("topic create orders --replication-factor 2"), &["created"]);
+    second.command("produce orders --file Cargo.toml");
+    let admin = first.told("admin").unwrap();
+    let page = |path| http_page_at(admin.parse().unwrap(), admin, path).1;
+    has(&page("/api/records?topic=orders"), &["[dependencies]"]);
+    has(&page("/api/doors"), &["the listener for nodes", "nodes that log in as node"]);
+    first.says("login failed for user \"node\": the password is wrong");
+    first.says("login failed for user \"ada\"");
+    guesser.says("it refuses our login as \"node\"");
+    has(&first.command("topic create wide --replication-factor 3"), &["INVALID_REPLICATION_FACTOR"]);
+    drop(client);
+}
+
+#[test]
+fn neighbouring_steps_on_the_way_to_logins_reach_each_other() {
+    for (older, newer) in [("none", "accepted"), ("accepted", "preferred"), ("preferred", "required")] {
+        let [voter] = lasting_addresses();
+        let step = |id, step| {
+            node(id, "SASL_PLAINTEXT", &voter)
+                .set(&account("node", "pw"))
+                .set(&format!("highwater.peer.login={step}"))
+        };
+        let first = step(1, older).start();
+        let second = step(2, newer).start();
+        assert_eq!((is_open(&first), is_open(&second)), (true, newer != "required"));
+        // Each node follows the other in one partition.
+        first.command(
+            "topic create orders --partitions 2 --replication-factor 2 --config min.insync.replicas=2",
+        );
+        for partition in 0..2 {
+            first.command(&format!("produce orders --partition {partition} --file Cargo.toml"));
+        }
+        assert_eq!(first.command("consume orders").matches("[package]").count(), 2);
+    }
+}
+
+#[test]
+fn tls_of_the_controllers_listener_holds_beside_our_own_listener_and_on_their_page() {
+    let [voter] = lasting_addresses();
+    let controller = with_key(node(1, "SSL", &voter), "localhost")
+        .set("process.roles=controller")
+        .set(&format!("highwater.peer.listener={voter}"))
+        .args(["--admin", "127.0.0.1:0"])
+        .start();
+    assert!(!is_open(&controller));
+    has(&controller.page("/api/records?topic=orders").1, &["This cluster keeps strangers out"]);
+}
+
+#[test]
+fn with_acls_a_certificate_for_a_voters_host_is_no_node() {
+    let [voter] = lasting_addresses();
+    let tls =
+        |id, key| with_key(node(id, "SSL", &voter), key).set("authorizer.class.name=StandardAuthorizer");
+    let first = tls(1, "localhost").start();
+    let _other = tls(2, "server-only").spawn();
+    first.says("it is not known as a node's; if it is one, add \"User:CN=server-only\" to super.users");
+}
+
+#[test]
+fn brokers_with_tls_between_them_join_a_plain_controller() {
+    let [voter] = lasting_addresses();
+    let plain = |id| node(id, "PLAINTEXT", &voter).set("inter.broker.listener.name=IN");
+    let controller = plain(1).set("process.roles=controller").start();
+    let brokers = [2, 3].map(|id| {
+        with_key(plain(id), "localhost").set("highwater.peer.advertised.listener=localhost:0").start()
+    });
+    assert!(is_open(&controller) && !is_open(&brokers[0]));
+    brokers[0].command("topic create orders --replication-factor 2 --config min.insync.replicas=2");
+    brokers[0].command("produce orders --file Cargo.toml");
+    has(&brokers[1].command("consume orders"), &["[package]"]);
+}
+
+#[test]
+fn a_node_without_the_authorizer_of_its_cluster_warns() {
+    let [voter] = lasting_addresses();
+    let first = node(1, "PLAINTEXT", &voter).start();
+    let _second = node(2, "PLAINTEXT", &voter).set("authorizer.class.name=StandardAuthorizer").start();
+    first.says("broker 2 checks ACLs, but this node has no authorizer");
+}
