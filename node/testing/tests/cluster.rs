@@ -149,6 +149,22 @@ async fn a_coordinator_that_has_just_lost_its_lease_tells_clients_to_ask_again()
 }
 
 #[tokio::test]
+async fn records_expire_by_skipped_time_on_every_replica() {
+    let kafka = Cluster::start_with(Options { nodes: 3, ..Options::default() }).unwrap();
+    let settings = [("retention.ms", "3600000"), ("message.timestamp.type", "LogAppendTime")];
+    kafka.create_topic_with("orders", 1, &settings).unwrap();
+    send(&kafka, "old", true).await;
+    kafka.advance(2 * HOUR).unwrap();
+    // Its acknowledgement shows that the followers have heard from the leader since the skip.
+    send(&kafka, "new", true).await;
+    let first = kafka.leader("orders", 0).unwrap();
+    kafka.kill(first).unwrap();
+    assert_ne!(kafka.leader("orders", 0).unwrap(), first);
+    kafka.restart(first).unwrap();
+    assert_eq!(member(&kafka, "a").await.1, Offset(1));
+}
+
+#[tokio::test]
 async fn a_transaction_expires_by_skipped_time() {
     let kafka = start(1);
     let producer =
