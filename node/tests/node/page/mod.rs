@@ -39,6 +39,7 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     browser.until("document.querySelectorAll('.chart svg path.line').length === 3");
     browser.until("document.querySelector('.command code').innerText.startsWith('highwater cluster nodes')");
     browser.until("/Topics\\s+2\\s+Partitions\\s+8 \\+ \\d+ internal/.test(document.querySelector('.figures').innerText)");
+    browser.until("document.querySelector('#doors')?.innerText.includes('the listener for nodes') === true");
     pictures(&mut browser, "overview");
 
     browser.open(&format!("{page}#/topics"));

@@ -5,9 +5,10 @@
 
 import { chart } from "./chart.js";
 import { command } from "./command.js";
+import { doors } from "./doors.js";
 import { h, show } from "./dom.js";
 import { bytes, counted, duration, known, number, short } from "./format.js";
-import { follow } from "./live.js";
+import { ask, follow } from "./live.js";
 import { figure, staleness } from "./parts.js";
 
 /** @param {any} node */
@@ -95,8 +96,11 @@ function partitions({ partitions: all, internal_partitions: internal }) {
   return figure("Partitions", [number(all - internal), more]);
 }
 
-/** @param {any} look */
-function render(look) {
+/**
+ * @param {any} look
+ * @param {any} doorTable `null` until the node has answered
+ */
+function render(look, doorTable) {
   const perSecond = (/** @type {number} */ n) => `${short(n)}/s`;
   const trouble = (/** @type {number | null} */ n) => (n === null ? "warn" : n > 0 ? "bad" : "good");
   const headings = ["Node", "State", "Role", "Address", "Disk", "Connections", "Leads", "Behind", "Produced", "Fetched"];
@@ -144,6 +148,7 @@ function render(look) {
       otherGroups(look),
       command("group", "list"),
     ),
+    doorTable !== null && doors(doorTable),
     h("p", { class: "quiet" }, `Cluster ${look.cluster_id}, Highwater ${look.version}`),
   ];
 }
@@ -151,5 +156,12 @@ function render(look) {
 /** @type {import("./main.js").Open} */
 export function openOverview(main) {
   const onProblem = (/** @type {string} */ why) => show(main, h("p", { class: "problem" }, why));
-  return follow("overview", {}, (look) => show(main, render(look)), onProblem);
+  /** @type {any} */
+  let doorTable = null;
+  const onLook = (/** @type {any} */ look) => {
+    // The table is fixed while the node runs. The next look shows it, and asks again if there was no answer.
+    if (doorTable === null) ask("doors").then((table) => (doorTable = table), () => {});
+    show(main, render(look, doorTable));
+  };
+  return follow("overview", {}, onLook, onProblem);
 }
