@@ -1,6 +1,7 @@
 //! The clients that a metrics subscription is for (KIP-714), as in
 //! `client_id=rider-.*,client_software_name=librdkafka`.
 
+use super::list;
 use crate::pattern::{Pattern, PatternLimits};
 
 /// The parameters of a client that a pattern can be for, as in KIP-714.
@@ -13,8 +14,19 @@ const PARAMETERS: [&str; 6] = [
     "client_source_port",
 ];
 
+/// The controller compiles each pattern while it holds its lock. Only the last one of a parameter counts, so few are of use.
+const PATTERNS_MAX: usize = 24;
+
+/// Checks the value of `match`.
+pub(super) fn check_all(text: &str) -> Result<(), String> {
+    if list(text).count() > PATTERNS_MAX {
+        return Err(format!("match can have at most {PATTERNS_MAX} patterns"));
+    }
+    list(text).try_for_each(check)
+}
+
 /// Checks one word of `match`: a parameter that clients have, and a pattern for its value.
-pub(super) fn check(word: &str) -> Result<(), String> {
+fn check(word: &str) -> Result<(), String> {
     let illegal = |why: &str| Err(format!("match cannot have '{word}': {why}"));
     let parts = word.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
     let Some((parameter, pattern)) = parts else { return illegal("it is not PARAMETER=PATTERN") };
@@ -30,6 +42,12 @@ pub(super) fn check(word: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_number_of_patterns_has_a_limit() {
+        let checked = |count| check_all(&vec!["client_id=a"; count].join(","));
+        assert_eq!((checked(24).is_ok(), checked(25).is_ok()), (true, false));
+    }
 
     #[test]
     fn what_is_no_pattern_is_refused_with_the_reason() {

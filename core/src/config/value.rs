@@ -130,9 +130,7 @@ impl Definition {
             },
             Valid::ThrottledReplicas if !is_throttled_replicas(text) => Err(self
                 .invalid(text, "it takes PARTITION:BROKER pairs separated by commas, or * for all replicas")),
-            Valid::ClientMatch => {
-                list(text).try_for_each(|word| client_match::check(word).map_err(InvalidValue))
-            }
+            Valid::ClientMatch => client_match::check_all(text).map_err(InvalidValue),
             _ => Ok(()),
         }
     }
