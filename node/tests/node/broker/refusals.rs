@@ -125,16 +125,14 @@ async fn a_broker_that_waits_for_its_metadata_refuses_no_feature_for_good() {
         .args(["--peer-listen", &own, "--initial-controllers", &controllers])
         .spawn();
     broker.says("cannot be reached");
-    let connection = Client::connect(clients.parse().unwrap()).await.connection;
+    // An error about the feature would end a client. After a closed connection it asks again.
+    let connect = async || Client::connect(clients.parse().unwrap()).await.connection;
     let request = FindCoordinatorRequest {
         coordinator_keys: vec!["payments".to_owned()],
         key_type: 1,
         ..Default::default()
     };
-    assert_eq!(
-        connection.send(&request).await.unwrap().coordinators[0].error_code,
-        ErrorCode::CoordinatorNotAvailable
-    );
+    assert_eq!(connect().await.send(&request).await.unwrap_err(), highwater_client::ClientError::Closed);
     let request = ShareGroupHeartbeatRequest { group_id: "workers".to_owned(), ..Default::default() };
-    assert_eq!(connection.send(&request).await.unwrap().error_code, ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(connect().await.send(&request).await.unwrap_err(), highwater_client::ClientError::Closed);
 }
