@@ -27,7 +27,7 @@ use verdict::Verdict;
   highwater test -- pytest tests/
       runs the tests against a fresh broker
   highwater test --nodes 3 --seeds 0..50 -- pytest tests/orders
-      runs them fifty times with troubles, and finds the fewest troubles that make them fail
+      runs them fifty times with troubles, and removes the troubles that a failure does not need
   highwater test --replay highwater-test/seed-7.toml -- pytest tests/orders
       runs them with those troubles again
 

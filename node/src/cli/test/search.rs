@@ -89,7 +89,7 @@ impl Search<'_> {
     }
 
     fn explain(&self, seed: u64, failure: Trial) -> Result<Verdict, CliError> {
-        note(format!("looking for the fewest troubles of seed {seed} that fail"));
+        note(format!("looking for troubles of seed {seed} that the failure does not need"));
         let failure = self.shrink(failure)?;
         let troubles = failure.troubles();
         // A cluster that was killed with its test has not told its troubles.
