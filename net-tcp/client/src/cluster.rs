@@ -551,7 +551,14 @@ impl<D: Dial> Cluster<D> {
     /// of the caller's, and none of those that it names itself can be reached. Waiting would not help.
     async fn blame(&self, told: &BrokerAddress, error: ClientError) -> ClientError {
         let in_doubt = self.view().in_doubt(told).filter(|_| !matches!(error, ClientError::Security(_)));
-        let Some((by, others)) = in_doubt else { return error };
+        let Some((by, mut others)) = in_doubt else { return error };
+        let has_metadata = self.view().cluster_id.is_some();
+        if !has_metadata {
+            // FindCoordinator names a single broker, which may just have died.
+            let Some(listed) = self.brokers_listed_by(&by).await else { return error };
+            others = listed;
+            others.retain(|other| other != told);
+        }
         for other in &others {
             if self.dial(other, self.inner.options.client.clone()).await.is_ok() {
                 return error;
@@ -562,6 +569,17 @@ impl<D: Dial> Cluster<D> {
             return error;
         }
         ClientError::WrongAddress { told: told.clone(), by, why: Box::new(error) }
+    }
+
+    /// The addresses in the metadata of a broker that is connected. `None` if it names none.
+    async fn brokers_listed_by(&self, by: &BrokerAddress) -> Option<Vec<BrokerAddress>> {
+        let connection = self.view().connected(by)?;
+        let request = MetadataRequest { topics: Some(Vec::new()), include_age: true, ..Default::default() };
+        let brokers = connection.send(&request).await.ok()?.brokers.into_iter();
+        let listed = Vec::from_iter(brokers.filter_map(|broker| {
+            Some(BrokerAddress { port: broker.port.try_into().ok()?, host: broker.host })
+        }));
+        if listed.is_empty() { None } else { Some(listed) }
     }
 
     fn view(&self) -> MutexGuard<'_, View> {

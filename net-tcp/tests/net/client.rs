@@ -265,3 +265,26 @@ async fn an_address_is_not_blamed_while_another_that_was_told_answers() {
     let failed = cluster.send_to(BrokerId(2), &HeartbeatRequest::default()).await.unwrap_err();
     assert_eq!(failed, ClientError::Io(std::io::ErrorKind::ConnectionRefused));
 }
+
+#[tokio::test]
+async fn a_dead_coordinator_is_no_wrong_address_while_another_broker_is_reached() {
+    for (listed_host, is_wrong_address) in [("b1", false), ("b7", true)] {
+        let town = Town::build(1, ApiTable::served(), move |_, body| match body {
+            RequestBody::FindCoordinator(_) => {
+                let mut answer =
+                    FindCoordinatorResponse { coordinators: vec![Default::default()], ..Default::default() };
+                let dead = &mut answer.coordinators[0];
+                (dead.node_id, dead.host, dead.port) = (2, "b2".to_owned(), 9092);
+                Some(answer.into())
+            }
+            _ => {
+                let mut answer = metadata(2, &[]);
+                answer.brokers[0].host = listed_host.to_owned();
+                Some(answer.into())
+            }
+        });
+        let cluster = town.cluster("b1:9092");
+        let error = cluster.broker(cluster.coordinator("g").await.unwrap()).await.unwrap_err();
+        assert_eq!(matches!(error, ClientError::WrongAddress { .. }), is_wrong_address, "{error}");
+    }
+}
