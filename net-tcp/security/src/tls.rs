@@ -85,7 +85,10 @@ impl Tls {
             return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
         }
         let client_auth = role.client_auth(settings);
-        let (trusted, trust_origin) = match Store::load(settings, &TRUSTED)? {
+        let trust_store = Store::load(settings, &TRUSTED)?;
+        // Anybody gets a certificate of a public authority for admin.example.org, which a rule may shorten to admin.
+        let needs_whole_names = trust_store.is_none() && matches!(role, Role::Node(_));
+        let (trusted, trust_origin) = match trust_store {
             Some(store) => (store.certificates, store.origin),
             None if matches!(role, Role::Client) => (
                 rustls_native_certs::load_native_certs().certs,
@@ -107,7 +110,10 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         let versions = versions(settings)?;
-        let rules = MappingRules::parse(settings.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
+        let rules = match settings.text("ssl.principal.mapping.rules") {
+            Some(rules) if !needs_whole_names => MappingRules::parse(rules),
+            _ => MappingRules::parse("DEFAULT"),
+        };
         let tls = Arc::new(Self {
             role,
             identity,

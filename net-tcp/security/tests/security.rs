@@ -203,9 +203,11 @@ async fn only_authorities_vouch_for_others_in_version_1_too() {
 async fn a_node_shows_a_certificate_for_servers_on_both_sides() {
     let node = usual("server-only", Role::Node(Nodes::default()), "");
     assert_eq!(meet(&node, &node, "localhost").await.1, "served");
-    let without_trust_store = [("ssl.truststore.location", "")];
+    let without_trust_store =
+        [("ssl.truststore.location", ""), ("ssl.principal.mapping.rules", "RULE:.*/admin/")];
     let node = load("usual/server-only.pem", Role::Node(Nodes::default()), &without_trust_store).unwrap();
-    assert_eq!(meet(&node, &node, "localhost").await.1, "served");
+    let met = meet(&node, &node, "localhost").await;
+    assert_eq!(met, ("CN=server-only".to_owned(), "served".to_owned()), "no rule shortens a public name");
 }
 
 #[tokio::test]
