@@ -63,7 +63,14 @@ impl Loader {
         if self.settings.values().any(is_bitnami) || !variables.is_empty() {
             self.find_certificates(&variables, &BITNAMI_CERTIFICATES.map(Path::new));
         }
-        self.make_users(&variables);
+        let names_sasl = |setting| {
+            self.settings.get(setting).is_some_and(|(value, _)| value.to_ascii_uppercase().contains("SASL"))
+        };
+        if names_sasl("listeners") || names_sasl("listener.security.protocol.map") {
+            self.make_users(&variables);
+        } else if variables.contains_key(CLIENT_USERS) {
+            self.warnings.push(format!("${CLIENT_USERS} has no effect, because no listener has SASL"));
+        }
     }
 
     fn set_unless_written(&mut self, name: &str, value: String, variable: &str) {
