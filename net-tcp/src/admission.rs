@@ -65,7 +65,8 @@ pub(crate) struct Permit {
 impl Admission {
     /// Waits until another connection may be accepted on a listener.
     pub(crate) async fn room(&self, listener: &str, limits: impl Fn() -> Arc<Limits>) {
-        self.wait_until(|census| census.has_room(listener, &limits())).await;
+        // `limits` takes a lock of its own, so it is not called while the census is locked.
+        self.wait_until(|| self.has_room(listener, &limits())).await;
     }
 
     /// Whether another connection may be accepted on a listener now.
@@ -75,7 +76,7 @@ impl Admission {
 
     /// Waits until no connection is left.
     pub(crate) async fn empty(&self) {
-        self.wait_until(|census| census.total == 0).await;
+        self.wait_until(|| self.census().total == 0).await;
     }
 
     /// Counts a connection that comes; it is to be let in after this time.
@@ -110,13 +111,13 @@ impl Admission {
         Some(Permit { admission: self.clone(), ip, listener: listener.clone() })
     }
 
-    async fn wait_until(&self, holds: impl Fn(&Census) -> bool) {
+    async fn wait_until(&self, holds: impl Fn() -> bool) {
         loop {
             let left = self.left.notified();
             tokio::pin!(left);
             // Registered before the look, so that a connection that leaves in between is noticed.
             left.as_mut().enable();
-            if holds(&self.census()) {
+            if holds() {
                 return;
             }
             left.await;
@@ -175,6 +176,18 @@ mod tests {
 
     fn listener() -> Arc<str> {
         "PLAINTEXT".into()
+    }
+
+    /// Two listeners that took these two locks in opposite orders stopped the whole broker.
+    #[test]
+    fn the_limits_are_not_read_while_the_census_is_locked() {
+        let admission = Admission::default();
+        let limits = || {
+            assert!(admission.census.try_lock().is_some());
+            Arc::new(Limits::default())
+        };
+        let room = pin!(admission.room("PLAINTEXT", limits));
+        assert!(room.poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 
     #[test]

@@ -155,7 +155,7 @@ impl<S: Service> Server<S> {
         name: &str,
         trouble: &mut AcceptTrouble,
     ) -> std::io::Result<(L::Stream, SocketAddr)> {
-        let limits = || self.inner.limits.lock().clone();
+        let limits = || self.limits();
         if !self.inner.admission.has_room(name, &limits())
             && let Some(before) = trouble.arises(Instant::now())
         {
@@ -170,14 +170,19 @@ impl<S: Service> Server<S> {
         listener.accept().await
     }
 
+    /// The present limits. Their lock is given back before the caller takes another.
+    fn limits(&self) -> Arc<Limits> {
+        self.inner.limits.lock().clone()
+    }
+
     /// How long a connection that was just accepted waits before it is let in, and all behind it.
     fn pace(&self, listener: &Arc<str>) -> Duration {
         let now = self.inner.shared.instant(Instant::now());
-        self.inner.admission.pace(now, listener, &self.inner.limits.lock().clone())
+        self.inner.admission.pace(now, listener, &self.limits())
     }
 
     fn admit<T: crate::Stream>(&self, stream: T, peer: SocketAddr, listener: &Arc<str>) {
-        let limits = self.inner.limits.lock().clone();
+        let limits = self.limits();
         let Some(permit) = self.inner.admission.admit(peer.ip(), listener, &limits) else {
             self.counters().connections_refused.fetch_add(1, Relaxed);
             if let Some(suppressed) = self.inner.refusal_log.lock().spend(Instant::now()) {
