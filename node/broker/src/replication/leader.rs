@@ -161,7 +161,9 @@ impl SessionCell {
             throttled_bytes: 0,
             parts: 0,
         };
-        for news in std::mem::take(&mut *self.woken.lock()) {
+        // In the head of the loop, the lock would be held while partitions are read.
+        let woken = std::mem::take(&mut *self.woken.lock());
+        for news in woken {
             match news {
                 News::Fired(slot, number) => cell.fired(slot, number),
                 News::Read(slot) => cell.loaded(slot, &mut partitions),

@@ -45,7 +45,8 @@ impl Reports {
         loop {
             self.bell.notified().await;
             clock.sleep(GATHERING).await;
-            for (news, partitions) in std::mem::take(&mut *self.gathered.lock()) {
+            let gathered = std::mem::take(&mut *self.gathered.lock());
+            for (news, partitions) in gathered {
                 tell(&news, &partitions);
             }
         }
