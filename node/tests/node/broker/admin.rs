@@ -253,6 +253,8 @@ async fn a_node_reads_its_cluster_by_the_way_that_nodes_use() {
     let answer = client.connection.send(&request).await.expect("an answer");
     assert!(answer.topics.iter().all(|topic| topic.error_code == ErrorCode::None), "{answer:?}");
     client.append("first", 0, &[b"one"]).await.expect("it leads");
+    // The controller answers before the other broker has the topic.
+    two.says("now leading 1 partition");
     Client::connect(bound(&two)).await.append("second", 0, &[b"two"]).await.expect("it leads");
 
     for broker in [&one, &two] {
