@@ -11,7 +11,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::{Rarely, listed};
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
-use highwater_protocol::{ErrorCode, Uuid};
+use highwater_protocol::{ErrorCode, Request, Uuid};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
@@ -29,6 +29,9 @@ const REPLACING: &str = "highwater.broker.replacing";
 
 /// How long a node with a new disk may take to follow the quorum.
 const NEW_DISK_MAX: Duration = Duration::from_secs(30);
+
+/// How long a change of voters waits for another one, such as that of a run that was interrupted.
+const OTHER_CHANGE_MAX: Duration = Duration::from_secs(10);
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -161,7 +164,10 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
         if let Err(error) = state::set_flag(client, &what, node, REPLACING, true).await {
             note(error);
         }
-        remove_all_of(client, &quorum::describe(client).await?, node).await?;
+        let mut quorum = quorum::describe(client).await?;
+        // An interrupted run may just have given the new disk its vote, which stays.
+        quorum.members.retain(|member| member.directory_id != directory);
+        remove_all_of(client, &quorum, node).await?;
         add(client, node, directory, None).await?;
     }
     end_replacing(client, node).await?;
@@ -250,8 +256,7 @@ async fn add(
         listeners: given.or(known).unwrap_or_default(),
         ..Default::default()
     };
-    let failed = |error| CliError::call(&what, &error);
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
+    let answer = change(client, &what, &request, |answer| answer.error_code).await?;
     // The request of an interrupted run may have been granted just now.
     let is_it = |member: &Member| member.id == node && member.directory_id == directory && votes(member);
     if answer.error_code == ErrorCode::DuplicateVoter
@@ -260,6 +265,28 @@ async fn add(
         return Ok(());
     }
     accept(&what, answer.error_code, answer.error_message)
+}
+
+/// Sends a change of voters. The quorum takes one at a time, and answers REQUEST_TIMED_OUT while another is under way.
+async fn change<R: Request + Sync>(
+    client: &Client,
+    what: &str,
+    request: &R,
+    code_of: impl Fn(&R::Response) -> ErrorCode,
+) -> Result<R::Response, CliError> {
+    let begun = Instant::now();
+    let mut rarely = Rarely::new();
+    loop {
+        let answer =
+            client.send_to_controller(request).await.map_err(|error| CliError::call(what, &error))?;
+        if code_of(&answer) != ErrorCode::RequestTimedOut || begun.elapsed() >= OTHER_CHANGE_MAX {
+            return Ok(answer);
+        }
+        if rarely.is_due(begun.elapsed()) {
+            note("waiting: another change of voters is under way");
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
 }
 
 /// Takes every vote of a node: it has one for each disk that it voted with.
@@ -271,8 +298,7 @@ pub(super) async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -
             voter_directory_id: member.directory_id,
             ..Default::default()
         };
-        let failed = |error| CliError::call(&what, &error);
-        let answer = client.send_to_controller(&request).await.map_err(failed)?;
+        let answer = change(client, &what, &request, |answer| answer.error_code).await?;
         // The request of an interrupted run may have been granted just now.
         if answer.error_code != ErrorCode::VoterNotFound {
             accept(&what, answer.error_code, answer.error_message)?;
