@@ -192,10 +192,11 @@ async fn new_disk(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> 
     loop {
         let waited = begun.elapsed();
         let quorum = quorum::describe(client).await?;
-        if let Some(member) = quorum.observer(node) {
+        // The lost disk may have spoken just before this command began, but not since. It is listed as a voter, or as an
+        // observer once an earlier run has taken its vote.
+        if let Some(member) = quorum.observer(node).filter(|member| member.was_heard_within(waited)) {
             return Ok(Some(member.directory_id));
         }
-        // The lost disk may have spoken just before this command began, but not since.
         if quorum
             .members
             .iter()
