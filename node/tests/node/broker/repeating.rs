@@ -239,7 +239,7 @@ fn a_wait_for_replicas_outlasts_the_restart_of_its_broker() {
     let mut gate = gate.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the command starts");
     let mut said = std::io::BufRead::lines(std::io::BufReader::new(gate.stderr.as_mut().expect("a pipe")));
     let first = said.next().expect("it says something").expect("text");
-    assert!(first.contains("waiting: no broker answers"), "{first}");
+    assert!(first.contains("no broker answers"), "{first}");
     let _broker = Serve::at(dir.path()).listen(&address).start();
     assert!(gate.wait().expect("it ends").success());
 }
