@@ -347,7 +347,6 @@ impl ReplyQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No code below the lock can panic half-way; a poisoned lock still holds a whole state.
         self.shared.state.lock()
     }
 }
