@@ -80,7 +80,7 @@ impl Cluster {
     /// Saves the timeline of a test that has failed, and returns what to print. Under `highwater test` the runner does both.
     pub fn report_failure(&self, test: &str) -> String {
         *self.failed_test.lock() = Some(test.to_owned());
-        if self.runner.is_some() { String::new() } else { self.timeline().report(test) }
+        if self.runner.is_some() { String::new() } else { self.timeline().report(test, &self.details(), &[]) }
     }
 }
 

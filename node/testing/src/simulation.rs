@@ -39,7 +39,8 @@ where
         })
     }));
     outcome.unwrap_or_else(|panic| {
-        let report = world.timeline().report(std::thread::current().name().unwrap_or("test"));
+        let report =
+            world.timeline().report(std::thread::current().name().unwrap_or("test"), &world.details(), &[]);
         eprintln!("Seed {seed} fails.\n{report}");
         resume_unwind(panic)
     })

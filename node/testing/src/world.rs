@@ -221,6 +221,12 @@ impl World {
         Timeline { troubles, ..self.shared.journal.lock().timeline() }
     }
 
+    /// What the page shows beside the timeline.
+    #[doc(hidden)]
+    pub fn details(&self) -> crate::timeline::Details {
+        self.shared.journal.lock().details()
+    }
+
     fn machine(&self, node: i32) -> Result<&Arc<Machine>, Error> {
         let found = self.machines.iter().find(|machine| machine.id == node);
         found.ok_or_else(|| {

@@ -67,7 +67,8 @@ impl Connection {
     ) -> Option<()> {
         let (client, group) =
             (header.client_id.as_deref().unwrap_or_default(), request.sender().map(|it| it.0));
-        let seen = Sighting { request: request.kind(), client, group, facts: &[] };
+        let seen =
+            Sighting { request: request.kind(), client, group, facts: &[], connection: 0, is_service: false };
         let mut it = Exchange {
             frame,
             header,
@@ -153,7 +154,13 @@ impl Connection {
         facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
         let mut journal = shared.journal.lock();
         journal.see_node(&running.node);
-        journal.request(it.seen, proxy.machine.id, facts, mishap);
+        journal.request(
+            it.seen,
+            proxy.machine.id,
+            facts,
+            mishap,
+            it.trouble.as_ref().map(Trouble::to_string),
+        );
     }
 
     async fn answer(&mut self, mut it: Exchange<'_>) -> Option<()> {

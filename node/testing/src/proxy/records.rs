@@ -65,8 +65,9 @@ fn write(place: Place, stored: Stored, batch: &Bytes) -> Option<Fact> {
     let records = records(batch).ok()?;
     let (is_idempotent, is_transactional) =
         (records.batch().has_producer_id(), records.batch().attributes.is_transactional());
+    let is_first_of_producer = is_idempotent && records.batch().base_sequence.0 == 0;
     let records = records.map_while(Result::ok).take(RECORDS_MAX + 1).map(|it| Excerpt::of(&it)).collect();
-    Some(Fact::Wrote(Write { place, stored, records, is_idempotent, is_transactional }))
+    Some(Fact::Wrote(Write { place, stored, records, is_idempotent, is_transactional, is_first_of_producer }))
 }
 
 impl Watched for wire::FetchRequest {

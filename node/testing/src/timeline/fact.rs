@@ -40,6 +40,8 @@ pub(crate) struct Write {
     pub(crate) records: Vec<Excerpt>,
     pub(crate) is_idempotent: bool,
     pub(crate) is_transactional: bool,
+    /// An idempotent batch with base sequence 0.
+    pub(crate) is_first_of_producer: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]

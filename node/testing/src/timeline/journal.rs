@@ -1,6 +1,6 @@
 //! Collects the steps of a running cluster, in bounded memory.
 
-use super::{Fact, Lane, Step, Timeline, Visit, findings, printable, ways};
+use super::{Details, Fact, Lane, Step, Timeline, Visit, findings, printable, ways};
 use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -30,6 +30,7 @@ pub(crate) struct Journal {
     entries: Vec<Entry>,
     weight: usize,
     left_out: u64,
+    details: Details,
     image: Arc<MetadataImage>,
     /// Nodes that were the controller at the last look. One that is cut off may not know that it is no more.
     controllers: SortedSet<BrokerId>,
@@ -39,20 +40,31 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new() -> Self {
-        let (entries, image, controllers, rebalances) = Default::default();
-        Self { began: Instant::now(), entries, weight: 0, left_out: 0, image, controllers, rebalances }
+        let (entries, details, image, controllers, rebalances) = Default::default();
+        Self {
+            began: Instant::now(),
+            entries,
+            weight: 0,
+            left_out: 0,
+            details,
+            image,
+            controllers,
+            rebalances,
+        }
     }
 
     pub(crate) fn note(&mut self, lane: Lane, text: &str) {
         self.push(Entry { step: self.step(lane, text), group: None, facts: Vec::new() });
     }
 
+    /// `trouble` is the sentence of the injected trouble that the request met. A mishap without it is the broker's own error.
     pub(crate) fn request(
         &mut self,
         seen: Sighting<'_>,
         node: i32,
         facts: Vec<Fact>,
         mishap: Option<String>,
+        trouble: Option<String>,
     ) {
         let told: Vec<_> = facts.iter().map(|fact| fact.told(seen.group.unwrap_or_default())).collect();
         let text = if told.is_empty() { format!("sends {:?}", seen.request) } else { told.join("; ") };
@@ -68,6 +80,11 @@ impl Journal {
             Some(last) => last.step.times += 1,
             None => self.push(Entry { step, group: seen.group.map(printable), facts }),
         }
+        self.details.troubles.extend(trouble.map(|sentence| (self.entries.len(), sentence)));
+    }
+
+    pub(crate) fn details(&self) -> Details {
+        self.details.clone()
     }
 
     /// Notes the elections that this node knows of.
@@ -144,5 +161,24 @@ impl Journal {
         } else {
             self.left_out += 1;
         }
+    }
+}
+
+#[allow(dead_code, reason = "the proxy and the fixtures do not report these events yet")]
+impl Journal {
+    pub(crate) fn begin_test(&mut self, name: &str) {
+        self.note(Lane::Test, &format!("begins {name}"));
+    }
+
+    pub(crate) fn end_test(&mut self, name: &str, has_failed: bool) {
+        self.note(Lane::Test, &format!("{name} {}", if has_failed { "fails" } else { "passes" }));
+    }
+
+    pub(crate) fn connection_closed(&mut self, connection: u64) {
+        self.note(Lane::Test, &format!("closes connection {connection}"));
+    }
+
+    pub(crate) fn service_died(&mut self) {
+        self.note(Lane::Test, "kills the service");
     }
 }

@@ -1,11 +1,14 @@
 //! What happened in a test cluster: its steps, each record's way, and what follows from them.
 
+mod details;
 mod fact;
 mod findings;
 mod html;
 mod journal;
 mod ways;
 
+#[doc(hidden)]
+pub use details::{Details, Heading};
 pub(crate) use fact::{Excerpt, Fact, Place, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX};
 
@@ -121,26 +124,46 @@ impl Timeline {
 
     /// Writes the page, and makes its directory.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), Error> {
-        let (path, page) = (path.as_ref(), Self::html("Timeline", std::slice::from_ref(self)));
-        let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        made.and_then(|()| std::fs::write(path, page))
-            .map_err(|error| Error(format!("{} cannot be written: {error}", path.display())))
+        write_page(path.as_ref(), &Self::html("Timeline", std::slice::from_ref(self)))
     }
 
     /// Saves the page under the name of a failed test, and returns what to print.
-    pub(crate) fn report(mut self, test: &str) -> String {
+    ///
+    /// `troubles` has a sentence for each trouble that happened. If it is empty, the timeline's own troubles are told.
+    pub(crate) fn report(mut self, test: &str, details: &Details, troubles: &[String]) -> String {
         let safe = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
         let name: String =
             test.chars().skip(test.chars().count().saturating_sub(FILE_NAME_CHARS_MAX)).map(safe).collect();
         let path = Path::new(Self::DIRECTORY).join(name + ".html");
         let path = std::path::absolute(&path).unwrap_or(path);
         self.failed_test = Some(test.to_owned());
-        let saved = self.save(&path).map_or_else(|error| error.0, |()| path.display().to_string());
-        let troubles = self.troubles.iter().map(|trouble| format!("{trouble}\n"));
+        let troubles = match troubles {
+            [] => self.troubles.iter().map(Trouble::to_string).collect(),
+            told => told.to_vec(),
+        };
+        let heading = Heading { failed_tests: vec![test.to_owned()], troubles, ..Heading::default() };
+        let saved = match write_page(&path, &page(&heading, &[(&self, details)])) {
+            Ok(()) => path.display().to_string(),
+            Err(error) => error.0,
+        };
+        let troubles = heading.troubles.iter().map(|trouble| format!("{trouble}\n"));
         let told: String =
             troubles.chain(self.findings.iter().map(|it| format!("{} {}\n", it.text, it.hint))).collect();
         format!("{told}Timeline: {saved}")
     }
+}
+
+/// One page for the clusters of a run.
+#[doc(hidden)]
+pub fn page(heading: &Heading, clusters: &[(&Timeline, &Details)]) -> String {
+    let timelines: Vec<_> = clusters.iter().map(|(timeline, _)| (*timeline).clone()).collect();
+    Timeline::html(&heading.command, &timelines)
+}
+
+fn write_page(path: &Path, page: &str) -> Result<(), Error> {
+    let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    made.and_then(|()| std::fs::write(path, page))
+        .map_err(|error| Error(format!("{} cannot be written: {error}", path.display())))
 }
 
 impl fmt::Display for Lane {

@@ -17,6 +17,12 @@ pub(crate) struct Sighting<'a> {
     pub(crate) client: &'a str,
     pub(crate) group: Option<&'a str>,
     pub(crate) facts: &'a [Fact],
+    /// Each cluster numbers its connections.
+    #[allow(dead_code, reason = "the journal does not read it yet")]
+    pub(crate) connection: u64,
+    /// Whether the request comes from a service that the test has handed to us.
+    #[allow(dead_code, reason = "the journal does not read it yet")]
+    pub(crate) is_service: bool,
 }
 
 #[derive(Debug)]
