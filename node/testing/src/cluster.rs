@@ -1,12 +1,13 @@
 //! A test cluster on real threads and ports, for tests with and without a runtime.
 
 use crate::nodes::host::Host;
-use crate::runner::Line;
-use crate::{Error, Options, Timeline, World};
+use crate::sweep::{Link, Report};
+use crate::{Error, Options, Setup, World};
 use highwater_core::sync::Mutex;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::time::Duration;
-use std::{fmt, thread};
+use std::{fmt, io, thread};
 
 /// A cluster in the test's own process, which ends when this is dropped. If the test panics, its timeline is saved.
 ///
@@ -14,8 +15,9 @@ use std::{fmt, thread};
 pub struct Cluster {
     world: World,
     proxies: Host,
-    runner: Option<Line>,
+    runner: Option<Link>,
     failed_test: Mutex<Option<String>>,
+    tells_unmet: bool,
 }
 
 impl Cluster {
@@ -25,11 +27,26 @@ impl Cluster {
     }
 
     /// Under `highwater test` the cluster takes that run's troubles, and at least its number of nodes.
-    pub fn start_with(mut options: Options) -> Result<Self, Error> {
-        let runner = Line::open(&mut options)?;
+    pub fn start_with(options: Options) -> Result<Self, Error> {
+        Self::start_from(options.into())
+    }
+
+    /// As [`Cluster::start_with`], with all that a replay file can say.
+    pub fn start_from(mut setup: Setup) -> Result<Self, Error> {
+        let runner = Link::open(&mut setup)?;
         let proxies = Host::start("hw-proxies".to_owned())?;
-        let world = proxies.wait_for(World::start(options, Ipv4Addr::LOCALHOST.into()))?;
-        Ok(Self { world, proxies, runner, failed_test: Mutex::default() })
+        let world = proxies.wait_for(World::start(setup, Ipv4Addr::LOCALHOST.into()))?;
+        // `cargo test` gives each test a thread with its name.
+        if let Some(test) = thread::current().name().filter(|name| *name != "main") {
+            world.begin_test(test);
+        }
+        Ok(Self { world, proxies, runner, failed_test: Mutex::default(), tells_unmet: true })
+    }
+
+    /// For `highwater test`, which tells of troubles that met no request by itself.
+    #[doc(hidden)]
+    pub const fn keep_quiet(&mut self) {
+        self.tells_unmet = false;
     }
 
     /// See [`World::create_topic`].
@@ -80,7 +97,8 @@ impl Cluster {
     /// Saves the timeline of a test that has failed, and returns what to print. Under `highwater test` the runner does both.
     pub fn report_failure(&self, test: &str) -> String {
         *self.failed_test.lock() = Some(test.to_owned());
-        if self.runner.is_some() { String::new() } else { self.timeline().report(test, &self.details(), &[]) }
+        self.shared.failed_tests.lock().insert(test.to_owned());
+        if self.runner.is_some() { String::new() } else { self.save_failure(test) }
     }
 }
 
@@ -104,7 +122,15 @@ impl Drop for Cluster {
             eprintln!("{}", self.report_failure(thread::current().name().unwrap_or("test")));
         }
         if let Some(runner) = self.runner.take() {
-            runner.send(&Timeline { failed_test: self.failed_test.lock().take(), ..self.timeline() });
+            let mut report = Report::of(self);
+            report.timeline.failed_test = self.failed_test.lock().take();
+            runner.send(&report);
+        } else if self.tells_unmet {
+            for fault in self.faults_unmet() {
+                // Not `eprintln!`, whose output `cargo test` hides when the test passes.
+                let _ =
+                    writeln!(io::stderr(), "highwater: no client sent the request for this trouble: {fault}");
+            }
         }
         self.world.stop();
     }

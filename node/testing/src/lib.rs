@@ -24,10 +24,15 @@ mod options;
 mod proxy;
 #[cfg(not(madsim))]
 mod runner;
+mod service;
+mod setup;
 #[cfg(madsim)]
 mod simulation;
 #[cfg(feature = "proptest")]
 pub mod strategy;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod sweep;
 pub mod timeline;
 mod trouble;
 mod world;
@@ -37,9 +42,12 @@ pub use cluster::Cluster;
 pub use options::Options;
 #[cfg(not(madsim))]
 pub use runner::Runner;
+pub use service::Service;
+pub use setup::Setup;
 #[cfg(madsim)]
-pub use simulation::{simulate, simulate_with};
+pub use simulation::{simulate, simulate_from, simulate_with};
 pub use timeline::Timeline;
+pub use trouble::fault::{Fault, FaultEffect};
 pub use trouble::{Effect, Request, Trouble};
 pub use world::World;
 

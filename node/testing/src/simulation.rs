@@ -1,6 +1,6 @@
 //! A test cluster and its clients in madsim, where a seed decides everything and waiting takes no time.
 
-use crate::{Options, World};
+use crate::{Options, Setup, World};
 use madsim::runtime::Runtime;
 use std::net::{IpAddr, Ipv4Addr};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -26,10 +26,18 @@ pub fn simulate_with<F>(seed: u64, options: Options, test: impl FnOnce(World) ->
 where
     F: Future<Output: Send> + Send + 'static,
 {
+    simulate_from(seed, options.into(), test)
+}
+
+/// As [`simulate_with`], with all that a replay file can say.
+pub fn simulate_from<F>(seed: u64, setup: Setup, test: impl FnOnce(World) -> F) -> F::Output
+where
+    F: Future<Output: Send> + Send + 'static,
+{
     let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
     runtime.set_time_limit(TIME_MAX);
     let [brokers, clients] = [BROKERS, CLIENTS].map(|ip| runtime.create_node().ip(ip).build());
-    let started = runtime.block_on(brokers.spawn(World::start(options, BROKERS)));
+    let started = runtime.block_on(brokers.spawn(World::start(setup, BROKERS)));
     let world = started.expect("nothing kills the proxies").unwrap_or_else(|error| panic!("{error}"));
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async {
@@ -39,8 +47,7 @@ where
         })
     }));
     outcome.unwrap_or_else(|panic| {
-        let report =
-            world.timeline().report(std::thread::current().name().unwrap_or("test"), &world.details(), &[]);
+        let report = world.save_failure(std::thread::current().name().unwrap_or("test"));
         eprintln!("Seed {seed} fails.\n{report}");
         resume_unwind(panic)
     })

@@ -1,13 +1,11 @@
 //! A test cluster and what a test can do to it, on real threads and in the simulator alike.
 
+use crate::nodes::Machine;
 use crate::nodes::network::Network;
-use crate::nodes::{Machine, Running};
 use crate::proxy::{self, Proxy};
-use crate::timeline::{Journal, Lane};
-use crate::trouble::plan::Plan;
-use crate::{Effect, Error, Options, Request, Timeline, Trouble};
+use crate::timeline::Lane;
+use crate::{Error, Fault, FaultEffect, Request, Service, Setup, Timeline, Trouble};
 use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
-use highwater_core::sync::Mutex;
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -25,8 +23,7 @@ const ADVANCE_DAYS_MAX: u64 = 3650;
 /// A running test cluster. Clones are the same cluster.
 #[derive(Clone)]
 pub struct World {
-    machines: Arc<[Arc<Machine>]>,
-    shared: Arc<proxy::Shared>,
+    pub(crate) shared: Arc<proxy::Shared>,
 }
 
 impl fmt::Debug for World {
@@ -37,37 +34,45 @@ impl fmt::Debug for World {
 
 impl World {
     /// The proxies run on the current runtime. They keep their ports while a node is dead.
-    pub(crate) async fn start(options: Options, ip: IpAddr) -> Result<Self, Error> {
-        let (settings, network) = (options.broker_settings()?, Arc::<Network>::default());
-        let (plan, journal) = (Mutex::new(Plan::new(&options)), Mutex::new(Journal::new()));
-        let shared =
-            Arc::new(proxy::Shared { network: network.clone(), plan, journal, members: Mutex::default() });
-        let mut machines = Vec::new();
-        for id in 1..=options.nodes {
-            let failed = |error| Error(format!("the cluster cannot listen on {ip}: {error}"));
-            let listener = TcpListener::bind(SocketAddr::new(ip, 0)).await.map_err(failed)?;
-            let address = listener.local_addr().map_err(failed)?;
+    pub(crate) async fn start(setup: Setup, ip: IpAddr) -> Result<Self, Error> {
+        let (settings, network) = (setup.broker_settings()?, Arc::<Network>::default());
+        // The chosen ports first, so that no free port takes one of them.
+        let mut listeners = Vec::new();
+        for id in setup.node_ids() {
+            listeners.push(listen(ip, setup.port_of(id)).await?);
+        }
+        let (mut machines, mut doors) = (Vec::new(), Vec::new());
+        for (id, (listener, address)) in setup.node_ids().zip(listeners) {
+            let (service_listener, service_address) = listen(ip, 0).await?;
+            let addresses = [address, service_address];
             let machine =
-                Arc::new(Machine::new(id, options.nodes, address, settings.clone(), network.clone()));
+                Arc::new(Machine::new(id, setup.node_ids(), addresses, settings.clone(), network.clone()));
             machine.start().await?;
-            tokio::spawn(Proxy { machine: machine.clone(), shared: shared.clone() }.serve(listener));
+            doors.extend([(machine.clone(), listener, false), (machine.clone(), service_listener, true)]);
             machines.push(machine);
         }
-        let world = Self { machines: machines.into(), shared };
+        let shared = Arc::new(proxy::Shared::new(&setup, network, machines));
+        for (machine, listener, is_for_services) in doors {
+            tokio::spawn(Proxy { machine, shared: shared.clone(), is_for_services }.serve(listener));
+        }
+        let world = Self { shared };
         world.until_whole().await?;
         tokio::spawn(world.clone().watch_elections());
+        for (topic, partitions) in &setup.topics {
+            world.create_topic(topic, *partitions).await?;
+        }
         Ok(world)
     }
 
     pub(crate) fn stop(&self) {
-        for machine in self.machines.iter() {
+        for machine in &self.shared.machines {
             machine.kill();
         }
     }
 
     /// For `bootstrap.servers`.
     pub fn bootstrap(&self) -> String {
-        self.machines.iter().map(|machine| machine.address.to_string()).collect::<Vec<_>>().join(",")
+        self.shared.machines.iter().map(|machine| machine.address.to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// A `highwater-client` for this cluster. The timeline shows it by its `client.id`.
@@ -113,18 +118,20 @@ impl World {
         if let Some(refused) = answer.topics.into_iter().find(|topic| topic.error_code.is_error()) {
             return Err(failed(&refused.error_message.as_deref().unwrap_or(refused.error_code.name())));
         }
-        until("all nodes know the topic", || self.reachable().iter().all(|it| it.leader(&name, 0).is_some()))
-            .await
+        until("all nodes know the topic", || {
+            self.shared.reachable().iter().all(|it| it.leader(&name, 0).is_some())
+        })
+        .await
     }
 
     /// The node that leads a partition. During an election it waits for the winner.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
-        if self.reachable().iter().all(|running| running.leader(topic, partition).is_none()) {
+        if self.shared.reachable().iter().all(|running| running.leader(topic, partition).is_none()) {
             return Err(Error(format!("no running node knows partition {partition} of topic {topic}")));
         }
         let mut leader = None;
         until("the partition has a leader", || {
-            let nodes = self.reachable();
+            let nodes = self.shared.reachable();
             let leads = |id: &_| nodes.iter().all(|it| it.leader(topic, partition) == Some(Some(*id)));
             leader = nodes.iter().map(|running| running.node.id()).find(leads);
             leader.is_some()
@@ -165,17 +172,53 @@ impl World {
 
     /// Refuses the next requests of this kind, with an error after which clients try again.
     pub fn fail_next(&self, request: Request, times: u32) {
-        self.shared.plan.lock().add(Trouble { times, ..Trouble::new(request, Effect::Refuse) });
+        self.shared.plan.lock().add(Fault { times, ..Fault::new(request, FaultEffect::Refuse) });
     }
 
     /// Carries out the next request of this kind, and breaks its connection before the answer.
     pub fn lose_answer(&self, request: Request) {
-        self.shared.plan.lock().add(Trouble::new(request, Effect::LoseAnswer));
+        self.shared.plan.lock().add(Fault::new(request, FaultEffect::LoseAnswer));
     }
 
     /// Adds any trouble. Its requests count from now.
     pub fn trouble(&self, trouble: Trouble) -> Result<(), Error> {
-        trouble.check().map(|()| self.shared.plan.lock().add(trouble))
+        self.fault(trouble.into())
+    }
+
+    /// As [`World::trouble`], with all that a replay file can say.
+    pub fn fault(&self, fault: Fault) -> Result<(), Error> {
+        fault.check()?;
+        if fault.effect == FaultEffect::MorePartitions {
+            return Err(Error::new(
+                "more-partitions holds from the start: put it into a replay file, or set num.partitions",
+            ));
+        }
+        self.shared.plan.lock().add(fault);
+        Ok(())
+    }
+
+    /// Hands a service to the cluster, so that troubles can kill it. Dropping the handle takes it back.
+    pub fn service(&self) -> Service {
+        let addresses: Vec<_> =
+            self.shared.machines.iter().map(|it| it.service_address.to_string()).collect();
+        self.shared.services.add(addresses.join(","))
+    }
+
+    /// Says that a test begins. Sweeps then bring troubles to each test, and the timeline is divided into tests.
+    pub fn begin_test(&self, test: &str) {
+        self.shared.plan.lock().usage.begin_test(test);
+        self.shared.journal.lock().begin_test(test);
+    }
+
+    /// Says that a test has ended. Returns the troubles that it has set and that have met no request.
+    pub fn end_test(&self, test: &str, has_failed: bool) -> Vec<Fault> {
+        self.shared.journal.lock().end_test(test, has_failed);
+        if has_failed {
+            self.shared.failed_tests.lock().insert(test.to_owned());
+        }
+        let mut plan = self.shared.plan.lock();
+        plan.usage.end_test(test);
+        plan.unmet_of_tests(Some(test))
     }
 
     /// Ends the sessions of a group's members with this `client.id` or member id.
@@ -183,7 +226,7 @@ impl World {
         let seen = self.shared.members.lock().get(group).cloned().unwrap_or_default();
         let mut is_found = false;
         for (id, client) in &seen {
-            for running in self.reachable() {
+            for running in self.shared.reachable() {
                 if (id == member || client == member) && running.expire(group, id).await {
                     self.shared.note_rebalances(&running, group).await;
                     is_found = true;
@@ -206,10 +249,10 @@ impl World {
             seconds => ((seconds * 10 / DAY_SECONDS) as f64 / 10.0, "days"),
         };
         self.shared.note(Lane::Test, &format!("skips {amount} {unit}"));
-        for machine in self.machines.iter() {
+        for machine in &self.shared.machines {
             machine.advance(by).await;
         }
-        for running in self.reachable() {
+        for running in self.shared.reachable() {
             running.catch_up().await;
         }
         self.until_whole().await
@@ -217,41 +260,46 @@ impl World {
 
     /// What has happened so far.
     pub fn timeline(&self) -> Timeline {
-        let troubles = self.shared.plan.lock().happened.clone();
+        let troubles = self.faults_met().iter().filter_map(Fault::nearest_trouble).collect();
         Timeline { troubles, ..self.shared.journal.lock().timeline() }
     }
 
-    /// What the page shows beside the timeline.
-    #[doc(hidden)]
-    pub fn details(&self) -> crate::timeline::Details {
-        self.shared.journal.lock().details()
+    /// The troubles of the seed or the setup that have happened. [`Timeline::troubles`] has only what a [`Trouble`] can say of them.
+    pub fn faults_met(&self) -> Vec<Fault> {
+        self.shared.plan.lock().happened.clone()
+    }
+
+    /// The troubles of the setup and of tests that have met no request so far.
+    pub fn faults_unmet(&self) -> Vec<Fault> {
+        let plan = self.shared.plan.lock();
+        [plan.unmet_of_setup(), plan.unmet_of_tests(None)].concat()
+    }
+
+    /// Saves the timeline under the name of a failed test, and returns what to print.
+    pub(crate) fn save_failure(&self, test: &str) -> String {
+        let troubles: Vec<_> = self.faults_met().iter().map(Fault::to_string).collect();
+        let details = self.shared.journal.lock().details();
+        self.timeline().report(test, &details, &troubles)
     }
 
     fn machine(&self, node: i32) -> Result<&Arc<Machine>, Error> {
-        let found = self.machines.iter().find(|machine| machine.id == node);
+        let found = self.shared.machines.iter().find(|machine| machine.id == node);
         found.ok_or_else(|| {
+            let (first, count) = (self.shared.machines[0].id, self.shared.machines.len() as i32);
             Error(format!(
-                "there is no node {node}: ids begin with 1, and the last is {}",
-                self.machines.len()
+                "there is no node {node}: ids begin with {first}, and the last is {}",
+                first + count - 1
             ))
         })
     }
 
-    fn reachable(&self) -> Vec<Running> {
-        self.machines
-            .iter()
-            .filter(|it| !self.shared.network.is_cut(it.id))
-            .filter_map(|it| it.running())
-            .collect()
-    }
-
     fn has_majority(&self) -> bool {
-        2 * self.reachable().len() > self.machines.len()
+        2 * self.shared.reachable().len() > self.shared.machines.len()
     }
 
     async fn until_whole(&self) -> Result<(), Error> {
         until("the nodes have found each other", || {
-            let nodes = self.reachable();
+            let nodes = self.shared.reachable();
             !self.has_majority() || nodes.iter().all(|one| nodes.iter().all(|other| one.counts_on(other)))
         })
         .await
@@ -259,12 +307,20 @@ impl World {
 
     async fn watch_elections(self) {
         loop {
-            for running in self.reachable() {
+            for running in self.shared.reachable() {
                 self.shared.journal.lock().see_node(&running.node);
             }
             sleep(WATCH_INTERVAL).await;
         }
     }
+}
+
+async fn listen(ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), Error> {
+    let wanted = SocketAddr::new(ip, port);
+    let failed = |error| Error(format!("the cluster cannot listen on {wanted}: {error}"));
+    let listener = TcpListener::bind(wanted).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
 }
 
 async fn until(what: &str, mut holds: impl FnMut() -> bool) -> Result<(), Error> {

@@ -8,8 +8,11 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
 use highwater_report::random::random;
-use highwater_test::{Cluster, Error, Timeline, Trouble, World};
+use highwater_test::sweep::Report;
+use highwater_test::timeline::{self, Heading};
+use highwater_test::{Cluster, Fault, Service, World};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
@@ -26,13 +29,29 @@ enum Command {
     Restart { node: i32 },
     Cut { node: i32 },
     Heal { node: i32 },
-    Trouble(Trouble),
+    Trouble(Fault),
     ExpireMember { group: String, member: String },
     Advance { ms: u64 },
     Failed { test: String },
+    BeginTest { test: String },
+    EndTest { test: String, failed: Option<bool> },
+    Service {},
+    ServiceWait { id: u64 },
+    ServiceDied { id: u64 },
+    ServiceEnd { id: u64 },
 }
 
-type Shared = State<Arc<Cluster>>;
+/// Shorter than the time-outs of HTTP clients.
+const SERVICE_WAIT_MAX: Duration = Duration::from_secs(20);
+
+struct Control {
+    cluster: Arc<Cluster>,
+    /// Those that fixtures run. This port starts and kills no process.
+    services: Mutex<SortedMap<u64, Arc<Service>>>,
+}
+
+type Shared = State<Arc<Control>>;
+type Error = Box<dyn std::error::Error>;
 
 /// Serves while `work` runs, which gets the URL. Its random part keeps out other users and pages in a browser.
 pub(super) fn serve<T>(
@@ -41,13 +60,10 @@ pub(super) fn serve<T>(
 ) -> Result<T, CliError> {
     let path = format!("/test/{:032x}", u128::from_le_bytes(random()?));
     let routes = Router::new()
-        .route("/timeline", get(async |cluster: Shared| Json(cluster.timeline())))
-        .route(
-            "/timeline.html",
-            get(async |cluster: Shared| Html(Timeline::html("Timeline", &[cluster.timeline()]))),
-        )
+        .route("/timeline", get(async |control: Shared| Json(timeline_json(&control.cluster))))
+        .route("/timeline.html", get(async |control: Shared| Html(timeline_page(&control.cluster))))
         .route("/{command}", post(command))
-        .with_state(cluster.clone());
+        .with_state(Arc::new(Control { cluster: cluster.clone(), services: Mutex::default() }));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let url = format!("http://{}{path}", listener.local_addr()?);
@@ -56,8 +72,22 @@ pub(super) fn serve<T>(
     })
 }
 
+fn timeline_json(world: &World) -> Value {
+    let mut json = json!(world.timeline());
+    json["troubles"] = json!(world.faults_met());
+    json["unmet"] = json!(world.faults_unmet());
+    json
+}
+
+fn timeline_page(world: &World) -> String {
+    let report = Report::of(world);
+    let troubles = report.met.iter().map(Fault::to_string).collect();
+    let heading = Heading { failed_tests: report.failed_tests, troubles, ..Heading::default() };
+    timeline::page(&heading, &[(&report.timeline, &report.details)])
+}
+
 async fn command(
-    State(cluster): Shared,
+    State(control): Shared,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Response, (StatusCode, String)> {
@@ -65,10 +95,11 @@ async fn command(
     let fields: Value =
         serde_json::from_slice(&body).map_err(|why| refusal(&format!("the body is not JSON: {why}")))?;
     let command = serde_json::from_value(json!({ &name: fields })).map_err(|why| refusal(&why))?;
-    carry_out(&cluster, command).await.map_err(|why| refusal(&why))
+    carry_out(&control, command).await.map_err(|why| refusal(&why))
 }
 
-async fn carry_out(cluster: &Cluster, command: Command) -> Result<Response, Error> {
+async fn carry_out(control: &Control, command: Command) -> Result<Response, Error> {
+    let (cluster, answer) = (&*control.cluster, |json: Value| Ok(Json(json).into_response()));
     let world: &World = cluster;
     match command {
         Command::CreateTopic { name, partitions, settings } => {
@@ -78,16 +109,43 @@ async fn carry_out(cluster: &Cluster, command: Command) -> Result<Response, Erro
         }
         Command::Leader { topic, partition } => {
             let node = world.leader(&topic, partition).await?;
-            return Ok(Json(json!({ "node": node })).into_response());
+            return answer(json!({ "node": node }));
         }
         Command::Kill { node } => world.kill(node)?,
         Command::Restart { node } => world.restart(node).await?,
         Command::Cut { node } => world.cut(node)?,
         Command::Heal { node } => world.heal(node).await?,
-        Command::Trouble(trouble) => world.trouble(trouble)?,
+        Command::Trouble(fault) => world.fault(fault)?,
         Command::ExpireMember { group, member } => world.expire_member(&group, &member).await?,
         Command::Advance { ms } => world.advance(Duration::from_millis(ms)).await?,
         Command::Failed { test } => return Ok(cluster.report_failure(&test).into_response()),
+        Command::BeginTest { test } => world.begin_test(&test),
+        Command::EndTest { test, failed } => {
+            let unmet = world.end_test(&test, failed.unwrap_or(false));
+            return answer(json!({ "unmet": unmet.iter().map(Fault::to_string).collect::<Vec<_>>() }));
+        }
+        Command::Service {} => return answer(control.add_service()),
+        Command::ServiceWait { id } => {
+            let service = control.service(id)?;
+            return answer(
+                json!({ "kill": tokio::time::timeout(SERVICE_WAIT_MAX, service.doomed()).await.is_ok() }),
+            );
+        }
+        Command::ServiceDied { id } => control.service(id)?.died(),
+        Command::ServiceEnd { id } => control.services.lock().remove(&id).iter().for_each(|it| it.withdraw()),
     }
-    Ok(Json(json!({})).into_response())
+    answer(json!({}))
+}
+
+impl Control {
+    fn add_service(&self) -> Value {
+        let service = self.cluster.service();
+        let answer = json!({ "id": service.id(), "bootstrap": service.bootstrap() });
+        self.services.lock().insert(service.id(), Arc::new(service));
+        answer
+    }
+
+    fn service(&self, id: u64) -> Result<Arc<Service>, Error> {
+        self.services.lock().get(&id).cloned().ok_or_else(|| format!("there is no service {id}").into())
+    }
 }

@@ -2,27 +2,40 @@
 
 mod child;
 mod control;
+mod defaults;
+mod junit;
 mod search;
 mod serve;
+mod shrink;
+mod supervisor;
+mod tally;
 mod trial;
+mod values;
+mod variables;
 mod verdict;
 
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::note;
 use highwater_report::CliError;
-use highwater_test::{Options, Timeline};
+use highwater_test::{Setup, Timeline};
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+use supervisor::ServiceCommand;
 use trial::Trials;
-use verdict::Verdict;
+use values::Limit;
+use variables::Variable;
+use verdict::{Verdict, quoted};
+
+/// For a run of which nobody knows how long it takes.
+const FIRST_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Flags of `highwater test`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:
   highwater test -- pytest tests/
       runs the tests against a fresh broker
@@ -30,93 +43,142 @@ use verdict::Verdict;
       runs them fifty times with troubles, and removes the troubles that a failure does not need
   highwater test --replay highwater-test/seed-7.toml -- pytest tests/orders
       runs them with those troubles again
+  highwater test --seeds 0..50 --env BROKERS --service 'python billing.py' -- pytest
+      also runs a service, and kills it between two of its requests
 
 The command finds the cluster in HIGHWATER_BOOTSTRAP, KAFKA_BOOTSTRAP_SERVERS, SPRING_KAFKA_BOOTSTRAP_SERVERS and KAFKA_BROKERS.
-The exit code is the command's. With --seeds it is 1 if a run fails.")]
+The file highwater-test.toml of your project can hold defaults for the flags.
+The exit code is the command's. With --seeds it is 1 if a run fails, or if no seed causes a trouble.")]
 pub(super) struct TestArgs {
     /// How many nodes the cluster has [default: 1, or as the replay file says]
     #[arg(long, value_name = "N")]
     nodes: Option<i32>,
+    /// The id of the first node [default: 1]
+    #[arg(long, value_name = "ID")]
+    first_node_id: Option<i32>,
+    /// The port of the first node, such as 9092; the others take the ports behind it [default: free ports]
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// Create this topic before the command starts; may be repeated
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", value_parser = values::topic)]
+    topics: Vec<(String, i32)>,
+    /// Give the command the cluster's address in this variable, too. A template may have {bootstrap}, {host} and {port}; may be repeated
+    #[arg(long = "env", value_name = "NAME[=TEMPLATE]", value_parser = Variable::parse)]
+    variables: Vec<Variable>,
+    /// Run this shell command beside the test. Troubles may kill it, and it starts again; may be repeated
+    #[arg(long = "service", value_name = "COMMAND", value_parser = ServiceCommand::parse)]
+    services: Vec<ServiceCommand>,
     /// Run once with the troubles of each seed from A to before B, or of one seed
-    #[arg(long, alias = "seed", value_name = "A..B", value_parser = seeds, conflicts_with = "replay")]
+    #[arg(long, alias = "seed", value_name = "A..B", value_parser = values::seeds, conflicts_with = "replay")]
     seeds: Option<Range<u64>>,
+    /// Draw no trouble of this kind, such as refuse-for-good or more-partitions; may be repeated
+    #[arg(long, value_name = "KIND", value_parser = values::kind, value_delimiter = ',', requires = "seeds")]
+    without: Vec<String>,
+    /// Try all seeds, also after one has failed
+    #[arg(long, requires = "seeds")]
+    keep_going: bool,
+    /// Save a failure with all its troubles, and do not replay it
+    #[arg(long, requires = "seeds")]
+    no_shrink: bool,
     /// Run with the troubles of this file
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// Run so many seeds at a time; the command must share no files or ports between its runs
-    #[arg(short, long, value_name = "N", default_value = "1", requires = "seeds")]
-    jobs: NonZeroUsize,
-    /// A run that takes longer fails, such as 90s [default with --seeds: 2 minutes and 10 times the run without troubles]
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    timeout: Option<Duration>,
+    /// Run so many seeds at a time; the command must share no files or ports between its runs [default: 1]
+    #[arg(short, long, value_name = "N", requires = "seeds")]
+    jobs: Option<NonZeroUsize>,
+    /// A run that takes longer fails, such as 90s, or none [default: 1 hour; for a seed and its replay, 2 minutes and 10 times the run without troubles]
+    #[arg(long, value_name = "TIME", value_parser = values::limit)]
+    timeout: Option<Limit>,
     /// Write the timeline of runs that pass, too
     #[arg(long)]
     timeline: bool,
-    /// Where timelines and replay files go
-    #[arg(long, value_name = "DIR", default_value = Timeline::DIRECTORY)]
-    out: PathBuf,
+    /// Where timelines and replay files go [default: highwater-test]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Write a report in JUnit's XML, with a test case for each seed
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
     /// Change one setting of the brokers; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     set: Vec<(String, String)>,
     /// For fixtures: print the cluster's addresses as JSON, and serve until standard input ends
-    #[arg(long, conflicts_with_all = ["command", "seeds", "timeout", "timeline", "out"])]
+    #[arg(long, conflicts_with_all = ["command", "seeds", "timeout", "timeline", "out", "junit", "variables", "services"])]
     serve: bool,
     /// The command and its arguments
     #[arg(value_name = "COMMAND", last = true, required_unless_present = "serve")]
     command: Vec<OsString>,
+    /// The typed flags that a replay needs and that its file does not hold, quoted for a shell.
+    #[arg(skip)]
+    replay_flags: Vec<String>,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>, String> {
-    // A replay file must be able to hold a seed, and TOML's integers are signed.
-    let number = |text: &str| text.trim().parse::<i64>().ok().and_then(|number| u64::try_from(number).ok());
-    let range = || match (text.split_once("..="), text.split_once("..")) {
-        (Some((first, last)), _) => Some(number(first)?..number(last)? + 1),
-        (None, Some((first, end))) => Some(number(first)?..number(end)?),
-        (None, None) => number(text).map(|seed| seed..seed + 1),
-    };
-    range()
-        .filter(|range| !range.is_empty())
-        .ok_or_else(|| "write 0..50 for fifty seeds, or 7 for one".to_owned())
-}
-
-fn time(text: &str) -> Result<Duration, String> {
-    let read = |text: &str| Duration::try_from(text.parse::<jiff::SignedDuration>().ok()?).ok();
-    let time = read(text).or_else(|| read(&format!("{text}s")));
-    time.filter(|time| !time.is_zero()).ok_or_else(|| "write a time such as 90s or 5m".to_owned())
-}
-
-fn setting(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write a name, = and a value")?;
-    Ok((name.trim().to_owned(), value.to_owned()))
-}
-
-pub(super) fn run(args: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
-    let mut options =
-        args.replay.as_ref().map(Options::read).transpose().map_err(CliError::usage)?.unwrap_or_default();
-    options.nodes = args.nodes.unwrap_or(options.nodes);
-    options.settings.extend(args.set.iter().cloned());
-    options.check().map_err(CliError::usage)?;
-    if args.serve {
-        return serve::run(options).map(|()| ExitCode::SUCCESS);
+impl TestArgs {
+    fn out(&self) -> &Path {
+        self.out.as_deref().unwrap_or(Path::new(Timeline::DIRECTORY))
     }
-    let trials = Trials {
-        command: &args.command,
-        timeout: args.timeout,
-        keeps_output: args.seeds.is_some() || output.is_json(),
-    };
+
+    fn jobs(&self) -> usize {
+        self.jobs.map_or(1, NonZeroUsize::get)
+    }
+
+    fn flags_for_replay(&self) -> Vec<String> {
+        let port = self.port.iter().map(|port| ("--port", port.to_string()));
+        let topics = self.topics.iter().map(|(name, partitions)| ("--topic", format!("{name}:{partitions}")));
+        let variables = self.variables.iter().map(|variable| ("--env", variable.to_string()));
+        let services = self.services.iter().map(|service| ("--service", service.to_string()));
+        let all = port.chain(topics).chain(variables).chain(services);
+        all.map(|(flag, value)| format!("{flag} {}", quoted(&value))).collect()
+    }
+
+    /// The flags win over the replay file.
+    fn setup(&self, mut setup: Setup) -> Result<Setup, CliError> {
+        setup.nodes = self.nodes.unwrap_or(setup.nodes);
+        setup.first_node_id = self.first_node_id.or(setup.first_node_id);
+        setup.port = self.port.or(setup.port);
+        setup.topics.extend(self.topics.iter().cloned());
+        setup.settings.extend(self.set.iter().cloned());
+        setup.check().map_err(CliError::usage)?;
+        if setup.port.is_some_and(|port| port > 0) && self.seeds.is_some() && self.jobs() > 1 {
+            return Err(CliError::usage(
+                "only one cluster at a time can have a port: leave out --port, or write --jobs 1",
+            ));
+        }
+        Ok(setup)
+    }
+}
+
+pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
+    let replay = typed.replay.as_ref().map(Setup::read).transpose().map_err(CliError::usage)?;
+    if typed.serve {
+        return serve::run(typed.setup(replay.unwrap_or_default())?).map(|()| ExitCode::SUCCESS);
+    }
+    let mut args = TestArgs { replay_flags: typed.flags_for_replay(), ..typed.clone() };
+    defaults::fill(&mut args, replay.as_ref())?;
+    let (args, setup) = (&args, args.setup(replay.unwrap_or_default())?);
+    let limit_of_replay = setup.timeout_ms.map(Duration::from_millis);
+    let limit = args.timeout.unwrap_or(Limit::Of(limit_of_replay.unwrap_or(FIRST_LIMIT)));
+    let trials = Trials { args, limit, keeps_output: args.seeds.is_some() || output.is_json() };
     let (verdict, code) = match args.seeds.clone() {
-        Some(seeds) => search::run(args, trials, &options, seeds).map(|verdict| (verdict, 1))?,
-        None => once(args, trials, &options)?,
+        Some(seeds) => (search::run(trials, &setup, seeds)?, 1),
+        None => once(trials, &setup)?,
     };
+    // The verdict comes first: it must not get lost with a report that cannot be written.
     output.print(&verdict, Verdict::to_string)?;
+    if let Some(path) = &args.junit {
+        junit::write(path, &verdict)?;
+    }
     Ok(ExitCode::from(if verdict.passed { 0 } else { code }))
 }
 
-fn once(args: &TestArgs, trials: Trials<'_>, options: &Options) -> Result<(Verdict, u8), CliError> {
-    let trial = trials.run(options)?;
-    let happened = trial.troubles();
-    for missed in options.troubles.iter().filter(|trouble| !happened.contains(trouble)) {
-        note(format!("no client sent the request for this trouble: {missed}"));
+fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8), CliError> {
+    let trial = trials.run(setup)?;
+    let met = trial.all_troubles();
+    let mut unmet: Vec<_> = setup.troubles.iter().filter(|trouble| !met.contains(trouble)).cloned().collect();
+    unmet.extend(trial.unmet_of_tests());
+    for trouble in &unmet {
+        note(format!("no client sent the request for this trouble: {trouble}"));
     }
-    Ok((Verdict::of(args, &trial, "timeline")?, trial.end.code()))
+    let mut verdict = Verdict::of(trials.args, &trial, None, "timeline")?;
+    verdict.cases = vec![junit::Case::of("the command", &verdict, trial.took)];
+    Ok((Verdict { unmet, ..verdict }, trial.end.code()))
 }

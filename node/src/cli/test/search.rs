@@ -1,145 +1,195 @@
-//! Looks for a seed that makes the command fail, and then for the fewest of its troubles that do.
+//! A sweep: learns what the command does without troubles, and then looks for seeds that make it fail.
 
+use super::CliError;
+use super::junit::Case;
+use super::shrink::{Shrinker, tell};
+use super::tally::Tally;
 use super::trial::{Trial, Trials};
+use super::values::Limit;
 use super::verdict::Verdict;
-use super::{CliError, TestArgs};
 use highwater_cli_common::output::note;
+use highwater_core::sorted::SortedSet;
+use highwater_core::sync::Mutex;
 use highwater_report::words::count;
-use highwater_test::{Options, Trouble};
+use highwater_test::sweep::Survey;
+use highwater_test::{Fault, Options, Setup};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-const TIMEOUT_BASE: Duration = Duration::from_secs(120);
-const TIMEOUT_FACTOR: u32 = 10;
-/// How often the result is replayed, to tell how well it repeats.
-pub(super) const REPLAYS: u32 = 3;
+const LIMIT_BASE: Duration = Duration::from_secs(120);
+const LIMIT_FACTOR: u32 = 10;
 
-pub(super) fn run(
-    args: &TestArgs,
-    trials: Trials<'_>,
-    base: &Options,
-    seeds: Range<u64>,
-) -> Result<Verdict, CliError> {
-    note("running the command without troubles first");
-    let plain = trials.run(base)?;
-    if !plain.has_passed() {
-        note("the command fails without any trouble, so no seed is tried");
-        return Verdict::of(args, &plain, "timeline");
-    }
-    if plain.timelines.is_empty() {
-        return Err(CliError::new(
-            "the command wrote and read no record, so seeds would test nothing\n  \
-             its clients must take their address from KAFKA_BOOTSTRAP_SERVERS; a test runner must not cache results",
-        ));
-    }
-    let usual = TIMEOUT_BASE + Duration::from_secs((plain.took * TIMEOUT_FACTOR).as_secs());
-    let search = Search { args, base, trials: Trials { timeout: trials.timeout.or(Some(usual)), ..trials } };
+pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
+    let args = trials.args;
+    note("running the command twice without troubles, to learn what it does");
+    let plain = match run_without_troubles(trials, base)? {
+        Ok(plain) => plain,
+        Err(failure) => {
+            note("the command fails without any trouble, so no seed is tried");
+            let mut verdict = Verdict::of(args, &failure, None, "timeline")?;
+            verdict.cases = vec![Case::of("without troubles", &verdict, failure.took)];
+            return Ok(verdict);
+        }
+    };
+    let survey = Survey::of(&plain[0].reports, &plain[1].reports);
+    let unmet = plain[0].unmet_of_tests();
+    check_and_warn(trials, &plain[0], &survey)?;
+    let took = plain[0].took.max(plain[1].took);
+    drop(plain);
     note(format!(
         "it passes in {:.1} s; trying {}",
-        plain.took.as_secs_f32(),
+        took.as_secs_f32(),
         count(seeds.end - seeds.start, "seed", "seeds")
     ));
-    match search.first_failure(&seeds)? {
-        None => Ok(Verdict { passed: true, seeds_passed: seeds.end - seeds.start, ..Verdict::default() }),
-        Some((seed, failure)) => {
-            Ok(Verdict { seeds_passed: seed - seeds.start, ..search.explain(seed, failure)? })
-        }
+    let usual = Limit::Of(LIMIT_BASE + Duration::from_secs((took * LIMIT_FACTOR).as_secs()));
+    let trials = Trials { limit: args.timeout.unwrap_or(usual), ..trials };
+    let mut without = args.without.clone();
+    if base.sets_default_partitions() {
+        without.push("more-partitions".to_owned());
     }
+    let sweep = Sweep { trials, base, survey: &survey, without: &without };
+    let verdict = sweep.conclude(sweep.try_seeds(&seeds)?)?;
+    Ok(Verdict { unmet, ..verdict })
 }
 
-struct Search<'a> {
-    args: &'a TestArgs,
-    base: &'a Options,
+/// The inner error is a run that has failed. The runs take turns, since the first may build the tests.
+fn run_without_troubles(trials: Trials<'_>, base: &Setup) -> Result<Result<[Trial; 2], Trial>, CliError> {
+    let first = trials.run(base)?;
+    if !first.has_passed() {
+        return Ok(Err(first));
+    }
+    let second = trials.run(base)?;
+    if !second.has_passed() {
+        note(
+            "the first run has passed: the command is flaky, or leaves something behind that its next run finds",
+        );
+        return Ok(Err(second));
+    }
+    Ok(Ok([first, second]))
+}
+
+/// Says what would make the sweep test less than its user expects.
+fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<(), CliError> {
+    if plain.shown_reports().is_empty() {
+        return Err(CliError::new(
+            "the command wrote and read no record, so seeds would test nothing\n  \
+             its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, or use --port;\n  \
+             a test runner must not cache results",
+        ));
+    }
+    for trouble in plain.unmet_of_tests() {
+        note(format!("no client sent the request for this trouble: {trouble}"));
+    }
+    if !trials.args.services.is_empty() && !survey.has_service() {
+        note(
+            "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no trouble can kill one",
+        );
+    }
+    if survey.have_tests_overlapped {
+        note(
+            "tests share the cluster at the same time, so troubles are spread over the run and not over its tests",
+        );
+    }
+    if survey.is_incomplete {
+        note(
+            "the run has more tests, topics or groups than a cluster counts, so the last ones get no troubles",
+        );
+    }
+    Ok(())
+}
+
+struct Sweep<'a> {
     trials: Trials<'a>,
+    base: &'a Setup,
+    survey: &'a Survey,
+    without: &'a [String],
 }
 
-impl Search<'_> {
+/// What a seed came to. The run itself is too large to keep.
+struct Outcome {
+    seed: u64,
+    took: Duration,
+    met: Vec<Fault>,
+    verdict: Verdict,
+}
+
+impl Sweep<'_> {
     /// Seeds begin in order, and those under way are finished. So the result does not depend on the number of jobs.
-    fn first_failure(&self, seeds: &Range<u64>) -> Result<Option<(u64, Trial)>, CliError> {
-        let next = AtomicU64::new(seeds.start);
+    fn try_seeds(&self, seeds: &Range<u64>) -> Result<Vec<Outcome>, CliError> {
+        let (args, next, outcomes) = (self.trials.args, AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
         let job = || {
-            let mut own = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
-                .take_while(|seed| *seed < seeds.end);
-            let failure = own.find_map(|seed| Some((seed, self.try_seed(seed).transpose()?)));
-            next.store(seeds.end, Ordering::Relaxed);
-            failure
+            loop {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed >= seeds.end {
+                    return Ok::<_, CliError>(());
+                }
+                let outcome = self.try_seed(seed);
+                if !outcome.as_ref().is_ok_and(|it| it.verdict.passed || args.keep_going) {
+                    next.store(seeds.end, Ordering::Relaxed);
+                }
+                outcomes.lock().push(outcome?);
+            }
         };
-        let first = thread::scope(|scope| {
-            let jobs: Vec<_> = seeds.clone().take(self.args.jobs.get()).map(|_| scope.spawn(job)).collect();
-            jobs.into_iter()
-                .filter_map(|job| job.join().expect("a job does not panic"))
-                .min_by_key(|(seed, _)| *seed)
-        });
-        first.map(|(seed, trial)| Ok((seed, trial?))).transpose()
+        thread::scope(|scope| {
+            let jobs: Vec<_> = seeds.clone().take(args.jobs()).map(|_| scope.spawn(job)).collect();
+            jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
+        })?;
+        let mut outcomes = std::mem::take(&mut *outcomes.lock());
+        outcomes.sort_by_key(|outcome| outcome.seed);
+        if let Some(first) = outcomes.iter().position(|it| !it.verdict.passed).filter(|_| !args.keep_going) {
+            outcomes.truncate(first + 1);
+        }
+        Ok(outcomes)
     }
 
-    /// Returns the run if it fails.
-    fn try_seed(&self, seed: u64) -> Result<Option<Trial>, CliError> {
-        let trial = self.trials.run(&Options { seed: Some(seed), ..self.base.clone() })?;
+    fn try_seed(&self, seed: u64) -> Result<Outcome, CliError> {
+        let mut setup = self.base.clone();
+        setup.troubles = self.survey.draw(seed, self.without);
+        let trial =
+            self.trials.run_with(&setup, &Options { seed: Some(seed), ..self.base.nearest_options() })?;
         tell(&format!("seed {seed}"), &trial);
-        if !trial.has_passed() {
-            return Ok(Some(trial));
-        }
-        if let Some(path) = Verdict::of(self.args, &trial, &format!("seed-{seed}"))?.timeline {
-            note(format!("its timeline is {path}"));
-        }
-        Ok(None)
-    }
-
-    fn explain(&self, seed: u64, failure: Trial) -> Result<Verdict, CliError> {
-        note(format!("looking for troubles of seed {seed} that the failure does not need"));
-        let failure = self.shrink(failure)?;
-        let troubles = failure.troubles();
-        // A cluster that was killed with its test has not told its troubles.
-        let replay = Options { seed: troubles.is_empty().then_some(seed), troubles, ..self.base.clone() };
-        let mut replays_failed = 0;
-        for _ in 0..REPLAYS {
-            let again = self.trials.run(&replay)?;
-            tell("a replay", &again);
-            replays_failed += u32::from(!again.has_passed());
-        }
-        let name = format!("seed-{seed}");
-        let verdict = Verdict::of(self.args, &failure, &name)?.with_replay(self.args, &replay, &name)?;
-        Ok(Verdict { seed: Some(seed), replays_failed: Some(replays_failed), ..verdict })
-    }
-
-    /// Leaves out halves, then quarters, and at last single troubles.
-    fn shrink(&self, mut failure: Trial) -> Result<Trial, CliError> {
-        let (mut size, mut first) = (usize::MAX, 0);
-        loop {
-            let mut fewer = failure.troubles();
-            if first >= fewer.len() {
-                (size, first) = (size / 2, 0);
-            }
-            size = size.min(fewer.len() / 2);
-            if size == 0 {
-                return Ok(failure);
-            }
-            fewer.drain(first..fewer.len().min(first + size));
-            let count = fewer.len();
-            match self.fails_twice(fewer)?.filter(|trial| (1..=count).contains(&trial.troubles().len())) {
-                Some(smaller) => failure = smaller,
-                None => first += size,
-            }
-        }
-    }
-
-    /// One failure may be luck, and would leave a replay that seldom fails.
-    fn fails_twice(&self, troubles: Vec<Trouble>) -> Result<Option<Trial>, CliError> {
-        let options = Options { troubles, ..self.base.clone() };
-        let fails = || {
-            let trial = self.trials.run(&options)?;
-            tell("a part", &trial);
-            Ok(Some(trial).filter(|trial| !trial.has_passed()))
+        let verdict = if trial.has_passed() {
+            Verdict::of(self.trials.args, &trial, Some(seed), &format!("seed-{seed}"))?
+        } else {
+            // At once, so that Ctrl-C loses nothing.
+            self.shrinker(seed).save(&trial, &setup.troubles)?
         };
-        if fails()?.is_some() { fails() } else { Ok(None) }
+        if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
+            note(format!("it is saved as {path}"));
+        }
+        Ok(Outcome { seed, took: trial.took, met: trial.all_troubles(), verdict })
     }
-}
 
-fn tell(what: &str, trial: &Trial) {
-    let outcome = if trial.has_passed() { "passes" } else { "fails" };
-    let troubles = count(trial.troubles().len() as u64, "trouble", "troubles");
-    note(format!("{what} {outcome} with {troubles} ({:.1} s)", trial.took.as_secs_f32()));
+    const fn shrinker(&self, seed: u64) -> Shrinker<'_> {
+        Shrinker { trials: self.trials, base: self.base, seed }
+    }
+
+    fn conclude(&self, outcomes: Vec<Outcome>) -> Result<Verdict, CliError> {
+        let tally = Tally::of(self.survey, outcomes.iter().flat_map(|outcome| &outcome.met));
+        let (mut seeds_passed, mut seeds_without_trouble) = (0, Vec::new());
+        let (mut failures, mut cases, mut explained) = (Vec::new(), Vec::new(), SortedSet::new());
+        for Outcome { seed, took, met, mut verdict } in outcomes {
+            let name = format!("seed {seed}");
+            if verdict.passed && met.is_empty() {
+                seeds_without_trouble.push(seed);
+                cases.push(Case::skipped(&name, "no trouble happened", took));
+                continue;
+            }
+            // Shrinking takes many runs, so it is done once for each set of failing tests.
+            if !verdict.passed
+                && !self.trials.args.no_shrink
+                && explained.insert(verdict.failed_tests.clone())
+            {
+                verdict = self.shrinker(seed).explain(verdict)?;
+            }
+            cases.push(Case::of(&name, &verdict, took));
+            if verdict.passed { seeds_passed += 1 } else { failures.push(verdict) }
+        }
+        let mut failures = failures.into_iter();
+        let first = failures.next().unwrap_or(Verdict { passed: seeds_passed > 0, ..Verdict::default() });
+        let more_failures = failures.collect();
+        Ok(Verdict { seeds_passed, seeds_without_trouble, tried: Some(tally), more_failures, cases, ..first })
+    }
 }

@@ -3,17 +3,17 @@
 use super::{CliError, control};
 use crate::cli::serve::Ends;
 use highwater_cli_common::output::json_line;
-use highwater_test::{Cluster, Options};
+use highwater_test::{Cluster, Setup};
 use serde_json::json;
 use std::io;
 use std::os::unix::process::parent_id;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-pub(super) fn run(options: Options) -> Result<(), CliError> {
+pub(super) fn run(setup: Setup) -> Result<(), CliError> {
     // A process that the test forks keeps the input open, so the parent is watched, too.
     let parent = parent_id();
-    let cluster = Arc::new(Cluster::start_with(options).map_err(CliError::new)?);
+    let cluster = Arc::new(Cluster::start_from(setup).map_err(CliError::new)?);
     let (ended, input) = oneshot::channel();
     std::thread::Builder::new().spawn(|| ended.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
     control::serve(&cluster, async |url| {

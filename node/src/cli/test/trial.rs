@@ -1,10 +1,13 @@
 //! One run of the command against one fresh cluster.
 
 use super::child::{End, Family};
-use super::{CliError, control};
+use super::supervisor::Supervisor;
+use super::values::Limit;
+use super::{CliError, TestArgs, control, variables};
+use futures_util::future::select_all;
 use highwater_core::sorted::SortedSet;
-use highwater_test::{Cluster, Options, Runner, Timeline, Trouble};
-use std::ffi::OsString;
+use highwater_test::sweep::{Collector, Report};
+use highwater_test::{Cluster, Fault, Options, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::FileExt;
@@ -12,16 +15,13 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Ours; Quarkus and Micronaut; Spring Boot; a habit of services in Node.js and Go.
-const BOOTSTRAP_VARIABLES: [&str; 4] =
-    ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 /// How the command is run.
 #[derive(Clone, Copy)]
 pub(super) struct Trials<'a> {
-    pub(super) command: &'a [OsString],
-    pub(super) timeout: Option<Duration>,
+    pub(super) args: &'a TestArgs,
+    pub(super) limit: Limit,
     /// If not, the command has this process's input and output.
     pub(super) keeps_output: bool,
 }
@@ -30,42 +30,63 @@ pub(super) struct Trial {
     pub(super) end: End,
     pub(super) took: Duration,
     pub(super) output: Option<String>,
-    /// Of the clusters that were used. If tests have said that they failed, only theirs.
-    pub(super) timelines: Vec<Timeline>,
+    /// Of our cluster, and of those that the command has started for itself.
+    pub(super) reports: Vec<Report>,
+    /// How many clusters were killed before they could report.
+    pub(super) reports_lost: usize,
 }
 
 impl Trials<'_> {
-    pub(super) fn run(&self, options: &Options) -> Result<Trial, CliError> {
+    pub(super) fn run(&self, setup: &Setup) -> Result<Trial, CliError> {
+        self.run_with(setup, &setup.nearest_options())
+    }
+
+    /// Clusters that the command starts with release 547a25a of our packages get `older`.
+    pub(super) fn run_with(&self, setup: &Setup, older: &Options) -> Result<Trial, CliError> {
         let began = Instant::now();
-        let cluster = Arc::new(Cluster::start_with(options.clone()).map_err(CliError::new)?);
-        let runner = Runner::start(options).map_err(CliError::new)?;
+        let mut cluster = Cluster::start_from(setup.clone()).map_err(CliError::new)?;
+        cluster.keep_quiet();
+        let cluster = Arc::new(cluster);
+        let collector = Collector::start(setup, older).map_err(CliError::new)?;
         let output = self.keeps_output.then(tempfile::tempfile).transpose()?;
-        let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]).envs(BOOTSTRAP_VARIABLES.map(|name| (name, cluster.bootstrap())));
-        command.env(Runner::VARIABLE, runner.address().to_string());
-        if let Some(file) = &output {
+        let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
+        let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
+            let mut environment = Vec::from(addresses);
+            environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
+            let (end, _family) = self.run_processes(&cluster, &environment, output.as_ref()).await?;
+            // The command's other processes are killed only after their clusters have reported.
+            Ok((end, collector.finish()))
+        })?;
+        reports.insert(0, Report::of(&cluster));
+        let output = output.as_ref().map(read_end).transpose()?;
+        Ok(Trial { end, took: began.elapsed(), output, reports, reports_lost })
+    }
+
+    async fn run_processes(
+        &self,
+        cluster: &Cluster,
+        environment: &[(String, String)],
+        output: Option<&File>,
+    ) -> Result<(End, Family), CliError> {
+        let args = self.args;
+        let mut command = Command::new(&args.command[0]);
+        command.args(&args.command[1..]).envs(environment.iter().cloned());
+        variables::set(&mut command, &args.variables, &cluster.bootstrap());
+        if let Some(file) = output {
             command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
         }
-        let (end, mut timelines) = control::serve(&cluster, async |url| {
-            command.env("HIGHWATER_TEST_URL", url);
-            let mut family = Family::start(command, output.is_none() && io::stdin().is_terminal())?;
-            Ok((family.wait(self.timeout).await?, runner.finish()))
-        })?;
-        timelines.insert(0, cluster.timeline());
-        let names_failures = end.code() != 0 && timelines.iter().any(|it| it.failed_test.is_some());
-        timelines.retain(|it| {
-            if names_failures {
-                it.failed_test.is_some()
-            } else {
-                it.steps.iter().any(|step| step.request.is_some())
-            }
-        });
-        Ok(Trial {
-            end,
-            took: began.elapsed(),
-            output: output.as_ref().map(read_end).transpose()?,
-            timelines,
-        })
+        let supervise = |command| {
+            let variables = &args.variables;
+            Box::pin(Supervisor { command, variables, environment, service: cluster.service(), output }.run())
+        };
+        let supervisors: Vec<_> = args.services.iter().map(supervise).collect();
+        let mut family = Family::start(command, output.is_none() && io::stdin().is_terminal())?;
+        let end = tokio::select! {
+            biased;
+            (error, ..) = async { select_all(supervisors).await }, if !args.services.is_empty() => Err(error),
+            end = family.wait(self.limit.time()) => end,
+        };
+        Ok((end?, family))
     }
 }
 
@@ -74,15 +95,40 @@ impl Trial {
         self.end.code() == 0
     }
 
-    /// Those that happened. One that met several clusters stands once.
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let mut all = Vec::<Trouble>::new();
-        for timeline in &self.timelines {
-            let known: SortedSet<_> = all.iter().cloned().collect();
-            all.extend(timeline.troubles.iter().filter(|trouble| !known.contains(trouble)).cloned());
-        }
-        all
+    /// The tests that have said that they failed. A run that passes has none, also if a test needed a second try.
+    pub(super) fn failed_tests(&self) -> Vec<String> {
+        let reports = self.reports.iter().filter(|_| !self.has_passed());
+        let all: SortedSet<_> = reports.flat_map(|report| &report.failed_tests).collect();
+        all.into_iter().cloned().collect()
     }
+
+    /// The reports of the clusters that were used. If tests have said that they failed, only theirs.
+    pub(super) fn shown_reports(&self) -> Vec<&Report> {
+        let used = || self.reports.iter().filter(|report| report.has_requests());
+        let of_failures: Vec<_> =
+            used().filter(|it| !self.has_passed() && !it.failed_tests.is_empty()).collect();
+        if of_failures.is_empty() { used().collect() } else { of_failures }
+    }
+
+    /// The troubles that happened in the [shown](Self::shown_reports) clusters.
+    pub(super) fn troubles(&self) -> Vec<Fault> {
+        once_each(self.shown_reports().into_iter().flat_map(|report| &report.met))
+    }
+
+    /// The troubles that happened in any cluster.
+    pub(super) fn all_troubles(&self) -> Vec<Fault> {
+        once_each(self.reports.iter().flat_map(|report| &report.met))
+    }
+
+    /// The troubles that tests have set themselves, and that met no request.
+    pub(super) fn unmet_of_tests(&self) -> Vec<Fault> {
+        once_each(self.reports.iter().flat_map(|report| &report.unmet))
+    }
+}
+
+fn once_each<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<Fault> {
+    let mut seen = SortedSet::new();
+    faults.filter(|fault| seen.insert(*fault)).cloned().collect()
 }
 
 fn read_end(file: &File) -> io::Result<String> {

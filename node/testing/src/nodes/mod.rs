@@ -24,10 +24,13 @@ use host::{Host, run_on};
 use memory::Memory;
 use network::{Network, PeerDial, Port};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 const LISTENER: &str = "PLAINTEXT";
+/// Services have a listener of their own, so that metadata lead them to their own proxies.
+const SERVICE_LISTENER: &str = "SERVICE";
 /// Tools that see the quorum's addresses must not find a real machine there (RFC 2606).
 const PEER_HOST: &str = "memory.invalid";
 
@@ -36,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) id: i32,
     /// Of its proxy.
     pub(crate) address: SocketAddr,
+    /// Of its proxy for services.
+    pub(crate) service_address: SocketAddr,
     setup: NodeSetup,
     network: Arc<Network>,
     memory: Arc<Memory>,
@@ -48,31 +53,32 @@ pub(crate) struct Machine {
 impl Machine {
     pub(crate) fn new(
         id: i32,
-        nodes: i32,
-        address: SocketAddr,
+        nodes: Range<i32>,
+        [address, service_address]: [SocketAddr; 2],
         fixed: ConfigMap,
         network: Arc<Network>,
     ) -> Self {
         let voter = |id| InitialController {
             id: BrokerId(id),
             host: PEER_HOST.into(),
-            port: id as u16,
+            port: network::peer_port(id),
             directory_id: None,
+        };
+        let endpoint = |listener: &str, address: SocketAddr| Endpoint {
+            listener: listener.into(),
+            host: address.ip().to_string(),
+            port: address.port(),
         };
         let setup = NodeSetup {
             node_id: BrokerId(id),
             roles: Default::default(),
             data_dir: "/data".into(),
             cluster_id: None,
-            initial_controllers: (1..=nodes).map(voter).collect(),
+            initial_controllers: nodes.map(voter).collect(),
             bootstrap_servers: Vec::new(),
             fixed,
-            endpoints: vec![Endpoint {
-                listener: LISTENER.into(),
-                host: address.ip().to_string(),
-                port: address.port(),
-            }],
-            peer_address: Some(PeerAddress { host: PEER_HOST.into(), port: id as u16 }),
+            endpoints: vec![endpoint(LISTENER, address), endpoint(SERVICE_LISTENER, service_address)],
+            peer_address: Some(PeerAddress { host: PEER_HOST.into(), port: network::peer_port(id) }),
             open_files_max: 1 << 14,
             connections_max: usize::MAX,
             seed: [0; 32],
@@ -82,6 +88,7 @@ impl Machine {
         Self {
             id,
             address,
+            service_address,
             setup,
             network,
             memory: Default::default(),
@@ -114,7 +121,10 @@ impl Machine {
                 move_door: None,
                 control: tokio::runtime::Handle::current(),
             };
-            let listeners = vec![(LISTENER.to_owned(), network.listen(Port::Clients(id)))];
+            let listeners = vec![
+                (LISTENER.to_owned(), network.listen(Port::Clients(id))),
+                (SERVICE_LISTENER.to_owned(), network.listen(Port::Services(id))),
+            ];
             let runtime = Runtime { clock: time.clock(), workers: Workers::Tasks };
             Broker::start_on(runtime, setup, platform, listeners).map_err(|error| error.to_string())
         });

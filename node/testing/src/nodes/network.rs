@@ -17,6 +17,7 @@ const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Port {
     Clients(i32),
+    Services(i32),
     Peers(i32),
 }
 
@@ -81,16 +82,22 @@ impl Listen for Listener {
     }
 }
 
-/// Connects a node to another one, whose port is its id.
+/// The port at which other nodes reach a node. An id may be 0, and a port may not.
+pub(super) const fn peer_port(node: i32) -> u16 {
+    node as u16 + 1
+}
+
+/// Connects a node to another one.
 pub(super) struct PeerDial(pub(super) Arc<Network>, pub(super) i32);
 
 impl Dial for PeerDial {
     type Stream = DuplexStream;
 
     async fn dial(&self, _host: &str, port: u16) -> io::Result<DuplexStream> {
-        let (network, ends) = (self.0.clone(), [self.1, port.into()]);
+        let other = i32::from(port) - i32::from(peer_port(0));
+        let (network, ends) = (self.0.clone(), [self.1, other]);
         network.carry(&ends, async {}).await;
-        let mut far = network.connect(Port::Peers(port.into())).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let mut far = network.connect(Port::Peers(other)).ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, mut between) = duplex(BUFFER_BYTES);
         tokio::spawn(async move { network.carry(&ends, copy_bidirectional(&mut between, &mut far)).await });
         Ok(near)

@@ -1,20 +1,25 @@
 //! One request and its answer, with the trouble that they meet.
 
 use super::watched::{AnyRequest, ResponseSummary};
-use super::{Connection, Proxy};
+use super::{Connection, Proxy, hold};
 use crate::nodes::Running;
 use crate::timeline::Fact;
-use crate::trouble::plan::Sighting;
-use crate::{Effect, Request, Trouble};
+use crate::trouble::plan::{Met, Sighting};
+use crate::{FaultEffect as Effect, Request};
 use bytes::Bytes;
 use highwater_protocol::{ErrorCode, RequestHeader};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A client whose records are held asks again at once. This pause keeps it from spinning.
+const HOLD_PAUSE: Duration = Duration::from_millis(50);
 
 struct Exchange<'a> {
     frame: &'a Bytes,
     header: &'a RequestHeader,
     request: &'a dyn AnyRequest,
     seen: Sighting<'a>,
-    trouble: Option<Trouble>,
+    trouble: Option<Met>,
     /// Empty if the request needs none; `None` if the connection breaks.
     answer: Option<Bytes>,
     outcome: ResponseSummary,
@@ -22,11 +27,16 @@ struct Exchange<'a> {
 
 impl Exchange<'_> {
     fn effect(&self) -> Option<Effect> {
-        self.trouble.as_ref().map(|trouble| trouble.effect)
+        self.trouble.as_ref().map(|met| met.fault.effect)
     }
 
     fn sighting(&self) -> Sighting<'_> {
         Sighting { facts: &self.outcome.facts, ..self.seen }
+    }
+
+    /// The id of the member that has sent it.
+    fn member(&self) -> Option<&str> {
+        self.request.sender().map(|(_, member)| member).filter(|member| !member.is_empty())
     }
 
     const fn is_fetch(&self) -> bool {
@@ -39,23 +49,38 @@ impl Exchange<'_> {
         self.answer.is_some() && !self.outcome.error.is_error() && !is_idle
     }
 
+    /// Whether the client gets the broker's answer.
     fn is_heard(&self) -> bool {
-        matches!(self.effect(), None | Some(Effect::Delay | Effect::Duplicate | Effect::Rebalance))
+        use Effect::{Delay, Duplicate, Hold, MorePartitions, Rebalance};
+        matches!(self.effect(), None | Some(Delay | Duplicate | Rebalance | Hold | MorePartitions))
+    }
+
+    /// The trouble that the timeline shows at this request. One that holds records is shown once.
+    fn shown_trouble(&self) -> Option<&Met> {
+        self.trouble.as_ref().filter(|met| met.is_first || met.fault.effect != Effect::Hold)
     }
 
     fn mishap(&self) -> Option<String> {
-        match &self.trouble {
-            Some(trouble) => Some(trouble.fate()),
+        match self.shown_trouble().filter(|met| met.fault.effect != Effect::MorePartitions) {
+            Some(met) => Some(met.fault.fate()),
             None if self.answer.is_none() => Some("gets no answer: its connection ends".to_owned()),
             // It is how every member learns its id.
             None if matches!(self.outcome.error, ErrorCode::None | ErrorCode::MemberIdRequired) => None,
             None => Some(format!("is answered with {}", self.outcome.error.name())),
         }
     }
+
+    /// A broker takes any sequence from a producer that it does not know yet, as Kafka does. So if a later write overtook a
+    /// producer's first one, even an idempotent producer would lose its order.
+    fn is_first_write_of_producer(&self) -> bool {
+        self.outcome.facts.iter().any(|fact| matches!(fact, Fact::Wrote(write) if write.is_first_of_producer))
+    }
 }
 
+/// Whether the effect comes before the broker sees the request.
 const fn comes_first(effect: Effect) -> bool {
-    matches!(effect, Effect::Refuse | Effect::LoseRequest | Effect::Rebalance)
+    use Effect::{KillService, LoseRequest, Rebalance, Refuse, RefuseLate};
+    matches!(effect, Refuse | RefuseLate | LoseRequest | Rebalance | KillService)
 }
 
 impl Connection {
@@ -65,51 +90,70 @@ impl Connection {
         header: &RequestHeader,
         request: &dyn AnyRequest,
     ) -> Option<()> {
-        let (client, group) =
-            (header.client_id.as_deref().unwrap_or_default(), request.sender().map(|it| it.0));
-        let seen =
-            Sighting { request: request.kind(), client, group, facts: &[], connection: 0, is_service: false };
-        let mut it = Exchange {
-            frame,
-            header,
-            request,
-            seen,
-            trouble: None,
-            answer: None,
-            outcome: ResponseSummary::default(),
+        let seen = Sighting {
+            request: request.kind(),
+            client: header.client_id.as_deref().unwrap_or_default(),
+            group: request.sender().map(|(group, _)| group),
+            facts: &[],
+            connection: self.number,
+            is_service: self.proxy.is_for_services,
         };
-        self.meet_trouble(&mut it).await;
+        let outcome = ResponseSummary::default();
+        let mut it = Exchange { frame, header, request, seen, trouble: None, answer: None, outcome };
+        self.meet_trouble_before(&mut it).await;
         if it.is_heard() {
             self.carry_out(&mut it).await?;
         }
-        if it.counts() {
-            let mut plan = self.proxy.shared.plan.lock();
-            if it.trouble.is_none() {
-                // Only its answer shows whether a fetch counts. It changes nothing, so it can still be refused.
-                it.trouble =
-                    plan.due(it.sighting(), |effect| !comes_first(effect) || seen.request == Request::Fetch);
-            }
-            if it.is_heard() {
-                plan.succeeded(it.sighting());
-            }
+        if it.counts() && it.trouble.is_none() {
+            self.meet_trouble_after(&mut it);
         }
+        if it.counts() && it.is_heard() {
+            let sender = self.proxy.shared.readers.lock().see(it.sighting(), it.member());
+            self.proxy.shared.plan.lock().succeeded(it.sighting(), sender);
+        }
+        let dropped = match it.effect() {
+            Some(Effect::Rebalance) if seen.request == Request::Fetch => {
+                self.proxy.shared.readers.lock().senders_of(it.sighting())
+            }
+            _ => Vec::new(),
+        };
         Self::record(&self.proxy, &self.context.running, &mut it).await;
+        self.proxy.shared.expire(dropped).await;
         self.answer(it).await
     }
 
     /// Before the broker sees the request.
-    async fn meet_trouble(&mut self, it: &mut Exchange<'_>) {
-        let plan = &self.proxy.shared.plan;
-        if it.seen.request == Request::Fetch || plan.lock().is_empty() {
+    async fn meet_trouble_before(&mut self, it: &mut Exchange<'_>) {
+        let shared = &self.proxy.shared;
+        if it.seen.request == Request::Fetch || shared.plan.lock().is_empty() {
             return;
         }
         it.outcome = it.request.refused(ErrorCode::NotEnoughReplicas, &mut self.context);
-        let member = it.request.sender().filter(|(_, member)| !member.is_empty());
-        it.trouble = plan.lock().due(it.sighting(), |effect| {
-            comes_first(effect) && (effect != Effect::Rebalance || member.is_some())
+        it.trouble = shared.plan.lock().due(it.sighting(), |effect| match effect {
+            Effect::Rebalance => it.member().is_some(),
+            Effect::RefuseLate => !it.is_first_write_of_producer(),
+            Effect::KillService => shared.services.has_any(),
+            other => comes_first(other),
         });
-        if let (Some(Effect::Rebalance), Some((group, member))) = (it.effect(), member) {
+        if let (Some(Effect::Rebalance), Some((group, member))) = (it.effect(), it.request.sender()) {
             self.context.running.expire(group, member).await;
+        }
+    }
+
+    /// After the broker has carried out the request.
+    fn meet_trouble_after(&self, it: &mut Exchange<'_>) {
+        let (shared, is_fetch) = (&self.proxy.shared, it.seen.request == Request::Fetch);
+        let has_member = is_fetch && !shared.readers.lock().senders_of(it.sighting()).is_empty();
+        // Only its answer shows whether a fetch counts. It changes nothing, so it can still be refused.
+        it.trouble = shared.plan.lock().due(it.sighting(), |effect| match effect {
+            Effect::Rebalance => has_member,
+            Effect::KillService => is_fetch && shared.services.has_any(),
+            other => is_fetch || !comes_first(other),
+        });
+        if let Some(met) = it.trouble.as_ref().filter(|met| met.fault.effect == Effect::Hold) {
+            it.answer =
+                it.answer.as_ref().map(|answer| hold::without(&met.places, it.header, answer, &self.context));
+            it.outcome.facts.retain(|fact| fact.place().is_none_or(|place| !met.places.contains(place)));
         }
     }
 
@@ -133,15 +177,9 @@ impl Connection {
 
     async fn record(proxy: &Proxy, running: &Running, it: &mut Exchange<'_>) {
         let (shared, mishap) = (&proxy.shared, it.mishap());
-        if let Some((group, member)) =
-            it.request.sender().filter(|(_, member)| it.counts() && !member.is_empty())
-        {
-            shared
-                .members
-                .lock()
-                .entry(group.to_owned())
-                .or_default()
-                .insert(member.to_owned(), it.seen.client.to_owned());
+        if let (Some(group), Some(member)) = (it.seen.group, it.member().filter(|_| it.counts())) {
+            let mut members = shared.members.lock();
+            members.entry(group.to_owned()).or_default().insert(member.to_owned(), it.seen.client.to_owned());
         }
         if mishap.is_none() && it.outcome.facts.is_empty() {
             return;
@@ -152,39 +190,40 @@ impl Connection {
         }
         let mut facts = std::mem::take(&mut it.outcome.facts);
         facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
+        let trouble = it.shown_trouble().map(|met| met.fault.to_string());
         let mut journal = shared.journal.lock();
         journal.see_node(&running.node);
-        journal.request(
-            it.seen,
-            proxy.machine.id,
-            facts,
-            mishap,
-            it.trouble.as_ref().map(Trouble::to_string),
-        );
+        journal.request(it.seen, proxy.machine.id, facts, mishap, trouble);
     }
 
     async fn answer(&mut self, mut it: Exchange<'_>) -> Option<()> {
-        if let Some(trouble) = it.trouble.clone() {
-            match trouble.effect {
+        let Some(Met { fault, .. }) = it.trouble.clone() else { return self.client.send(&it.answer?).await };
+        match fault.effect {
+            Effect::Refuse | Effect::RefuseLate | Effect::TimeOut => {
+                if fault.effect == Effect::RefuseLate {
+                    sleep(fault.time()).await;
+                }
                 // Kafka closes the connection of a producer that wants no answers.
-                Effect::Refuse | Effect::TimeOut => {
-                    it.answer = it
-                        .request
-                        .refusal_frame(it.header, trouble.code())
-                        .filter(|_| it.request.awaits_answer());
-                }
-                Effect::LoseRequest | Effect::LoseAnswer => return None,
-                Effect::Delay => tokio::time::sleep(trouble.time()).await,
-                Effect::Duplicate => {
-                    self.carry_out(&mut it).await?;
-                    Self::record(&self.proxy, &self.context.running, &mut it).await;
-                }
-                Effect::KillNode => {
-                    self.proxy.clone().kill_for(trouble.time());
-                    return None;
-                }
-                Effect::Rebalance => {}
+                it.answer =
+                    it.request.refusal_frame(it.header, fault.code()).filter(|_| it.request.awaits_answer());
             }
+            Effect::LoseRequest | Effect::LoseAnswer => return None,
+            Effect::Delay => sleep(fault.time()).await,
+            Effect::Hold => sleep(HOLD_PAUSE).await,
+            Effect::Duplicate => {
+                self.carry_out(&mut it).await?;
+                Self::record(&self.proxy, &self.context.running, &mut it).await;
+            }
+            Effect::KillNode => {
+                self.proxy.clone().kill_for(fault.time());
+                return None;
+            }
+            Effect::KillService => {
+                self.proxy.shared.kill_services();
+                self.proxy.shared.services.until_dead().await;
+                return None;
+            }
+            Effect::Rebalance | Effect::MorePartitions => {}
         }
         self.client.send(&it.answer?).await
     }

@@ -2,19 +2,22 @@
 
 mod exchange;
 mod frames;
+mod hold;
 mod members;
 mod offsets;
+mod readers;
 mod records;
+mod shared;
 mod watched;
 
-use crate::nodes::network::{Network, Port};
-use crate::nodes::{Machine, Running};
-use crate::timeline::{Journal, Lane};
-use crate::trouble::plan::Plan;
+pub(crate) use shared::Shared;
+
+use crate::nodes::Machine;
+use crate::nodes::network::Port;
+use crate::timeline::Lane;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use highwater_protocol::{ApiKey, Message, Reader, RequestHeader, messages as wire};
 use std::sync::Arc;
@@ -23,35 +26,17 @@ use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
 use watched::Context;
 
-/// What the proxies of a cluster have in common.
-pub(crate) struct Shared {
-    pub(crate) network: Arc<Network>,
-    pub(crate) plan: Mutex<Plan>,
-    pub(crate) journal: Mutex<Journal>,
-    /// The `client.id` of each member that each group has had.
-    pub(crate) members: Mutex<SortedMap<String, SortedMap<String, String>>>,
-}
-
-impl Shared {
-    pub(crate) fn note(&self, lane: Lane, text: &str) {
-        self.journal.lock().note(lane, text);
-    }
-
-    pub(crate) async fn note_rebalances(&self, coordinator: &Running, group: &str) {
-        let rebalances = coordinator.rebalances(group).await;
-        let members = self.members.lock().get(group).cloned().unwrap_or_default();
-        self.journal.lock().see_rebalances(group, rebalances, &members);
-    }
-}
-
 #[derive(Clone)]
 pub(crate) struct Proxy {
     pub(crate) machine: Arc<Machine>,
     pub(crate) shared: Arc<Shared>,
+    /// Whether only services know its address.
+    pub(crate) is_for_services: bool,
 }
 
 struct Connection {
     proxy: Proxy,
+    number: u64,
     client: Frames<TcpStream>,
     broker: Frames<DuplexStream>,
     context: Context,
@@ -63,7 +48,7 @@ impl Proxy {
             match listener.accept().await {
                 Ok((client, _)) => {
                     let (network, node) = (self.shared.network.clone(), [self.machine.id]);
-                    let traffic = Box::pin(self.clone().relay(client));
+                    let traffic = Box::pin(self.clone().attend(client));
                     tokio::spawn(async move { network.carry(&node, traffic).await });
                 }
                 Err(error) => {
@@ -74,11 +59,25 @@ impl Proxy {
         }
     }
 
-    async fn relay(self, client: TcpStream) -> Option<()> {
+    async fn attend(self, client: TcpStream) {
+        let (shared, is_for_services) = (self.shared.clone(), self.is_for_services);
+        let number = shared.next_connection();
+        let mut relay = Box::pin(self.relay(client, number));
+        tokio::select! {
+            biased;
+            // The connection stays open and silent, so that the service cannot react to its end before it dies.
+            () = shared.services.until_doomed(), if is_for_services => { shared.services.until_dead().await; }
+            _ = &mut relay => {}
+        }
+        shared.journal.lock().connection_closed(number);
+    }
+
+    async fn relay(self, client: TcpStream, number: u64) -> Option<()> {
         client.set_nodelay(true).ok()?;
         let context = Context { running: self.machine.running()?, positions: SortedMap::new() };
-        let broker = Frames::new(self.shared.network.connect(Port::Clients(self.machine.id))?);
-        let mut connection = Connection { proxy: self, client: Frames::new(client), broker, context };
+        let port = if self.is_for_services { Port::Services } else { Port::Clients };
+        let broker = Frames::new(self.shared.network.connect(port(self.machine.id))?);
+        let mut connection = Connection { proxy: self, number, client: Frames::new(client), broker, context };
         loop {
             let frame = tokio::select! {
                 biased;
@@ -119,6 +118,9 @@ impl Connection {
         let mut reader = Reader::new(&content);
         let header = RequestHeader::decode(&mut reader).ok();
         let body = content.slice(content.len() - reader.remaining()..);
+        if let Some(header) = &header {
+            self.look_at(header, &body);
+        }
         macro_rules! watch {
             ($($key:ident: $request:ident,)*) => {$(
                 if let Some(header) = header.as_ref().filter(|header| header.key == ApiKey::$key)
@@ -148,5 +150,24 @@ impl Connection {
         }
         let answer = self.broker.ask(frame).await?;
         self.client.send(&answer).await
+    }
+
+    /// Takes note of what the choice of troubles depends on, and no fact tells.
+    fn look_at(&self, header: &RequestHeader, body: &Bytes) {
+        let (shared, reader) = (&self.proxy.shared, &mut Reader::new(body));
+        if header.key == ApiKey::CreateTopics
+            && let Ok(request) = wire::CreateTopicsRequest::decode(reader, header.version)
+        {
+            let has_number = |it: &&wire::CreatableTopic| it.num_partitions > 0 || !it.assignments.is_empty();
+            for topic in request.topics.iter().filter(has_number) {
+                shared.plan.lock().usage.partitions_chosen(&topic.name);
+            }
+        } else if header.key == ApiKey::LeaveGroup
+            && let Ok(request) = wire::LeaveGroupRequest::decode(reader, header.version)
+        {
+            for member in &request.members {
+                shared.readers.lock().left(&request.group_id, &member.member_id);
+            }
+        }
     }
 }

@@ -164,7 +164,6 @@ impl Journal {
     }
 }
 
-#[allow(dead_code, reason = "the proxy and the fixtures do not report these events yet")]
 impl Journal {
     pub(crate) fn begin_test(&mut self, name: &str) {
         self.note(Lane::Test, &format!("begins {name}"));

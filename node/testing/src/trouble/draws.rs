@@ -1,5 +1,7 @@
-//! The troubles of a seed. Each kind of request to each topic or group has its own draws, so the order in which clients appear
-//! changes nothing.
+//! The troubles of a seed in [`Options`](crate::Options) or in a replay file, drawn while the cluster runs. Each kind of request to
+//! each topic or group has its own draws, so the order in which clients appear changes nothing.
+//!
+//! Replay files depend on these draws, so they must not change. `highwater test --seeds` draws in [`crate::sweep`].
 
 use super::Effect::{Delay, Duplicate, KillNode, LoseAnswer, LoseRequest, Rebalance, Refuse, TimeOut};
 use super::{Effect, Request, Trouble};
@@ -64,34 +66,4 @@ pub(super) fn draw(seed: u64, blank: &Trouble) -> Vec<Trouble> {
         Trouble { effect, ms, nth: 1 + below(among) as u32, ..blank.clone() }
     };
     (0..count).map(|_| one()).collect()
-}
-
-/// A name with `*` for what differs from run to run: UUIDs, time stamps, runs of hexadecimal digits.
-pub(super) fn pattern(name: &str) -> String {
-    const RANDOM_CHARS_MIN: usize = 6;
-    let mut pattern = String::new();
-    for piece in name.split_inclusive(['-', '_', '.']) {
-        let word = piece.trim_end_matches(['-', '_', '.']);
-        let is_hex = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if is_hex && pattern.ends_with("*-") {
-            pattern.pop();
-        } else if is_hex && word.len() >= RANDOM_CHARS_MIN {
-            pattern.push('*');
-        } else {
-            pattern.push_str(word);
-        }
-        pattern.push_str(&piece[word.len()..]);
-    }
-    pattern
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn random_parts_of_names_are_left_out() {
-        let names = ["orders-1", "orders-3f2b8c1e-07aa-4c1d-9e55-0123456789ab.dlq", "test_1766664000", "a-b"];
-        assert_eq!(names.map(pattern), ["orders-1", "orders-*.dlq", "test_*", "a-b"]);
-    }
 }

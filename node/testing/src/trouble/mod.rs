@@ -1,16 +1,14 @@
 //! A trouble hangs on a request of a client, never on a time. So it comes back in the next run.
 
 pub(crate) mod draws;
+pub(crate) mod fault;
+pub(crate) mod names;
 pub(crate) mod plan;
+pub(crate) mod usage;
 
-use crate::Error;
-use crate::timeline::printable;
-use highwater_protocol::ErrorCode;
+use fault::Fault;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::time::Duration;
-
-const DEFAULT_MS: u32 = 1000;
 
 /// The requests that can meet a trouble, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -134,91 +132,10 @@ impl Trouble {
             error: None,
         }
     }
-
-    /// A trouble that can never happen would let a test pass for nothing.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        let request = self.request;
-        let has_member = request.has_group() && request != Request::OffsetFetch;
-        let why = if self.nth == 0 || self.times == 0 {
-            "nth and times begin with 1".to_owned()
-        } else if self.group.is_some() && !request.has_group() {
-            format!("{request:?} names no group: choose it by client")
-        } else if (self.topic.is_some() || self.partition.is_some()) && !request.has_partitions() {
-            format!("{request:?} cannot be chosen by topic or partition")
-        } else if self.effect == Effect::Rebalance && !has_member {
-            format!("{request:?} names no member, so it cannot cause a rebalance: try OffsetCommit")
-        } else if self.error.is_some() && !matches!(self.effect, Effect::Refuse | Effect::TimeOut) {
-            "only the effects refuse and time-out have an error".to_owned()
-        } else if let (Some(name), None) = (&self.error, self.named_error()) {
-            format!("{name} is not an error of Kafka; names look like NOT_ENOUGH_REPLICAS")
-        } else {
-            return Ok(());
-        };
-        Err(Error(why))
-    }
-
-    fn named_error(&self) -> Option<ErrorCode> {
-        let name = self.error.as_ref()?;
-        ErrorCode::ALL.iter().copied().find(|code| code.is_error() && code.name().eq_ignore_ascii_case(name))
-    }
-
-    pub(crate) fn code(&self) -> ErrorCode {
-        self.named_error().unwrap_or(match (self.request, self.effect) {
-            (Request::Produce, Effect::TimeOut) => ErrorCode::RequestTimedOut,
-            (Request::Produce, _) => ErrorCode::NotEnoughReplicas,
-            (Request::Fetch, _) => ErrorCode::NotLeaderOrFollower,
-            // After any other error librdkafka does not ask again.
-            (Request::OffsetFetch, _) => ErrorCode::CoordinatorLoadInProgress,
-            (Request::ShareFetch | Request::ShareAcknowledge, _) => ErrorCode::ShareSessionNotFound,
-            _ => ErrorCode::CoordinatorNotAvailable,
-        })
-    }
-
-    pub(crate) fn time(&self) -> Duration {
-        Duration::from_millis(self.ms.unwrap_or(DEFAULT_MS).into())
-    }
-
-    /// What happens, as the end of a sentence about the request.
-    pub(crate) fn fate(&self) -> String {
-        let (code, seconds) = (self.code().name(), self.time().as_secs_f64());
-        match self.effect {
-            Effect::Refuse if self.ms.is_some() => format!("is refused with {code} for {seconds} s"),
-            Effect::Refuse => format!("is refused with {code}"),
-            Effect::LoseRequest => "is lost on its way".to_owned(),
-            Effect::LoseAnswer => "is carried out, and its answer is lost".to_owned(),
-            Effect::TimeOut => format!("is carried out, but answered with {code}"),
-            Effect::Delay => format!("is carried out, and its answer is {seconds} s late"),
-            Effect::Duplicate => "arrives twice".to_owned(),
-            Effect::KillNode => {
-                format!("is carried out, and its node dies for {seconds} s before it answers")
-            }
-            Effect::Rebalance => "comes just after a rebalance that drops the member".to_owned(),
-        }
-    }
 }
 
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (noun, to) = match self.request {
-            Request::Produce => ("write".to_owned(), "to"),
-            Request::Fetch => ("fetch".to_owned(), "from"),
-            Request::OffsetCommit => ("commit".to_owned(), "for"),
-            other => (format!("{other:?}"), "for"),
-        };
-        let ending = match (self.nth % 100, self.nth % 10) {
-            (11..=13, _) | (_, 0 | 4..) => "th",
-            (_, 1) => "st",
-            (_, 2) => "nd",
-            (_, 3) => "rd",
-        };
-        let whose = [
-            self.group.as_ref().map(|group| format!(" of group {group}")),
-            self.topic.as_ref().map(|topic| format!(" {to} {topic}")),
-            self.partition.map(|partition| format!(" (partition {partition})")),
-            self.client.as_ref().map(|client| format!(" by {client}")),
-        ];
-        let whose = printable(&whose.into_iter().flatten().collect::<String>());
-        write!(f, "The {}{ending} {noun}{whose} {}", self.nth, self.fate())?;
-        if self.times > 1 { write!(f, ", {} times.", self.times) } else { f.write_str(".") }
+        Fault::from(self.clone()).fmt(f)
     }
 }

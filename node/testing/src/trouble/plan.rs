@@ -1,8 +1,11 @@
 //! Counts requests, and says which trouble is due.
 
-use super::draws::{draw, pattern};
+use super::draws::draw;
+use super::fault::{Fault, FaultEffect};
+use super::names::{matches, pattern};
+use super::usage::{Sender, Usage};
 use super::{Effect, Request, Trouble};
-use crate::Options;
+use crate::Setup;
 use crate::timeline::{Fact, Place};
 use highwater_core::sorted::SortedSet;
 use tokio::time::Instant;
@@ -17,12 +20,20 @@ pub(crate) struct Sighting<'a> {
     pub(crate) client: &'a str,
     pub(crate) group: Option<&'a str>,
     pub(crate) facts: &'a [Fact],
-    /// Each cluster numbers its connections.
-    #[allow(dead_code, reason = "the journal does not read it yet")]
+    /// Numbered per cluster.
     pub(crate) connection: u64,
-    /// Whether the request comes from a service that the test has handed to us.
-    #[allow(dead_code, reason = "the journal does not read it yet")]
+    /// Whether it comes from a service that the test has handed to us.
     pub(crate) is_service: bool,
+}
+
+/// A trouble that meets a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Met {
+    pub(crate) fault: Fault,
+    /// The partitions of the request that the trouble has chosen.
+    pub(crate) places: Vec<Place>,
+    /// False if the trouble has met an earlier request, too.
+    pub(crate) is_first: bool,
 }
 
 #[derive(Debug)]
@@ -30,27 +41,47 @@ pub(crate) struct Plan {
     seed: Option<u64>,
     drawn_for: SortedSet<Trouble>,
     armed: Vec<Armed>,
-    /// Those of the options and the seed, in the order in which they happened. A test repeats its own by itself.
-    pub(crate) happened: Vec<Trouble>,
+    pub(crate) usage: Usage,
+    /// Those of the setup and the seed, in the order in which they happened. A test repeats its own by itself.
+    pub(crate) happened: Vec<Fault>,
 }
 
 #[derive(Debug)]
 struct Armed {
-    trouble: Trouble,
-    is_planned: bool,
+    fault: Fault,
+    origin: Origin,
     succeeded: u32,
     met: u32,
     began: Option<Instant>,
+    chosen: Chosen,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Origin {
+    Setup,
+    Seed,
+    /// A test has set it while the cluster ran.
+    Test(String),
+}
+
+/// The search for the name that `which` means.
+#[derive(Debug, Default)]
+struct Chosen {
+    names_seen: usize,
+    matches: u32,
+    name: Option<String>,
 }
 
 impl Plan {
-    pub(crate) fn new(options: &Options) -> Self {
-        let armed = options.troubles.iter().cloned().map(Armed::planned).collect();
-        Self { seed: options.seed, drawn_for: SortedSet::new(), armed, happened: Vec::new() }
+    pub(crate) fn new(setup: &Setup) -> Self {
+        let armed =
+            setup.effective_troubles().map(|fault| Armed::new(fault.clone(), Origin::Setup)).collect();
+        let (drawn_for, usage, happened) = Default::default();
+        Self { seed: setup.seed, drawn_for, armed, usage, happened }
     }
 
-    pub(crate) fn add(&mut self, trouble: Trouble) {
-        self.armed.push(Armed { is_planned: false, ..Armed::planned(trouble) });
+    pub(crate) fn add(&mut self, fault: Fault) {
+        self.armed.push(Armed::new(fault, Origin::Test(self.usage.current_test().to_owned())));
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -58,24 +89,56 @@ impl Plan {
     }
 
     /// The trouble that this request meets, among those with a fitting effect.
-    pub(crate) fn due(&mut self, seen: Sighting<'_>, fits: impl Fn(Effect) -> bool) -> Option<Trouble> {
-        self.draw_for(seen);
+    pub(crate) fn due(&mut self, seen: Sighting<'_>, fits: impl Fn(FaultEffect) -> bool) -> Option<Met> {
+        self.see(seen);
         self.armed.retain(|armed| !armed.is_over());
-        let is_due =
-            |it: &Armed| it.succeeded >= it.trouble.nth - 1 && fits(it.trouble.effect) && it.chooses(seen);
-        let armed = self.armed.iter_mut().find(|armed| is_due(armed))?;
-        if armed.is_planned && armed.met == 0 {
-            self.happened.push(armed.trouble.clone());
+        let usage = &self.usage;
+        let armed = self.armed.iter_mut().find(|armed| {
+            armed.succeeded >= armed.fault.nth - 1 && fits(armed.fault.effect) && armed.chooses(seen, usage)
+        })?;
+        let is_first = armed.met == 0;
+        if is_first && !matches!(armed.origin, Origin::Test(_)) {
+            self.happened.push(armed.fault.clone());
         }
         armed.met = armed.met.saturating_add(1);
         armed.began.get_or_insert_with(Instant::now);
-        Some(armed.trouble.clone())
+        let places = armed.places(seen).cloned().collect();
+        Some(Met { fault: armed.fault.clone(), places, is_first })
     }
 
     /// The client gets a good answer.
-    pub(crate) fn succeeded(&mut self, seen: Sighting<'_>) {
-        for armed in self.armed.iter_mut().filter(|armed| armed.chooses(seen)) {
+    pub(crate) fn succeeded(&mut self, seen: Sighting<'_>, sender: Sender) {
+        self.see(seen);
+        self.usage.count(seen, sender);
+        for armed in self.armed.iter_mut().filter(|armed| armed.chooses(seen, &self.usage)) {
             armed.succeeded = armed.succeeded.saturating_add(1);
+        }
+    }
+
+    /// The troubles that tests have set and that have met no request. With a name, only those of that test.
+    pub(crate) fn unmet_of_tests(&self, only: Option<&str>) -> Vec<Fault> {
+        let is_asked_for = |origin: &Origin| match origin {
+            Origin::Test(test) => only.is_none_or(|only| only == test),
+            Origin::Setup | Origin::Seed => false,
+        };
+        self.unmet(is_asked_for)
+    }
+
+    /// The troubles of the setup that have met no request.
+    pub(crate) fn unmet_of_setup(&self) -> Vec<Fault> {
+        self.unmet(|origin| *origin == Origin::Setup)
+    }
+
+    fn unmet(&self, counts: impl Fn(&Origin) -> bool) -> Vec<Fault> {
+        let unmet = self.armed.iter().filter(|armed| armed.met == 0 && counts(&armed.origin));
+        unmet.map(|armed| armed.fault.clone()).collect()
+    }
+
+    fn see(&mut self, seen: Sighting<'_>) {
+        self.usage.see(seen);
+        self.draw_for(seen);
+        for armed in &mut self.armed {
+            armed.look_for_its_name(&self.usage);
         }
     }
 
@@ -90,33 +153,76 @@ impl Plan {
             _ => vec![blank],
         };
         for blank in blanks.into_iter().filter(|blank| self.drawn_for.insert(blank.clone())) {
-            self.armed.extend(draw(seed, &blank).into_iter().map(Armed::planned));
+            self.armed.extend(draw(seed, &blank).into_iter().map(|it| Armed::new(it.into(), Origin::Seed)));
         }
     }
 }
 
+/// Whether `name` is the wanted one, or differs from it only in parts that look random.
+fn fits(wanted: Option<&String>, name: &str) -> bool {
+    wanted.is_none_or(|wanted| wanted == name || (wanted.contains('*') && *wanted == pattern(name)))
+}
+
 impl Armed {
-    const fn planned(trouble: Trouble) -> Self {
-        Self { trouble, is_planned: true, succeeded: 0, met: 0, began: None }
+    fn new(fault: Fault, origin: Origin) -> Self {
+        Self { fault, origin, succeeded: 0, met: 0, began: None, chosen: Chosen::default() }
     }
 
     fn is_over(&self) -> bool {
-        let lasts = self.trouble.effect == Effect::Refuse && self.trouble.ms.is_some();
-        self.met >= self.trouble.times
-            && !(lasts && self.began.is_some_and(|at| at.elapsed() < self.trouble.time()))
+        let has_time_left = self.began.is_some_and(|at| at.elapsed() < self.fault.time());
+        self.met >= self.fault.times && !(self.fault.lasts() && has_time_left)
     }
 
-    fn chooses(&self, seen: Sighting<'_>) -> bool {
-        let Trouble { request, client, group, topic, partition, .. } = &self.trouble;
-        let fits = |wanted: &Option<String>, name: &str| {
-            wanted.as_ref().is_none_or(|it| it == name || *it == pattern(name))
+    fn look_for_its_name(&mut self, usage: &Usage) {
+        let (Fault { test, group, topic, which, .. }, chosen) = (&self.fault, &mut self.chosen);
+        if which.is_none() || chosen.name.is_some() || !fits(test.as_ref(), usage.current_test()) {
+            return;
+        }
+        let scope = if test.is_some() { usage.current_scope() } else { Some(&usage.whole) };
+        let (Some(scope), Some(glob)) = (scope, group.as_ref().or(topic.as_ref())) else { return };
+        let names = if group.is_some() { &scope.groups.order } else { &scope.topics.order };
+        for name in names.iter().skip(chosen.names_seen).filter(|name| matches(glob, name)) {
+            chosen.matches += 1;
+            if Some(chosen.matches) == *which {
+                chosen.name = Some(name.clone());
+            }
+        }
+        chosen.names_seen = names.len();
+    }
+
+    fn chooses(&self, seen: Sighting<'_>, usage: &Usage) -> bool {
+        let fault = &self.fault;
+        if fault.request != seen.request || !fits(fault.test.as_ref(), usage.current_test()) {
+            return false;
+        }
+        let is_its_group = match (&fault.group, fault.which) {
+            (Some(_), Some(_)) => seen.group.is_some() && self.chosen.name.as_deref() == seen.group,
+            (group, _) => fits(group.as_ref(), seen.group.unwrap_or_default()),
         };
-        let is_there =
-            |place: &Place| fits(topic, &place.topic) && partition.is_none_or(|it| it == place.partition);
-        *request == seen.request
-            && fits(client, seen.client)
-            && fits(group, seen.group.unwrap_or_default())
-            && ((topic.is_none() && partition.is_none())
-                || seen.facts.iter().filter_map(Fact::place).any(is_there))
+        let names_place = fault.topic.is_some() || fault.partition.is_some();
+        let suits_effect = match fault.effect {
+            FaultEffect::KillService => seen.is_service,
+            FaultEffect::MorePartitions => {
+                self.places(seen).any(|it| usage.has_default_partitions(&it.topic))
+            }
+            _ => true,
+        };
+        is_its_group
+            && suits_effect
+            && fits(fault.client.as_ref(), seen.client)
+            && (!names_place || self.places(seen).next().is_some())
+    }
+
+    fn places<'a>(&self, seen: Sighting<'a>) -> impl Iterator<Item = &'a Place> {
+        let Fault { group, topic, which, partition, .. } = &self.fault;
+        let counts_topics = which.is_some() && group.is_none();
+        seen.facts.iter().filter_map(Fact::place).filter(move |place| {
+            let is_its_topic = if counts_topics {
+                self.chosen.name.as_deref() == Some(&*place.topic)
+            } else {
+                fits(topic.as_ref(), &place.topic)
+            };
+            is_its_topic && partition.is_none_or(|it| it == place.partition)
+        })
     }
 }

@@ -1,0 +1,131 @@
+//! `highwater-test.toml`: the flags that a project always needs.
+
+use super::supervisor::ServiceCommand;
+use super::variables::Variable;
+use super::{CliError, TestArgs, values};
+use highwater_broker::config::text;
+use highwater_cli_common::output::note;
+use highwater_test::Setup;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use toml::{Table, Value};
+
+const FILE_NAME: &str = "highwater-test.toml";
+const FILE_BYTES_MAX: usize = 1 << 20;
+const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, timeout, timeline, out, junit \
+                    and set";
+
+/// Adds what the project's file says. The flags and the replay file win over it.
+pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
+    let Some(path) = find() else { return Ok(()) };
+    let bad = |why: &dyn std::fmt::Display| CliError::usage(format!("{}: {why}", path.display()));
+    let text = text::read_file(&path, FILE_BYTES_MAX, text::Legacy::Refused).map_err(|why| bad(&why))?;
+    let table: Table = text.parse().map_err(|why| bad(&why))?;
+    let typed = args.clone();
+    let directory = path.parent().unwrap_or(Path::new(""));
+    for (key, value) in &table {
+        take(args, &key.replace('_', "-"), value, directory).map_err(|why| bad(&format!("{key}: {why}")))?;
+    }
+    if let Some(replay) = replay {
+        (args.nodes, args.first_node_id) =
+            (typed.nodes, typed.first_node_id.or(replay.first_node_id).or(args.first_node_id));
+        args.timeout = if replay.timeout_ms.is_some() { typed.timeout } else { args.timeout };
+        args.set.retain(|setting| typed.set.contains(setting) || !replay.settings.contains_key(&setting.0));
+    }
+    note(format!("using the defaults of {}", path.display()));
+    Ok(())
+}
+
+/// In the current directory, or above it within its repository. The file can name programs, so none outside of that counts.
+fn find() -> Option<PathBuf> {
+    let here = std::env::current_dir().ok()?;
+    let levels_to_root = here.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);
+    let candidates = (0..=levels_to_root).map(|levels| PathBuf::from("../".repeat(levels)).join(FILE_NAME));
+    candidates.into_iter().find(|path| path.exists())
+}
+
+/// Lists begin with the file's entries, so that those of the flags override them.
+fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
+    let path = || Ok::<_, String>(directory.join(scalar(value)?));
+    match key {
+        "nodes" => args.nodes = args.nodes.or(Some(number(value)?)),
+        "first-node-id" => args.first_node_id = args.first_node_id.or(Some(number(value)?)),
+        "port" => args.port = args.port.or(Some(number(value)?)),
+        "jobs" => args.jobs = args.jobs.or(Some(number(value)?)),
+        "timeout" => args.timeout = args.timeout.or(Some(values::limit(&scalar(value)?)?)),
+        "out" => args.out = args.out.take().or(Some(path()?)),
+        "junit" => args.junit = args.junit.take().or(Some(path()?)),
+        "keep-going" => args.keep_going |= switch(value)?,
+        "no-shrink" => args.no_shrink |= switch(value)?,
+        "timeline" => args.timeline |= switch(value)?,
+        "topic" | "topics" => prepend(&mut args.topics, &list(value, Some(':'))?, values::topic)?,
+        "env" => prepend(&mut args.variables, &list(value, Some('='))?, Variable::parse)?,
+        "set" | "settings" => prepend(&mut args.set, &list(value, Some('='))?, values::setting)?,
+        "without" => prepend(&mut args.without, &list(value, None)?, values::kind)?,
+        // A service that the flags name is meant in the place of the file's, not beside it.
+        "service" | "services" if !args.services.is_empty() => {}
+        "service" | "services" => {
+            let service = |text: &str| Ok(ServiceCommand::parse(text)?.in_directory(directory));
+            prepend(&mut args.services, &list(value, None)?, service)?;
+        }
+        "seeds" | "replay" => {
+            return Err("this belongs on the command line, since it differs from run to run".to_owned());
+        }
+        _ => return Err(format!("there is no such key; the file may have {KEYS}")),
+    }
+    Ok(())
+}
+
+fn prepend<T>(
+    all: &mut Vec<T>,
+    texts: &[String],
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<(), String> {
+    let read = |text: &String| read(text).map_err(|why| format!("{text:?}: {why}"));
+    let first = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    all.splice(..0, first);
+    Ok(())
+}
+
+/// One value, a list of values, or a table whose names and values are joined by `separator`.
+fn list(value: &Value, separator: Option<char>) -> Result<Vec<String>, String> {
+    match (value, separator) {
+        (Value::Array(values), _) => values.iter().map(scalar).collect(),
+        (Value::Table(table), Some(separator)) => {
+            let mut entries = Vec::new();
+            flatten("", table, separator, &mut entries)?;
+            Ok(entries)
+        }
+        (one, _) => Ok(vec![scalar(one)?]),
+    }
+}
+
+/// TOML reads `num.partitions = 3` without quotes as a table within a table.
+fn flatten(prefix: &str, table: &Table, separator: char, entries: &mut Vec<String>) -> Result<(), String> {
+    for (name, value) in table {
+        match value {
+            Value::Table(inner) => flatten(&format!("{prefix}{name}."), inner, separator, entries)?,
+            one => entries.push(format!("{prefix}{name}{separator}{}", scalar(one)?)),
+        }
+    }
+    Ok(())
+}
+
+fn scalar(value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Float(number) => Ok(number.to_string()),
+        Value::Boolean(switch) => Ok(switch.to_string()),
+        other => Err(format!("write a text or a number, not this {}", other.type_str())),
+    }
+}
+
+fn number<T: FromStr<Err: std::fmt::Display>>(value: &Value) -> Result<T, String> {
+    let text = scalar(value)?;
+    text.trim().parse().map_err(|why| format!("{text:?} is not a number that fits: {why}"))
+}
+
+fn switch(value: &Value) -> Result<bool, String> {
+    scalar(value)?.trim().to_ascii_lowercase().parse().map_err(|_| "write true or false".to_owned())
+}

@@ -1,0 +1,138 @@
+//! Leaves out the troubles of a failure until each of the rest is needed, and saves the failure after every step.
+
+use super::CliError;
+use super::trial::{Trial, Trials};
+use super::verdict::Verdict;
+use highwater_cli_common::output::note;
+use highwater_report::words::count;
+use highwater_test::{Fault, Setup};
+
+/// How often the result is replayed, to tell how well it repeats.
+pub(super) const REPLAYS: u32 = 3;
+
+pub(super) struct Shrinker<'a> {
+    pub(super) trials: Trials<'a>,
+    pub(super) base: &'a Setup,
+    pub(super) seed: u64,
+}
+
+impl Shrinker<'_> {
+    /// Saves a failed run with its replay file. `planned` are the troubles with which it began.
+    pub(super) fn save(&self, trial: &Trial, planned: &[Fault]) -> Result<Verdict, CliError> {
+        // A cluster that was killed with its test has not told which of them happened.
+        let troubles = if trial.reports_lost > 0 { planned.to_vec() } else { trial.troubles() };
+        Verdict::with_replay(self.trials.args, trial, self.seed, &self.setup(troubles))
+    }
+
+    pub(super) fn explain(&self, mut failure: Verdict) -> Result<Verdict, CliError> {
+        if failure.troubles.is_empty() {
+            return Ok(failure);
+        }
+        if failure.troubles.len() > 1 {
+            note(format!("looking for troubles of seed {} that the failure does not need", self.seed));
+            let (tests, all) = (failure.failed_tests.clone(), failure.troubles.clone());
+            let mut still_fails = |fewer: Vec<Fault>| {
+                let Some(trial) = self.fails_twice(&fewer, &tests)? else { return Ok(None) };
+                failure = self.save(&trial, &fewer)?;
+                Ok::<_, CliError>(Some(failure.troubles.clone()))
+            };
+            // Troubles of other tests are hardly ever needed, and a large suite has many.
+            let is_near = |fault: &&Fault| fault.test.as_ref().is_none_or(|test| tests.first() == Some(test));
+            let near: Vec<_> = all.iter().filter(is_near).cloned().collect();
+            let smaller = if (1..all.len()).contains(&near.len()) { still_fails(near)? } else { None };
+            fewest(smaller.unwrap_or(all), still_fails)?;
+        }
+        let (replay, mut replays_failed) = (self.setup(failure.troubles.clone()), 0);
+        for _ in 0..REPLAYS {
+            let again = self.trials.run(&replay)?;
+            tell("a replay", &again);
+            replays_failed += u32::from(!again.has_passed());
+        }
+        Ok(Verdict { replays_failed: Some(replays_failed), ..failure })
+    }
+
+    /// One failure may be luck, and would leave a replay that seldom fails. A failure of other tests is another failure.
+    fn fails_twice(&self, troubles: &[Fault], tests: &[String]) -> Result<Option<Trial>, CliError> {
+        let setup = self.setup(troubles.to_vec());
+        let fails = || {
+            let trial = self.trials.run(&setup)?;
+            tell("a part", &trial);
+            let is_same = tests.is_empty() || trial.failed_tests().iter().any(|test| tests.contains(test));
+            let had_trouble = trial.reports_lost > 0 || !trial.troubles().is_empty();
+            Ok((!trial.has_passed() && is_same && had_trouble).then_some(trial))
+        };
+        if fails()?.is_some() { fails() } else { Ok(None) }
+    }
+
+    fn setup(&self, troubles: Vec<Fault>) -> Setup {
+        let mut setup = self.base.clone();
+        setup.troubles = troubles;
+        setup.timeout_ms =
+            self.trials.limit.time().map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX) as u64);
+        setup
+    }
+}
+
+/// Leaves out halves, then quarters, and at last single ones, until none can be left out. `still_fails` answers with those of its
+/// argument that the failure has used.
+fn fewest<T: Clone, E>(
+    mut needed: Vec<T>,
+    mut still_fails: impl FnMut(Vec<T>) -> Result<Option<Vec<T>>, E>,
+) -> Result<Vec<T>, E> {
+    let mut size = needed.len().div_ceil(2);
+    loop {
+        let (before, mut first) = (needed.len(), 0);
+        while first < needed.len() && size < needed.len() {
+            let mut fewer = needed.clone();
+            fewer.drain(first..needed.len().min(first + size));
+            match still_fails(fewer)?.filter(|used| used.len() < needed.len()) {
+                Some(used) => needed = used,
+                None => first += size,
+            }
+        }
+        // Once one is gone, an earlier one may no longer be needed. So the last round must find nothing.
+        if size == 1 && needed.len() == before {
+            return Ok(needed);
+        }
+        size = size.min(needed.len()).div_ceil(2).max(1);
+    }
+}
+
+pub(super) fn tell(what: &str, trial: &Trial) {
+    let outcome = if trial.has_passed() { "passes" } else { "fails" };
+    let troubles = match trial.all_troubles().len() {
+        0 => "without meeting a trouble".to_owned(),
+        many => format!("with {}", count(many as u64, "trouble", "troubles")),
+    };
+    note(format!("{what} {outcome} {troubles} ({:.1} s)", trial.took.as_secs_f32()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fewest;
+
+    fn shrunk(count: u32, fails: impl Fn(&[u32]) -> bool) -> Vec<u32> {
+        fewest((0..count).collect(), |fewer| Ok::<_, ()>(fails(&fewer).then_some(fewer))).unwrap()
+    }
+
+    #[test]
+    fn any_one_or_two_culprits_are_found() {
+        for count in 1..12 {
+            for (first, second) in
+                (0..count).flat_map(|first| (first..count).map(move |second| (first, second)))
+            {
+                let mut culprits = vec![first, second];
+                culprits.dedup();
+                assert_eq!(shrunk(count, |left| culprits.iter().all(|it| left.contains(it))), culprits);
+            }
+        }
+    }
+
+    #[test]
+    fn one_that_only_cancels_a_later_one_goes_too() {
+        let fails = |left: &[u32]| {
+            left.contains(&1) && (!left.contains(&2) || left.contains(&0)) && left != [0, 1, 3]
+        };
+        assert_eq!(shrunk(4, fails), [1]);
+    }
+}

@@ -1,0 +1,119 @@
+//! `--service`: runs a service beside the command, kills it when a trouble says so, and starts it again.
+
+use super::CliError;
+use super::child::{End, Family};
+use super::variables::{self, Variable};
+use highwater_cli_common::output::note;
+use highwater_test::Service;
+use std::fmt;
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// Between a failure of the service and its next start.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
+/// A shell ends so if it cannot find or run its command. Another start would not help.
+const CANNOT_RUN: [u8; 2] = [126, 127];
+
+/// A line for the shell.
+#[derive(Clone, Debug)]
+pub(super) struct ServiceCommand {
+    line: String,
+    directory: Option<PathBuf>,
+}
+
+impl ServiceCommand {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Err("write the command that starts the service, in quotes".to_owned());
+        }
+        Ok(Self { line: text.to_owned(), directory: None })
+    }
+
+    pub(super) fn in_directory(self, directory: &Path) -> Self {
+        Self { directory: Some(Path::new(".").join(directory)), ..self }
+    }
+}
+
+impl fmt::Display for ServiceCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.line)
+    }
+}
+
+/// Keeps one service running.
+pub(super) struct Supervisor<'a> {
+    pub(super) command: &'a ServiceCommand,
+    pub(super) variables: &'a [Variable],
+    /// What the command under test has in its environment, too.
+    pub(super) environment: &'a [(String, String)],
+    pub(super) service: Service,
+    /// Without it, the service writes where this process does.
+    pub(super) output: Option<&'a File>,
+}
+
+impl Supervisor<'_> {
+    /// Returns only if the service cannot be started. Dropping the future kills the service.
+    pub(super) async fn run(self) -> CliError {
+        loop {
+            match self.one_life().await {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => return error,
+            }
+        }
+        // The other services may still be killed, and the cluster must not wait for this one then.
+        drop(self.service);
+        std::future::pending().await
+    }
+
+    /// Returns whether the service is to start again.
+    async fn one_life(&self) -> Result<bool, CliError> {
+        let mut family = Family::start(self.shell()?, false)?;
+        let end = tokio::select! {
+            biased;
+            () = self.service.doomed() => None,
+            end = family.wait(None) => Some(end?),
+        };
+        drop(family);
+        self.service.died();
+        match end {
+            None => self.tell("is killed by a trouble, and starts again"),
+            Some(end) if end.code() == 0 => return Ok(false),
+            Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
+            Some(end) => {
+                self.tell(&format!("has failed with {end}, and starts again"));
+                tokio::time::sleep(RESTART_PAUSE).await;
+            }
+        }
+        Ok(true)
+    }
+
+    fn shell(&self) -> Result<Command, CliError> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &self.command.line]).stdin(Stdio::null()).envs(self.environment.iter().cloned());
+        variables::set(&mut shell, self.variables, self.service.bootstrap());
+        if let Some(directory) = &self.command.directory {
+            shell.current_dir(directory);
+        }
+        if let Some(file) = self.output {
+            shell.stdout(file.try_clone()?).stderr(file.try_clone()?);
+        }
+        Ok(shell)
+    }
+
+    fn cannot_run(&self, end: End) -> CliError {
+        CliError::usage(format!("the shell cannot find or run the service `{}` ({end})", self.command))
+    }
+
+    fn tell(&self, what: &str) {
+        let text = format!("the service `{}` {what}", self.command);
+        match self.output {
+            // The same file has the service's output, so a full disk shows there.
+            Some(mut file) => drop(writeln!(file, "highwater: {text}")),
+            None => note(text),
+        }
+    }
+}

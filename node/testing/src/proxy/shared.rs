@@ -1,0 +1,87 @@
+//! What the proxies of a cluster have in common.
+
+use super::readers::{MemberKey, Readers};
+use crate::Setup;
+use crate::nodes::network::Network;
+use crate::nodes::{Machine, Running};
+use crate::service::Services;
+use crate::timeline::{Journal, Lane};
+use crate::trouble::plan::Plan;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sync::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub(crate) struct Shared {
+    pub(crate) network: Arc<Network>,
+    pub(crate) machines: Vec<Arc<Machine>>,
+    pub(crate) plan: Mutex<Plan>,
+    pub(crate) journal: Mutex<Journal>,
+    /// The `client.id` of each member that each group has had.
+    pub(crate) members: Mutex<SortedMap<String, SortedMap<String, String>>>,
+    pub(crate) services: Services,
+    pub(crate) failed_tests: Mutex<SortedSet<String>>,
+    pub(super) readers: Mutex<Readers>,
+    connections: AtomicU64,
+}
+
+impl Shared {
+    pub(crate) fn new(setup: &Setup, network: Arc<Network>, machines: Vec<Arc<Machine>>) -> Self {
+        Self {
+            network,
+            machines,
+            plan: Mutex::new(Plan::new(setup)),
+            journal: Mutex::new(Journal::new()),
+            members: Mutex::default(),
+            services: Services::new(),
+            failed_tests: Mutex::default(),
+            readers: Mutex::default(),
+            connections: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn note(&self, lane: Lane, text: &str) {
+        self.journal.lock().note(lane, text);
+    }
+
+    pub(crate) async fn note_rebalances(&self, coordinator: &Running, group: &str) {
+        let rebalances = coordinator.rebalances(group).await;
+        let members = self.members.lock().get(group).cloned().unwrap_or_default();
+        self.journal.lock().see_rebalances(group, rebalances, &members);
+    }
+
+    /// The nodes that run and are not cut off.
+    pub(crate) fn reachable(&self) -> Vec<Running> {
+        self.machines.iter().filter(|it| !self.network.is_cut(it.id)).filter_map(|it| it.running()).collect()
+    }
+
+    pub(super) fn next_connection(&self) -> u64 {
+        self.connections.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Ends the sessions of these members, wherever their coordinators are.
+    pub(super) async fn expire(&self, members: Vec<MemberKey>) {
+        for (group, member) in members {
+            for running in self.reachable() {
+                if running.expire(&group, &member).await {
+                    self.note_rebalances(&running, &group).await;
+                }
+            }
+        }
+    }
+
+    /// From now on no request of a service passes, until their owners have killed them.
+    pub(super) fn kill_services(self: &Arc<Self>) {
+        self.services.doom();
+        let (shared, members) = (self.clone(), self.readers.lock().take_services());
+        tokio::spawn(async move {
+            if shared.services.until_dead().await {
+                shared.journal.lock().service_died();
+            } else {
+                shared.note(Lane::Test, "has not killed its service, which loses only its connections");
+            }
+            // A real group would wait for their sessions to end, 45 seconds by default. No test is that patient.
+            shared.expire(members).await;
+        });
+    }
+}

@@ -1,0 +1,132 @@
+//! The troubles that a sweep draws from. Each is something that a real cluster, or a real machine, does to a correct client.
+
+use crate::FaultEffect::{
+    Delay, Duplicate, Hold, KillNode, KillService, LoseAnswer, LoseRequest, MorePartitions, Rebalance,
+    Refuse, RefuseLate, TimeOut,
+};
+use crate::trouble::fault::REFUSE_FOR_GOOD;
+use crate::trouble::usage::Counts;
+use crate::{FaultEffect, Request};
+use highwater_core::sorted::SortedSet;
+
+/// Longer than the time-outs that services tend to set themselves, and shorter than those of client libraries.
+const LONG_MS: u32 = 3000;
+/// Long enough to meet the requests that are already on their way, as a real refusal would.
+const SHORT_MS: u32 = 100;
+/// Long enough for a producer to send its next batches.
+const OVERTAKING_MS: u32 = 300;
+/// Long enough for a reader to finish with its other partitions.
+pub(super) const HOLD_MS: u32 = 1500;
+
+/// One thing that can happen to a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Choice {
+    pub(super) effect: FaultEffect,
+    pub(super) ms: Option<u32>,
+    /// An error after which clients do not try again.
+    pub(super) final_error: Option<&'static str>,
+}
+
+const fn just(effect: FaultEffect) -> Choice {
+    Choice { effect, ms: None, final_error: None }
+}
+
+const fn lasting(effect: FaultEffect, ms: u32) -> Choice {
+    Choice { ms: Some(ms), ..just(effect) }
+}
+
+const fn for_good(error: &'static str) -> Choice {
+    Choice { final_error: Some(error), ..just(Refuse) }
+}
+
+// An entry that stands twice is twice as likely.
+const OF_WRITES: &[Choice] = &[
+    just(LoseAnswer),
+    just(LoseRequest),
+    just(TimeOut),
+    just(Duplicate),
+    just(KillNode),
+    lasting(Refuse, SHORT_MS),
+    lasting(Refuse, LONG_MS),
+    lasting(Delay, LONG_MS),
+    lasting(Delay, LONG_MS),
+    lasting(RefuseLate, OVERTAKING_MS),
+    lasting(RefuseLate, OVERTAKING_MS),
+    for_good("UNKNOWN_SERVER_ERROR"),
+    for_good("UNKNOWN_SERVER_ERROR"),
+    for_good("TOPIC_AUTHORIZATION_FAILED"),
+    just(KillService),
+    just(KillService),
+];
+const OF_FETCHES: &[Choice] = &[
+    just(LoseAnswer),
+    just(Delay),
+    just(KillNode),
+    lasting(Hold, HOLD_MS),
+    lasting(Hold, HOLD_MS),
+    just(Rebalance),
+];
+const OF_COMMITS: &[Choice] = &[
+    just(LoseAnswer),
+    just(LoseRequest),
+    just(Refuse),
+    just(Rebalance),
+    just(Rebalance),
+    just(Rebalance),
+    lasting(Delay, LONG_MS),
+    just(KillNode),
+    just(KillService),
+    just(KillService),
+];
+const OF_ENDS: &[Choice] = &[
+    just(LoseAnswer),
+    just(LoseRequest),
+    just(Refuse),
+    lasting(Delay, LONG_MS),
+    just(KillNode),
+    just(KillService),
+];
+const OF_SHARE_FETCHES: &[Choice] = &[just(LoseAnswer), just(Delay), just(KillNode)];
+const OF_STARTS: &[Choice] = &[just(LoseAnswer), just(Refuse)];
+const OF_JOINS: &[Choice] = &[just(Refuse), just(Delay)];
+
+pub(super) const fn of(request: Request) -> &'static [Choice] {
+    match request {
+        Request::Produce => OF_WRITES,
+        Request::Fetch => OF_FETCHES,
+        Request::OffsetCommit | Request::TxnOffsetCommit => OF_COMMITS,
+        Request::EndTxn | Request::ShareAcknowledge => OF_ENDS,
+        Request::ShareFetch => OF_SHARE_FETCHES,
+        Request::OffsetFetch | Request::SyncGroup | Request::InitProducerId => OF_STARTS,
+        Request::JoinGroup => OF_JOINS,
+        // Heartbeats follow the clock, and a lost farewell only makes the next test wait for a session's end.
+        Request::Heartbeat | Request::LeaveGroup => &[],
+    }
+}
+
+/// The kinds of trouble that seeds draw, as [`crate::Fault::kind`] names them.
+pub fn kinds() -> Vec<&'static str> {
+    let all = [OF_WRITES, OF_FETCHES, OF_COMMITS, OF_ENDS, OF_SHARE_FETCHES, OF_STARTS, OF_JOINS];
+    let kinds = all.into_iter().flatten().map(Choice::kind).chain([MorePartitions.name()]);
+    kinds.collect::<SortedSet<_>>().into_iter().collect()
+}
+
+impl Choice {
+    pub(super) const fn kind(&self) -> &'static str {
+        if self.final_error.is_some() { REFUSE_FOR_GOOD } else { self.effect.name() }
+    }
+
+    /// Whether it can happen to some of these requests.
+    pub(super) fn suits(&self, counts: &Counts) -> bool {
+        match self.effect {
+            // A service can read its input again. A test that only feeds records has no way to mend a lost write.
+            _ if self.final_error.is_some() => {
+                counts.results.values().any(|results| results.is_some_and(|it| it > 0))
+            }
+            KillService => counts.of_services > 0,
+            Rebalance => counts.has_member,
+            RefuseLate => counts.all > 1,
+            _ => counts.all > 0,
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! A trouble with all that replay files can say. [`Trouble`] and [`Effect`] keep the shape of their release.
+
+use super::{Effect, Request, Trouble, is_one, one};
+use crate::Error;
+use crate::timeline::printable;
+use highwater_protocol::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+const DEFAULT_MS: u32 = 1000;
+/// How many partitions a topic gets under [`FaultEffect::MorePartitions`].
+pub(crate) const MORE_PARTITIONS: i32 = 3;
+/// The `test` of a fault that meets only requests outside of all tests.
+pub(crate) const BETWEEN_TESTS: &str = "(between tests)";
+/// The kind of a refusal that clients do not retry.
+pub(crate) const REFUSE_FOR_GOOD: &str = "refuse-for-good";
+
+/// What happens to a request: each [`Effect`], and those that came later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum FaultEffect {
+    /// See [`Effect::Refuse`].
+    Refuse,
+    /// See [`Effect::LoseRequest`].
+    LoseRequest,
+    /// See [`Effect::LoseAnswer`].
+    LoseAnswer,
+    /// See [`Effect::TimeOut`].
+    TimeOut,
+    /// See [`Effect::Delay`].
+    Delay,
+    /// See [`Effect::Duplicate`].
+    Duplicate,
+    /// See [`Effect::KillNode`].
+    KillNode,
+    /// See [`Effect::Rebalance`]. After a fetch, the group drops the member that has just got the records.
+    Rebalance,
+    /// The request waits, and is then refused once. The requests behind it overtake its retry.
+    RefuseLate,
+    /// For a while, fetches bring no records of the chosen partitions. Other partitions go on.
+    Hold,
+    /// Topics that are created without a number of partitions get three.
+    MorePartitions,
+    /// The [services](crate::Service) die just before this request of theirs, and start again.
+    KillService,
+}
+
+/// One thing that goes wrong: a [`Trouble`] that can also name a test, count names, and have any [`FaultEffect`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Fault {
+    /// Only requests during this test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub test: Option<String>,
+    /// The kind of request.
+    pub request: Request,
+    /// What happens to it.
+    pub effect: FaultEffect,
+    /// See [`Trouble::nth`].
+    #[serde(default = "one")]
+    pub nth: u32,
+    /// See [`Trouble::times`].
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub times: u32,
+    /// Only requests with this `client.id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
+    /// Only requests of this group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// Only requests for this topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Chooses one of the groups that match `group`, or else of the topics that match `topic`. They count from 1, in the order
+    /// of their first requests in the test or the run. With this field, `*` in that name stands for any text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub which: Option<u32>,
+    /// Only requests for this partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
+    /// See [`Trouble::ms`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ms: Option<u32>,
+    /// See [`Trouble::error`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl From<Effect> for FaultEffect {
+    fn from(effect: Effect) -> Self {
+        match effect {
+            Effect::Refuse => Self::Refuse,
+            Effect::LoseRequest => Self::LoseRequest,
+            Effect::LoseAnswer => Self::LoseAnswer,
+            Effect::TimeOut => Self::TimeOut,
+            Effect::Delay => Self::Delay,
+            Effect::Duplicate => Self::Duplicate,
+            Effect::KillNode => Self::KillNode,
+            Effect::Rebalance => Self::Rebalance,
+        }
+    }
+}
+
+impl FaultEffect {
+    const fn released(self) -> Option<Effect> {
+        Some(match self {
+            Self::Refuse => Effect::Refuse,
+            Self::LoseRequest => Effect::LoseRequest,
+            Self::LoseAnswer => Effect::LoseAnswer,
+            Self::TimeOut => Effect::TimeOut,
+            Self::Delay => Effect::Delay,
+            Self::Duplicate => Effect::Duplicate,
+            Self::KillNode => Effect::KillNode,
+            Self::Rebalance => Effect::Rebalance,
+            Self::RefuseLate | Self::Hold | Self::MorePartitions | Self::KillService => return None,
+        })
+    }
+
+    /// As replay files write it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Refuse => "refuse",
+            Self::LoseRequest => "lose-request",
+            Self::LoseAnswer => "lose-answer",
+            Self::TimeOut => "time-out",
+            Self::Delay => "delay",
+            Self::Duplicate => "duplicate",
+            Self::KillNode => "kill-node",
+            Self::Rebalance => "rebalance",
+            Self::RefuseLate => "refuse-late",
+            Self::Hold => "hold",
+            Self::MorePartitions => "more-partitions",
+            Self::KillService => "kill-service",
+        }
+    }
+}
+
+impl From<Trouble> for Fault {
+    fn from(trouble: Trouble) -> Self {
+        let Trouble { request, effect, nth, times, client, group, topic, partition, ms, error } = trouble;
+        Self { nth, times, client, group, topic, partition, ms, error, ..Self::new(request, effect.into()) }
+    }
+}
+
+impl Fault {
+    /// Meets the next request of this kind, from anybody.
+    pub const fn new(request: Request, effect: FaultEffect) -> Self {
+        Self {
+            test: None,
+            request,
+            effect,
+            nth: 1,
+            times: 1,
+            client: None,
+            group: None,
+            topic: None,
+            which: None,
+            partition: None,
+            ms: None,
+            error: None,
+        }
+    }
+
+    /// The same as a [`Trouble`], if that type can say all of it.
+    pub fn to_trouble(&self) -> Option<Trouble> {
+        self.nearest_trouble().filter(|_| self.test.is_none() && self.which.is_none())
+    }
+
+    /// Without `test` and `which`. There is none for the effects that came later.
+    pub(crate) fn nearest_trouble(&self) -> Option<Trouble> {
+        let Self { request, effect, nth, times, client, group, topic, partition, ms, error, .. } =
+            self.clone();
+        Some(Trouble {
+            request,
+            effect: effect.released()?,
+            nth,
+            times,
+            client,
+            group,
+            topic,
+            partition,
+            ms,
+            error,
+        })
+    }
+
+    /// The name of its effect, or `refuse-for-good` for a refusal that clients do not retry.
+    pub fn kind(&self) -> &'static str {
+        let is_final = self.named_error().is_some_and(|code| !code.is_retriable());
+        if self.effect == FaultEffect::Refuse && is_final { REFUSE_FOR_GOOD } else { self.effect.name() }
+    }
+
+    /// A fault that can never happen would let a test pass for nothing.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        self.flaw_of_choice().or_else(|| self.flaw_of_effect()).map_or(Ok(()), |why| Err(Error(why)))
+    }
+
+    fn flaw_of_choice(&self) -> Option<String> {
+        let request = self.request;
+        if self.nth == 0 || self.times == 0 {
+            Some("nth and times begin with 1".to_owned())
+        } else if self.which == Some(0) {
+            Some("which begins with 1".to_owned())
+        } else if self.which.is_some() && self.group.is_none() && self.topic.is_none() {
+            Some(
+                "which counts the names that match a group or a topic: add one, such as topic = \"*\""
+                    .to_owned(),
+            )
+        } else if self.group.is_some() && !request.has_group() {
+            Some(format!("{request:?} names no group: choose it by client"))
+        } else if (self.topic.is_some() || self.partition.is_some()) && !request.has_partitions() {
+            Some(format!("{request:?} cannot be chosen by topic or partition"))
+        } else {
+            None
+        }
+    }
+
+    fn flaw_of_effect(&self) -> Option<String> {
+        use FaultEffect::{Hold, MorePartitions, Rebalance, Refuse, RefuseLate, TimeOut};
+        let (request, effect) = (self.request, self.effect);
+        let has_member =
+            request == Request::Fetch || (request.has_group() && request != Request::OffsetFetch);
+        if effect == Rebalance && !has_member {
+            Some(format!("{request:?} names no member, so it cannot cause a rebalance: try OffsetCommit"))
+        } else if effect == Hold && request != Request::Fetch {
+            Some("hold keeps records from fetches: write request = \"Fetch\"".to_owned())
+        } else if effect == MorePartitions && *self != Self::new(Request::Produce, MorePartitions) {
+            Some(
+                "more-partitions holds for the whole cluster: give it request = \"Produce\" and nothing else"
+                    .to_owned(),
+            )
+        } else if self.error.is_some() && !matches!(effect, Refuse | RefuseLate | TimeOut) {
+            Some("only the effects refuse, refuse-late and time-out have an error".to_owned())
+        } else if let (Some(name), None) = (&self.error, self.named_error()) {
+            Some(format!("{name} is not an error of Kafka; names look like NOT_ENOUGH_REPLICAS"))
+        } else {
+            None
+        }
+    }
+
+    fn named_error(&self) -> Option<ErrorCode> {
+        let name = self.error.as_ref()?;
+        ErrorCode::ALL.iter().copied().find(|code| code.is_error() && code.name().eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn code(&self) -> ErrorCode {
+        self.named_error().unwrap_or(match (self.request, self.effect) {
+            (Request::Produce, FaultEffect::TimeOut) => ErrorCode::RequestTimedOut,
+            (Request::Produce, _) => ErrorCode::NotEnoughReplicas,
+            (Request::Fetch, _) => ErrorCode::NotLeaderOrFollower,
+            // After any other error librdkafka does not ask again.
+            (Request::OffsetFetch, _) => ErrorCode::CoordinatorLoadInProgress,
+            (Request::ShareFetch | Request::ShareAcknowledge, _) => ErrorCode::ShareSessionNotFound,
+            _ => ErrorCode::CoordinatorNotAvailable,
+        })
+    }
+
+    pub(crate) fn time(&self) -> Duration {
+        Duration::from_millis(self.ms.unwrap_or(DEFAULT_MS).into())
+    }
+
+    /// Whether it goes on meeting requests until its time is over.
+    pub(crate) fn lasts(&self) -> bool {
+        self.effect == FaultEffect::Hold || (self.effect == FaultEffect::Refuse && self.ms.is_some())
+    }
+
+    /// What happens, as the end of a sentence about the request.
+    pub(crate) fn fate(&self) -> String {
+        let (code, seconds) = (self.code().name(), self.time().as_secs_f64());
+        match self.effect {
+            FaultEffect::Refuse if self.ms.is_some() => format!("is refused with {code} for {seconds} s"),
+            FaultEffect::Refuse => format!("is refused with {code}"),
+            FaultEffect::RefuseLate => format!("waits {seconds} s, and is then refused with {code}"),
+            FaultEffect::LoseRequest => "is lost on its way".to_owned(),
+            FaultEffect::LoseAnswer => "is carried out, and its answer is lost".to_owned(),
+            FaultEffect::TimeOut => format!("is carried out, but answered with {code}"),
+            FaultEffect::Delay => format!("is carried out, and its answer is {seconds} s late"),
+            FaultEffect::Duplicate => "arrives twice".to_owned(),
+            FaultEffect::KillNode => {
+                format!("is carried out, and its node dies for {seconds} s before it answers")
+            }
+            FaultEffect::Rebalance if self.request == Request::Fetch => {
+                "is followed by a rebalance that drops the member".to_owned()
+            }
+            FaultEffect::Rebalance => "comes just after a rebalance that drops the member".to_owned(),
+            FaultEffect::Hold => format!("gets these records {seconds} s late"),
+            FaultEffect::MorePartitions => format!("goes to a topic with {MORE_PARTITIONS} partitions"),
+            FaultEffect::KillService => "is not sent: the service dies just before it".to_owned(),
+        }
+    }
+
+    /// The group that it chooses, or else the topic, such as `orders-* (the 3rd)`.
+    pub(crate) fn subject(&self) -> Option<String> {
+        let name = printable(self.group.as_ref().or(self.topic.as_ref())?);
+        Some(self.which.map_or(name.clone(), |which| format!("{name} (the {})", ordinal(which))))
+    }
+}
+
+fn ordinal(number: u32) -> String {
+    let ending = match (number % 100, number % 10) {
+        (11..=13, _) | (_, 0 | 4..) => "th",
+        (_, 1) => "st",
+        (_, 2) => "nd",
+        (_, 3) => "rd",
+    };
+    format!("{number}{ending}")
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.effect == FaultEffect::MorePartitions {
+            return write!(
+                f,
+                "Topics that are created without a number of partitions get {MORE_PARTITIONS}."
+            );
+        }
+        let (noun, to) = match self.request {
+            Request::Produce => ("write".to_owned(), "to"),
+            Request::Fetch => ("fetch".to_owned(), "from"),
+            Request::OffsetCommit => ("commit".to_owned(), "for"),
+            other => (format!("{other:?}"), "for"),
+        };
+        let (group, topic) = match self.group {
+            Some(_) => (self.subject(), self.topic.clone()),
+            None => (None, self.subject()),
+        };
+        let whose = [
+            group.map(|group| format!(" of group {group}")),
+            topic.map(|topic| format!(" {to} {topic}")),
+            self.partition.map(|partition| format!(" (partition {partition})")),
+            self.client.as_ref().map(|client| format!(" by {client}")),
+        ];
+        let whose = printable(&whose.into_iter().flatten().collect::<String>());
+        match self.test.as_deref() {
+            None => f.write_str("The")?,
+            Some(BETWEEN_TESTS) => f.write_str("Between tests, the")?,
+            Some(test) => write!(f, "In {}, the", printable(test))?,
+        }
+        write!(f, " {} {noun}{whose} {}", ordinal(self.nth), self.fate())?;
+        if self.times > 1 { write!(f, ", {} times.", self.times) } else { f.write_str(".") }
+    }
+}
