@@ -3,6 +3,7 @@
 //! The same for a process and for the simulator; only disk, listeners and threads differ.
 
 use crate::api::NodeService;
+use crate::lingering::linger;
 use crate::node::{DRAIN_TIME_MAX, HAND_OVER_TIME_MAX, Node, NodeSetup, Platform, StartError};
 use crate::runtime::Runtime;
 use crate::storage::log::LogError;
@@ -81,7 +82,9 @@ impl Broker {
     /// The orderly end: others lead what this broker led, clients get the answers they wait for, everything is flushed, the directory is marked clean.
     pub async fn shutdown(self) -> Result<(), LogError> {
         if self.node.broker_config().controlled_shutdown {
+            let began = self.node.clock().mono();
             self.node.membership().leave(HAND_OVER_TIME_MAX).await;
+            linger(&self.node, began).await;
         }
         self.following_settings.abort();
         self.server.shutdown(DRAIN_TIME_MAX).await;

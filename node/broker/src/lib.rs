@@ -14,6 +14,7 @@ pub mod controller;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod forward;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+mod lingering;
 pub mod node;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;

@@ -69,6 +69,8 @@ pub struct ConnState {
     pub software: Option<(String, String)>,
     /// Whether the client is stuck in sending offsets to its transaction.
     offsets_watch: librdkafka::OffsetsWatch,
+    /// Set once librdkafka has fetched here. A stopping broker waits for such connections.
+    librdkafka_reader: Option<Arc<()>>,
     /// What the client has produced while the device could not keep up.
     pace: Pace,
     /// Whether the client pauses when it is served too fast.
@@ -89,6 +91,7 @@ impl Default for ConnState {
             session: None,
             software: None,
             offsets_watch: librdkafka::OffsetsWatch::default(),
+            librdkafka_reader: None,
             pace: Pace::default(),
             fetch_pace: fetch::FetchPace::default(),
             fetches: Vec::new(),
@@ -216,8 +219,12 @@ impl NodeService {
         {
             return responder.refuse(UNINFORMED);
         }
-        let ConnState { offsets_watch, software, .. } = &mut conn.state;
+        let ConnState { offsets_watch, librdkafka_reader, software, .. } = &mut conn.state;
         offsets_watch.note((self.node.presence(), self.node.timers()), key, software.as_ref(), replies);
+        if key == ApiKey::Fetch && librdkafka_reader.is_none() && librdkafka::is_librdkafka(software.as_ref())
+        {
+            *librdkafka_reader = Some(self.node.presence().count_librdkafka_reader());
+        }
         serve(&self.node, conn, caller, &Raw { header, body }, received_at, responder);
         if let Some(timed) = timed {
             timed.end();

@@ -5,6 +5,7 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use std::time::Duration;
 pub(crate) struct Presence {
     is_let_in: AtomicBool,
     departures: Mutex<Departures>,
+    /// Each connection on which librdkafka has fetched holds a clone.
+    librdkafka_readers: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -20,6 +23,7 @@ struct Departures {
     /// The registered brokers that are not active, and when this process first saw them so.
     away_since: SortedMap<BrokerId, Instant>,
     latest: Option<Instant>,
+    latest_return: Option<Instant>,
 }
 
 impl Presence {
@@ -49,6 +53,20 @@ impl Presence {
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
         self.departures.lock().latest
     }
+
+    /// When a broker last became active again. The start of this process counts, since it cannot know what happened before.
+    pub(crate) fn latest_return(&self) -> Option<Instant> {
+        self.departures.lock().latest_return
+    }
+
+    /// Counts a consumer of librdkafka until the result is dropped.
+    pub(crate) fn count_librdkafka_reader(&self) -> Arc<()> {
+        self.librdkafka_readers.clone()
+    }
+
+    pub(crate) fn has_librdkafka_readers(&self) -> bool {
+        Arc::strong_count(&self.librdkafka_readers) > 1
+    }
 }
 
 impl Departures {
@@ -57,6 +75,9 @@ impl Departures {
         if is_first && brokers.len() > 1 {
             // The others have told their clients that this broker was away.
             self.latest = Some(now);
+        }
+        if is_first || self.away_since.keys().any(|id| brokers.get(id) == Some(&true)) {
+            self.latest_return = Some(now);
         }
         self.away_since.retain(|id, _| brokers.get(id) == Some(&false));
         for (id, is_active) in brokers {
@@ -89,7 +110,7 @@ mod tests {
         assert_eq!(departures.away_for_less_than(nine, at(18)), [BrokerId(2)]);
         assert_eq!(departures.away_for_less_than(nine, at(19)), []);
         departures.note(at(20), two(true), false);
-        assert_eq!(departures.latest, Some(at(10)));
+        assert_eq!((departures.latest, departures.latest_return), (Some(at(10)), Some(at(20))));
         departures.note(at(21), two(false), false);
         assert_eq!(departures.away_for_less_than(nine, at(22)), [BrokerId(2)]);
     }

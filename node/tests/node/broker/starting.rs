@@ -6,8 +6,8 @@ use super::quorum::done;
 use crate::ports::lasting_addresses;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, FindCoordinatorRequest, MetadataRequest,
-    MetadataRequestTopic,
+    AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
+    MetadataRequest, MetadataRequestTopic,
 };
 use std::net::SocketAddr;
 use std::process::Command;
@@ -100,4 +100,26 @@ async fn librdkafka_is_led_past_a_coordinator_that_has_gone() {
     }
     // Their alarms would have rung first.
     assert!(listed(&other).await.contains(&1) && listed(&busy).await.contains(&1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_broker_waits_for_consumers_of_librdkafka_and_for_nobody_else() {
+    const WAITS: &str = "waits for consumers of librdkafka";
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let (first, second, address) = two_nodes(&dirs);
+    let _one = first.start();
+
+    let two = second.start();
+    let (other_reader, _writer) = (Client::connect(address).await, librdkafka(address).await);
+    other_reader.connection.send(&FetchRequest::default()).await.expect("an answer");
+    assert!(!two.stop_cleanly().contains(WAITS));
+
+    let mut two = second.start();
+    let reader = librdkafka(address).await;
+    reader.connection.send(&FetchRequest::default()).await.expect("an answer");
+    two.terminate();
+    two.says(WAITS);
+    assert!(listed(&reader).await.contains(&1));
+    drop(reader);
+    assert!(two.wait_end().success());
 }
