@@ -26,9 +26,9 @@ def run(bootstrap: str, orders: int) -> None:
     """Works off so many orders. After any error the service starts again, as it would under a supervisor."""
     both = {"bootstrap.servers": bootstrap, "client.id": "shipper"}
     group = {"group.id": "shipping", "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    quick = {"session.timeout.ms": 6000, "fetch.wait.max.ms": 100, "enable.partition.eof": True}
+    quick = {"fetch.wait.max.ms": 100, "enable.partition.eof": True}
     while True:
-        producer = Producer({**both, "message.timeout.ms": 1500})
+        producer = Producer(both)
         consumer = Consumer({**both, **group, **quick})
         consumer.subscribe(["orders"])
         try:

@@ -8,6 +8,8 @@ use std::error::Error;
 use std::time::Duration;
 
 const TOPIC: &str = "shipments";
+/// One partition keeps the order of all shipments, however many the topic has.
+const PARTITION: PartitionIndex = PartitionIndex(0);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -15,7 +17,7 @@ type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> Fallible<Offset> {
     let record =
         NewRecord { key: Some(order.to_owned().into()), value: Some("ship".into()), ..Default::default() };
-    let delivery = producer.send(TOPIC, None, record.clone()).await?.delivered();
+    let delivery = producer.send(TOPIC, Some(PARTITION), record.clone()).await?.delivered();
     if !has_mistake {
         // The producer repeats the write by itself, in a way that the broker recognizes.
         return Ok(delivery.await?.offset);
@@ -23,7 +25,7 @@ async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> F
     match tokio::time::timeout(PATIENCE, delivery).await {
         Ok(delivered) => Ok(delivered?.offset),
         // The mistake: a write that is late has not failed.
-        Err(_) => Ok(producer.send(TOPIC, None, record).await?.delivered().await?.offset),
+        Err(_) => Ok(producer.send(TOPIC, Some(PARTITION), record).await?.delivered().await?.offset),
     }
 }
 
@@ -35,7 +37,7 @@ pub(crate) async fn test(client: impl Fn(&str) -> Cluster<TcpDial>, has_mistake:
     for order in &paid {
         last = ship(&producer, order, has_mistake).await?;
     }
-    let start = (Lane { topic: TOPIC.into(), partition: PartitionIndex(0) }, Some(Offset(0)));
+    let start = (Lane { topic: TOPIC.into(), partition: PARTITION }, Some(Offset(0)));
     let mut warehouse = Consumer::assign(client("warehouse"), ConsumerOptions::default(), [start]);
     let mut shipped = Vec::new();
     while shipped.len() as i64 <= last.0 {
