@@ -67,3 +67,15 @@ pub(super) fn draw(seed: u64, blank: &Trouble) -> Vec<Trouble> {
     };
     (0..count).map(|_| one()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Release 547a25a has found this trouble in its sample, with this seed.
+    #[test]
+    fn a_seed_of_a_replay_file_draws_what_it_drew() {
+        let blank = Trouble { topic: Some("shipments".into()), ..Trouble::new(Request::Produce, Refuse) };
+        assert!(draw(11, &blank).contains(&Trouble { nth: 4, ms: LONG, ..blank }));
+    }
+}

@@ -52,3 +52,102 @@ fn the_command_and_its_children_end_with_a_killed_runner() {
     runner.kill().and_then(|()| runner.wait()).unwrap();
     assert!(lines.next().is_none());
 }
+
+fn verdict(ran: &Ran) -> Value {
+    serde_json::from_str(&ran.out).expect(&ran.err)
+}
+
+#[test]
+fn a_sweep_says_what_it_tried_and_counts_no_idle_seed() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags =
+        "--json --topic orders --seeds 0..3 --jobs 3 --without delay,refuse,kill-node --junit out/report.xml";
+    let swept = verdict(&test(dir.path(), flags, "echo pizza | $0 produce orders"));
+    assert_eq!((&swept["seeds_passed"], &swept["tried"]["topics"]["all"]), (&3.into(), &1.into()), "{swept}");
+    assert!(
+        swept["tried"]["troubles"]
+            .as_object()
+            .is_some_and(|kinds| !kinds.is_empty() && !kinds.contains_key("delay"))
+    );
+
+    // Only the two runs without troubles write.
+    let idle =
+        test(dir.path(), flags, "echo >>runs; [ $(wc -l <runs) -gt 2 ] || echo pizza | $0 produce orders");
+    let swept = verdict(&idle);
+    assert_eq!((idle.code, &swept["seeds_passed"]), (Some(1), &0.into()));
+    assert_eq!(swept["seeds_without_trouble"], serde_json::json!([0, 1, 2]));
+    assert!(std::fs::read_to_string(dir.path().join("out/report.xml")).unwrap().contains(r#"skipped="3""#));
+}
+
+#[test]
+fn every_failing_seed_is_saved_with_its_flags_and_its_time_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--json --topic orders --env AT={port} --seeds 0..2 --keep-going --no-shrink --timeout 77s --junit report.xml \
+                 --without delay,refuse,kill-node";
+    let script = r"echo >>runs; echo pizza | $0 produce orders; printf '<\033>\n'; [ $(wc -l <runs) -le 2 ]";
+    let swept = verdict(&test(dir.path(), flags, script));
+    assert_eq!((&swept["seed"], &swept["more_failures"][0]["seed"]), (&0.into(), &1.into()), "{swept}");
+    assert!(
+        swept["replay_command"]
+            .as_str()
+            .unwrap()
+            .contains("seed-0.toml --topic orders:1 --env 'AT={port}' -- sh")
+    );
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+    assert!(read("highwater-test/seed-1.toml").contains("timeout-ms = 77000"));
+    assert!(read("report.xml").contains(r#"failures="2""#) && read("report.xml").contains(r"&lt;\u{1b}&gt;"));
+
+    std::fs::write(dir.path().join("short.toml"), read("highwater-test/seed-1.toml").replace("77000", "100"))
+        .unwrap();
+    assert_eq!(test(dir.path(), "--replay short.toml", "sleep 600").code, Some(124));
+}
+
+#[test]
+fn the_file_of_the_project_gives_defaults_and_flags_win() {
+    let dir = tempfile::tempdir().unwrap();
+    let below = dir.path().join("tests");
+    std::fs::create_dir(&below).unwrap();
+    let [address] = crate::ports::lasting_addresses();
+    let port = address.rsplit(':').next().unwrap();
+    let text = format!(
+        "\u{feff}port = {port}\r\nfirst_node_id = 0\r\ntopic = ['orders:2', 'invoices:2']\r\nenv = 'URL=kafka://{{host}}:{{port}}'\r\n\
+         [set]\r\nmessage.max.bytes = 5000\r\n"
+    );
+    std::fs::write(dir.path().join("highwater-test.toml"), text).unwrap();
+    assert_eq!(test(&below, "", "echo $URL").ok().trim(), "", "a file outside of a repository is not ours");
+
+    std::fs::create_dir(dir.path().join(".git")).unwrap();
+    let script =
+        "echo $URL; echo pizza | $0 produce orders --partition 4 && $0 topic describe invoices --json";
+    let said = test(&below, "--topic orders:5", script).ok().to_owned();
+    assert!(
+        said.contains(&format!("kafka://{address}\n")) && said.replace(' ', "").contains(r#""leader":0"#),
+        "{said}"
+    );
+
+    std::fs::write(dir.path().join("highwater-test.toml"), "nodse = 3").unwrap();
+    assert!(test(&below, "", "true").err.contains("highwater-test.toml: nodse: there is no such key"));
+    assert!(test(&below, "--env URL={hots}", "true").err.contains("{hots} is unknown"));
+}
+
+#[test]
+fn a_service_dies_between_two_writes_and_starts_again() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(
+        dir.path().join("dies.toml"),
+        "trouble = [{request = 'Produce', effect = 'kill-service', nth = 2}]",
+    )
+    .unwrap();
+    let run = |service: &str| {
+        let mut test =
+            command(&["test", "--replay", "dies.toml", "--topic", "steps", "--service", service, "--"]);
+        test.args(["sh", "-c", "until [ -e done ]; do sleep 0.05; done; $HW consume steps"]);
+        test.env("HW", env!("CARGO_BIN_EXE_highwater")).current_dir(dir.path());
+        ran(test, b"")
+    };
+    assert!(run("no-such-service").err.contains("cannot find or run the service"));
+    let steps = run("for step in one two; do echo $step | $HW produce steps >/dev/null; done; touch done")
+        .ok()
+        .to_owned();
+    assert_eq!(steps.split_whitespace().collect::<Vec<_>>(), ["one", "one", "two"]);
+}
