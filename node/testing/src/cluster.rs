@@ -2,6 +2,7 @@
 
 use crate::nodes::host::Host;
 use crate::sweep::{Link, Report};
+use crate::trouble::plan::Origin;
 use crate::{Error, Options, Setup, World};
 use highwater_core::sync::Mutex;
 use std::io::Write;
@@ -126,7 +127,9 @@ impl Drop for Cluster {
             report.timeline.failed_test = self.failed_test.lock().take();
             runner.send(&report);
         } else if self.tells_unmet {
-            for fault in self.faults_unmet() {
+            let is_untold = |origin: &Origin| matches!(origin, Origin::Setup | Origin::Test(_));
+            let unmet = self.shared.plan.lock().unmet(is_untold);
+            for fault in unmet {
                 // Not `eprintln!`, whose output `cargo test` hides when the test passes.
                 let _ =
                     writeln!(io::stderr(), "highwater: no client sent the request for this trouble: {fault}");

@@ -4,6 +4,7 @@ use crate::nodes::Machine;
 use crate::nodes::network::Network;
 use crate::proxy::{self, Proxy};
 use crate::timeline::Lane;
+use crate::trouble::plan::Origin;
 use crate::{Error, Fault, FaultEffect, Request, Service, Setup, Timeline, Trouble};
 use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -207,6 +208,7 @@ impl World {
     /// Says that a test begins. Sweeps then bring troubles to each test, and the timeline is divided into tests.
     pub fn begin_test(&self, test: &str) {
         self.shared.plan.lock().usage.begin_test(test);
+        self.shared.readers.lock().forget_fetches();
         self.shared.journal.lock().begin_test(test);
     }
 
@@ -216,9 +218,7 @@ impl World {
         if has_failed {
             self.shared.failed_tests.lock().insert(test.to_owned());
         }
-        let mut plan = self.shared.plan.lock();
-        plan.usage.end_test(test);
-        plan.unmet_of_tests(Some(test))
+        self.shared.plan.lock().end_test(test)
     }
 
     /// Ends the sessions of a group's members with this `client.id` or member id.
@@ -271,8 +271,7 @@ impl World {
 
     /// The troubles of the setup and of tests that have met no request so far.
     pub fn faults_unmet(&self) -> Vec<Fault> {
-        let plan = self.shared.plan.lock();
-        [plan.unmet_of_setup(), plan.unmet_of_tests(None)].concat()
+        self.shared.plan.lock().unmet(|origin| *origin != Origin::Seed)
     }
 
     /// Saves the timeline under the name of a failed test, and returns what to print.

@@ -66,9 +66,7 @@ async fn a_trouble_finds_its_topic_by_test_and_order() {
     }
     assert_eq!(offsets, [0, 0, 0, 0, 0, 1]);
     assert!(
-        kafka.faults_met()[0]
-            .to_string()
-            .starts_with("In second, the 1st write to t-* (the 2nd) arrives twice")
+        kafka.faults_met()[0].to_string().starts_with("In second, the 1st write to t-* #2 arrives twice")
     );
 }
 

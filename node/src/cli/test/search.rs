@@ -23,7 +23,7 @@ const LIMIT_FACTOR: u32 = 10;
 
 pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
     let args = trials.args;
-    note("running the command twice without troubles, to learn what it does");
+    note("running the command without troubles to learn what it does, and then again to see what is random");
     let plain = match run_without_troubles(trials, base)? {
         Ok(plain) => plain,
         Err(failure) => {
@@ -147,8 +147,14 @@ impl Sweep<'_> {
     fn try_seed(&self, seed: u64) -> Result<Outcome, CliError> {
         let mut setup = self.base.clone();
         setup.troubles = self.survey.draw(seed, self.without);
-        let trial =
-            self.trials.run_with(&setup, &Options { seed: Some(seed), ..self.base.nearest_options() })?;
+        let older = Options { seed: Some(seed), ..self.base.nearest_options() };
+        let mut trial = self.trials.run_with(&setup, &older)?;
+        let has_missed = trial.has_passed() && trial.all_troubles().is_empty();
+        if has_missed && setup.troubles.iter().any(|trouble| trouble.nth > 1) {
+            // This run has packed its records into fewer requests than those before. It surely sends a first one.
+            setup.troubles.iter_mut().for_each(|trouble| trouble.nth = 1);
+            trial = self.trials.run_with(&setup, &older)?;
+        }
         tell(&format!("seed {seed}"), &trial);
         let verdict = if trial.has_passed() {
             Verdict::of(self.trials.args, &trial, Some(seed), &format!("seed-{seed}"))?

@@ -58,6 +58,8 @@ impl Trials<'_> {
             Ok((end, collector.finish()))
         })?;
         reports.insert(0, Report::of(&cluster));
+        // Only this cluster outlives all tests.
+        reports[0].fail_running_tests();
         let output = output.as_ref().map(read_end).transpose()?;
         Ok(Trial { end, took: began.elapsed(), output, reports, reports_lost })
     }

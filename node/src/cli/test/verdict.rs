@@ -15,6 +15,7 @@ use std::{fmt, fs};
 const LAST_LINES: usize = 12;
 const FINDINGS_SHOWN: usize = 3;
 const NAMES_SHOWN: usize = 10;
+const REFUSE_FOR_GOOD: &str = "refuse-for-good";
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Verdict {
@@ -118,6 +119,12 @@ impl Verdict {
         Ok(())
     }
 
+    /// Whether a trouble can have met a test that failed.
+    fn is_near_failure(&self, trouble: &Fault) -> bool {
+        self.failed_tests.is_empty()
+            || trouble.test.as_ref().is_none_or(|test| self.failed_tests.contains(test))
+    }
+
     fn write_paths(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (what, text) in
             [("Timeline:", &self.timeline), ("Output:", &self.output), ("Again:", &self.replay_command)]
@@ -138,7 +145,7 @@ impl Verdict {
             let seeds = count(idle, "other seed", "other seeds");
             writeln!(
                 f,
-                "{seeds} met no trouble, and tested nothing: the run sent fewer requests than expected, or none suits."
+                "{seeds} met no trouble, and tested nothing: the command did not send the requests of its first two runs."
             )?;
         }
         Ok(())
@@ -161,11 +168,24 @@ impl fmt::Display for Failure<'_> {
             0 => writeln!(f, ".")?,
             many => writeln!(f, " with {}:", count(many as u64, "trouble", "troubles"))?,
         }
-        write_some(f, "  ", &verdict.troubles)?;
+        let (near, far): (Vec<_>, Vec<_>) =
+            verdict.troubles.iter().partition(|it| verdict.is_near_failure(it));
+        if near.is_empty() || far.is_empty() {
+            write_some(f, "  ", &verdict.troubles)?;
+        } else {
+            write_some(f, "  ", &near)?;
+            writeln!(f, "  {} more in tests that pass.", far.len())?;
+        }
         write_some(f, "Failed: ", &verdict.failed_tests)?;
         if let Some(failed) = verdict.replays_failed {
             let doubt = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
             writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
+        }
+        if near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
+            writeln!(
+                f,
+                "Clients do not retry such a refusal. If your test is right to fail then, add --without {REFUSE_FOR_GOOD}."
+            )?;
         }
         for finding in verdict.findings.iter().take(FINDINGS_SHOWN) {
             writeln!(f, "\n{}", format!("{}\n{}", finding.text, finding.hint).trim_end())?;

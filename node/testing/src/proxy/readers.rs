@@ -101,6 +101,11 @@ impl Readers {
         }
     }
 
+    /// A test begins. What members have fetched before is not the input of its writes.
+    pub(crate) fn forget_fetches(&mut self) {
+        self.members.values_mut().for_each(|member| member.fetched = None);
+    }
+
     /// For a LeaveGroup that lists its members.
     pub(super) fn left(&mut self, group: &str, member: &str) {
         self.members.remove(&(group.to_owned(), member.to_owned()));

@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     pub(crate) members: Mutex<SortedMap<String, SortedMap<String, String>>>,
     pub(crate) services: Services,
     pub(crate) failed_tests: Mutex<SortedSet<String>>,
-    pub(super) readers: Mutex<Readers>,
+    pub(crate) readers: Mutex<Readers>,
     connections: AtomicU64,
 }
 

@@ -23,12 +23,14 @@ pub(super) const HOLD_MS: u32 = 1500;
 pub(super) struct Choice {
     pub(super) effect: FaultEffect,
     pub(super) ms: Option<u32>,
-    /// An error after which clients do not try again.
-    pub(super) final_error: Option<&'static str>,
+    /// In the place of the usual one for the request.
+    pub(super) error: Option<&'static str>,
+    /// Whether clients do not try again after that error.
+    pub(super) is_final: bool,
 }
 
 const fn just(effect: FaultEffect) -> Choice {
-    Choice { effect, ms: None, final_error: None }
+    Choice { effect, ms: None, error: None, is_final: false }
 }
 
 const fn lasting(effect: FaultEffect, ms: u32) -> Choice {
@@ -36,7 +38,7 @@ const fn lasting(effect: FaultEffect, ms: u32) -> Choice {
 }
 
 const fn for_good(error: &'static str) -> Choice {
-    Choice { final_error: Some(error), ..just(Refuse) }
+    Choice { error: Some(error), is_final: true, ..just(Refuse) }
 }
 
 // An entry that stands twice is twice as likely.
@@ -88,6 +90,9 @@ const OF_ENDS: &[Choice] = &[
 ];
 const OF_SHARE_FETCHES: &[Choice] = &[just(LoseAnswer), just(Delay), just(KillNode)];
 const OF_STARTS: &[Choice] = &[just(LoseAnswer), just(Refuse)];
+/// A producer without a transactional id has no coordinator, so the usual error for one would mislead it.
+const OF_PRODUCER_IDS: &[Choice] =
+    &[just(LoseAnswer), Choice { error: Some("COORDINATOR_LOAD_IN_PROGRESS"), ..just(Refuse) }];
 const OF_JOINS: &[Choice] = &[just(Refuse), just(Delay)];
 
 pub(super) const fn of(request: Request) -> &'static [Choice] {
@@ -97,7 +102,8 @@ pub(super) const fn of(request: Request) -> &'static [Choice] {
         Request::OffsetCommit | Request::TxnOffsetCommit => OF_COMMITS,
         Request::EndTxn | Request::ShareAcknowledge => OF_ENDS,
         Request::ShareFetch => OF_SHARE_FETCHES,
-        Request::OffsetFetch | Request::SyncGroup | Request::InitProducerId => OF_STARTS,
+        Request::OffsetFetch | Request::SyncGroup => OF_STARTS,
+        Request::InitProducerId => OF_PRODUCER_IDS,
         Request::JoinGroup => OF_JOINS,
         // Heartbeats follow the clock, and a lost farewell only makes the next test wait for a session's end.
         Request::Heartbeat | Request::LeaveGroup => &[],
@@ -106,23 +112,22 @@ pub(super) const fn of(request: Request) -> &'static [Choice] {
 
 /// The kinds of trouble that seeds draw, as [`crate::Fault::kind`] names them.
 pub fn kinds() -> Vec<&'static str> {
-    let all = [OF_WRITES, OF_FETCHES, OF_COMMITS, OF_ENDS, OF_SHARE_FETCHES, OF_STARTS, OF_JOINS];
+    let all =
+        [OF_WRITES, OF_FETCHES, OF_COMMITS, OF_ENDS, OF_SHARE_FETCHES, OF_STARTS, OF_PRODUCER_IDS, OF_JOINS];
     let kinds = all.into_iter().flatten().map(Choice::kind).chain([MorePartitions.name()]);
     kinds.collect::<SortedSet<_>>().into_iter().collect()
 }
 
 impl Choice {
     pub(super) const fn kind(&self) -> &'static str {
-        if self.final_error.is_some() { REFUSE_FOR_GOOD } else { self.effect.name() }
+        if self.is_final { REFUSE_FOR_GOOD } else { self.effect.name() }
     }
 
     /// Whether it can happen to some of these requests.
     pub(super) fn suits(&self, counts: &Counts) -> bool {
         match self.effect {
             // A service can read its input again. A test that only feeds records has no way to mend a lost write.
-            _ if self.final_error.is_some() => {
-                counts.results.values().any(|results| results.is_some_and(|it| it > 0))
-            }
+            _ if self.is_final => counts.results.values().any(|results| results.is_some_and(|it| it > 0)),
             KillService => counts.of_services > 0,
             Rebalance => counts.has_member,
             RefuseLate => counts.all > 1,

@@ -3,6 +3,7 @@
 
 use crate::runner::{Hub, Line};
 use crate::timeline::Details;
+use crate::trouble::plan::Origin;
 use crate::trouble::usage::Usage;
 use crate::{Error, Fault, Options, Runner, Setup, Timeline, World};
 use serde::{Deserialize, Serialize};
@@ -38,10 +39,15 @@ impl Report {
             timeline,
             details,
             met,
-            unmet: plan.unmet_of_tests(None),
+            unmet: plan.unmet(Origin::is_test),
             failed_tests,
             usage: plan.usage.clone(),
         }
+    }
+
+    /// Counts the tests that have begun and not ended as failed: the command has died or hung in them.
+    pub fn fail_running_tests(&mut self) {
+        self.failed_tests.extend(self.usage.running_tests().iter().cloned());
     }
 
     /// Whether a client has sent a request that can meet a trouble.

@@ -126,10 +126,10 @@ impl Test<'_> {
     }
 
     fn aim(&mut self, Target { blank, counts }: &Target, choice: Choice) -> Fault {
-        let error = choice.final_error.map(str::to_owned);
+        let error = choice.error.map(str::to_owned);
         let mut fault = Fault { effect: choice.effect, ms: choice.ms, error, ..blank.clone() };
         let mut requests = counts.all;
-        if choice.final_error.is_some() {
+        if choice.is_final {
             let writers = counts
                 .results
                 .iter()

@@ -292,10 +292,15 @@ impl Fault {
         }
     }
 
-    /// The group that it chooses, or else the topic, such as `orders-* (the 3rd)`.
+    /// The group that it chooses, or else the topic, such as `orders-* #3`.
     pub(crate) fn subject(&self) -> Option<String> {
         let name = printable(self.group.as_ref().or(self.topic.as_ref())?);
-        Some(self.which.map_or(name.clone(), |which| format!("{name} (the {})", ordinal(which))))
+        Some(match self.which {
+            // Most tests have only one such name.
+            Some(1) if self.test.is_some() => name,
+            Some(which) => format!("{name} #{which}"),
+            None => name,
+        })
     }
 }
 

@@ -56,12 +56,21 @@ struct Armed {
     chosen: Chosen,
 }
 
+/// Where a trouble comes from.
 #[derive(Debug, PartialEq, Eq)]
-enum Origin {
+pub(crate) enum Origin {
     Setup,
     Seed,
     /// A test has set it while the cluster ran.
     Test(String),
+    /// The same, and the test has been told at its end whether the trouble came.
+    EndedTest,
+}
+
+impl Origin {
+    pub(crate) const fn is_test(&self) -> bool {
+        matches!(self, Self::Test(_) | Self::EndedTest)
+    }
 }
 
 /// The search for the name that `which` means.
@@ -97,7 +106,7 @@ impl Plan {
             armed.succeeded >= armed.fault.nth - 1 && fits(armed.fault.effect) && armed.chooses(seen, usage)
         })?;
         let is_first = armed.met == 0;
-        if is_first && !matches!(armed.origin, Origin::Test(_)) {
+        if is_first && !armed.origin.is_test() {
             self.happened.push(armed.fault.clone());
         }
         armed.met = armed.met.saturating_add(1);
@@ -115,21 +124,20 @@ impl Plan {
         }
     }
 
-    /// The troubles that tests have set and that have met no request. With a name, only those of that test.
-    pub(crate) fn unmet_of_tests(&self, only: Option<&str>) -> Vec<Fault> {
-        let is_asked_for = |origin: &Origin| match origin {
-            Origin::Test(test) => only.is_none_or(|only| only == test),
-            Origin::Setup | Origin::Seed => false,
-        };
-        self.unmet(is_asked_for)
+    /// Returns the troubles that the test has set and that have met no request.
+    pub(crate) fn end_test(&mut self, test: &str) -> Vec<Fault> {
+        self.usage.end_test(test);
+        let own = Origin::Test(test.to_owned());
+        let unmet = self.unmet(|origin| *origin == own);
+        self.armed
+            .iter_mut()
+            .filter(|armed| armed.origin == own)
+            .for_each(|armed| armed.origin = Origin::EndedTest);
+        unmet
     }
 
-    /// The troubles of the setup that have met no request.
-    pub(crate) fn unmet_of_setup(&self) -> Vec<Fault> {
-        self.unmet(|origin| *origin == Origin::Setup)
-    }
-
-    fn unmet(&self, counts: impl Fn(&Origin) -> bool) -> Vec<Fault> {
+    /// The troubles of some origins that have met no request.
+    pub(crate) fn unmet(&self, counts: impl Fn(&Origin) -> bool) -> Vec<Fault> {
         let unmet = self.armed.iter().filter(|armed| armed.met == 0 && counts(&armed.origin));
         unmet.map(|armed| armed.fault.clone()).collect()
     }

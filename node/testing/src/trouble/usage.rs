@@ -91,6 +91,10 @@ impl Usage {
         self.running.last().map_or(BETWEEN_TESTS, String::as_str)
     }
 
+    pub(crate) fn running_tests(&self) -> &[String] {
+        &self.running
+    }
+
     pub(crate) fn current_scope(&self) -> Option<&Scope> {
         self.tests.get(self.current_test())
     }
@@ -109,6 +113,10 @@ impl Usage {
 
     /// Gives the names of a request their places in the order, whether or not it succeeds.
     pub(crate) fn see(&mut self, seen: Sighting<'_>) {
+        // Members of earlier tests may still send these, and would shift the order.
+        if matches!(seen.request, Request::Heartbeat | Request::LeaveGroup) {
+            return;
+        }
         let mut has_room = true;
         for scope in self.scopes() {
             if let Some(group) = seen.group {
