@@ -30,7 +30,7 @@ use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Se
 use highwater_platform::{Keys, TlsListen};
 use lag::GroupLags;
 use metrics::Metrics;
-use page::Viewer;
+use page::{Entrance, Viewer};
 use process::Process;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
@@ -112,7 +112,16 @@ impl Admin {
 
     /// The node runs, and listens at this address for other nodes.
     pub fn running(&self, node: &Arc<Node>, server: &Server<NodeService>, peer_port: SocketAddr) {
-        let viewer = Viewer::new(node, peer_port, self.keys.clone());
+        self.join(node, server, Entrance::PeerPort(peer_port));
+    }
+
+    /// The same for a node of a test cluster. The page's client connects to `bootstrap`, in plain text.
+    pub fn running_in_test(&self, node: &Arc<Node>, server: &Server<NodeService>, bootstrap: String) {
+        self.join(node, server, Entrance::Bootstrap(bootstrap));
+    }
+
+    fn join(&self, node: &Arc<Node>, server: &Server<NodeService>, entrance: Entrance) {
+        let viewer = Viewer::new(node, entrance, self.keys.clone());
         self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
     }
 

@@ -17,6 +17,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod access;
 #[cfg(not(madsim))]
 mod cluster;
 mod nodes;

@@ -1,5 +1,6 @@
 //! All that a test cluster can start with, and the replay file that says the same. [`Options`] keeps the shape of its release.
 
+use crate::access::Access;
 use crate::trouble::fault::MORE_PARTITIONS;
 use crate::{Error, Fault, FaultEffect, Options};
 use highwater_broker::config::{Loader, text};
@@ -72,6 +73,9 @@ pub struct Setup {
     /// Troubles besides those of the seed.
     #[serde(rename = "trouble", skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Fault>,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub access: Access,
 }
 
 impl Default for Setup {
@@ -90,6 +94,7 @@ impl From<Options> for Setup {
             timeout_ms: None,
             settings,
             topics: BTreeMap::new(),
+            access: Access::default(),
             troubles: troubles.into_iter().map(Fault::from).collect(),
         }
     }
@@ -167,7 +172,9 @@ impl Setup {
         settings.extend(self.settings.clone());
         let loader =
             settings.iter().fold(Loader::new(), |loader, (name, value)| loader.flag("settings", name, value));
-        Ok(loader.finish().map_err(Error::new)?.fixed)
+        let mut fixed = loader.finish().map_err(Error::new)?.fixed;
+        self.access.add_settings(&mut fixed);
+        Ok(fixed)
     }
 
     fn check_numbers(&self) -> Result<(), Error> {

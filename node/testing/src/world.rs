@@ -1,7 +1,7 @@
 //! A test cluster and what a test can do to it, on real threads and in the simulator alike.
 
-use crate::nodes::Machine;
 use crate::nodes::network::Network;
+use crate::nodes::{Machine, direct};
 use crate::proxy::{self, Proxy};
 use crate::timeline::Lane;
 use crate::trouble::plan::Origin;
@@ -46,18 +46,35 @@ impl World {
         for (id, (listener, address)) in setup.node_ids().zip(listeners) {
             let (service_listener, service_address) = listen(ip, 0).await?;
             let addresses = [address, service_address];
-            let machine =
-                Arc::new(Machine::new(id, setup.node_ids(), addresses, settings.clone(), network.clone()));
+            let mut direct_address = None;
+            if setup.access.needs_direct_listener() {
+                let (listener, address) = listen(ip, 0).await?;
+                tokio::spawn(direct::serve(listener, network.clone(), id));
+                direct_address = Some(address);
+            }
+            let machine = Arc::new(Machine::new(
+                id,
+                setup.node_ids(),
+                addresses,
+                direct_address,
+                settings.clone(),
+                network.clone(),
+            ));
             machine.start().await?;
             doors.extend([(machine.clone(), listener, false), (machine.clone(), service_listener, true)]);
             machines.push(machine);
         }
         let shared = Arc::new(proxy::Shared::new(&setup, network, machines));
         for (machine, listener, is_for_services) in doors {
-            tokio::spawn(Proxy { machine, shared: shared.clone(), is_for_services }.serve(listener));
+            tokio::spawn(
+                Proxy { machine, shared: shared.clone(), is_for_services, tls: setup.access.tls.clone() }
+                    .serve(listener),
+            );
         }
         let world = Self { shared };
         world.until_whole().await?;
+        let knows_user = || world.shared.reachable().iter().all(|it| setup.access.is_known_to(&it.node));
+        until("all nodes know the user", knows_user).await?;
         tokio::spawn(world.clone().watch_elections());
         for (topic, partitions) in &setup.topics {
             world.create_topic(topic, *partitions).await?;
@@ -80,7 +97,8 @@ impl World {
     pub fn client(&self, client_id: &str) -> Client<TcpDial> {
         let mut options = ClusterOptions { allow_auto_topic_creation: true, ..Default::default() };
         client_id.clone_into(&mut options.client.client_id);
-        Client::new(TcpDial::default(), &self.bootstrap(), options).expect("our addresses have host and port")
+        Client::new(TcpDial::default(), &self.direct_bootstrap(), options)
+            .expect("our addresses have host and port")
     }
 
     /// Creates a topic, and waits until all nodes know it.
@@ -113,6 +131,10 @@ impl World {
         let failed = |why: &dyn fmt::Display| Error(format!("topic {name} was not created: {why}"));
         if !self.has_majority() {
             return Err(failed(&"too many nodes are dead or cut off"));
+        }
+        // The request may not pass a proxy, which would note this.
+        if topic.num_partitions > 0 {
+            self.shared.plan.lock().usage.partitions_chosen(&name);
         }
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
         let answer = self.client("highwater-test").send(&request).await.map_err(|error| failed(&error))?;

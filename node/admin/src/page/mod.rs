@@ -25,7 +25,7 @@ mod viewer;
 pub use account::Caller;
 pub use assets::{asset, secured};
 pub use live::{View, json, refused, show};
-pub(super) use viewer::Viewer;
+pub(super) use viewer::{Entrance, Viewer};
 
 use crate::Admin;
 use axum::extract::{ConnectInfo, FromRequestParts, Path, Query, Request, State};

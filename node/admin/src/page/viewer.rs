@@ -22,12 +22,20 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 const CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Where the page's client enters the cluster.
+#[derive(Debug)]
+pub(crate) enum Entrance {
+    /// Where the node listens for others, and for clients such as its own.
+    PeerPort(SocketAddr),
+    /// These addresses, in plain text. The nodes of a test cluster have no peer port on the machine.
+    Bootstrap(String),
+}
+
 /// One running node as the page sees it.
 #[derive(Debug)]
 pub(crate) struct Viewer {
     node: Weak<Node>,
-    /// Where the node listens for others, and for clients such as its own.
-    peer_port: SocketAddr,
+    entrance: Entrance,
     pub(crate) keys: Arc<Keys>,
     client: Mutex<Option<Client>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
@@ -36,12 +44,12 @@ pub(crate) struct Viewer {
 }
 
 impl Viewer {
-    pub(crate) fn new(node: &Arc<Node>, peer_port: SocketAddr, keys: Arc<Keys>) -> Arc<Self> {
+    pub(crate) fn new(node: &Arc<Node>, entrance: Entrance, keys: Arc<Keys>) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             Self {
                 node: Arc::downgrade(node),
-                peer_port,
+                entrance,
                 keys,
                 client: Mutex::new(None),
                 cluster: Shared::new(
@@ -71,8 +79,13 @@ impl Viewer {
         if let Some(client) = &*known {
             return Ok(client.clone());
         }
-        let dial = InnerDial::new(self.node()?.view().clone(), self.peer_port, self.keys.clone());
-        let bootstrap = dial.bootstrap().to_string();
+        let (bootstrap, route) = match &self.entrance {
+            Entrance::PeerPort(port) => {
+                let dial = InnerDial::new(self.node()?.view().clone(), *port, self.keys.clone());
+                (dial.bootstrap().to_string(), Route::Inner(dial))
+            }
+            Entrance::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
+        };
         let client = ClientOptions {
             client_id: "highwater-page".into(),
             connect_max: ANSWER_MAX,
@@ -80,7 +93,7 @@ impl Viewer {
             ..ClientOptions::default()
         };
         let options = ClusterOptions { client, call_max: CALL_MAX, ..ClusterOptions::default() };
-        let client = Cluster::new(Route::Inner(dial), &bootstrap, options);
+        let client = Cluster::new(route, &bootstrap, options);
         let client = client.map_err(|error| format!("{bootstrap}: {error}"))?;
         *known = Some(client.clone());
         Ok(client)

@@ -97,7 +97,7 @@ pub(super) fn stem(name: &str) -> String {
 }
 
 /// Lines of a `.properties` file, in ASCII, because Java does not read it as UTF-8.
-pub(super) fn lines(settings: &[(&str, &str)]) -> String {
+pub(in crate::cli) fn lines(settings: &[(&str, &str)]) -> String {
     let escaped = |unit: u16| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
         Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
@@ -109,7 +109,7 @@ pub(super) fn lines(settings: &[(&str, &str)]) -> String {
         .collect()
 }
 
-pub(super) fn jaas_entry(mechanism: Mechanism, options: &[(&str, &str)]) -> String {
+pub(in crate::cli) fn jaas_entry(mechanism: Mechanism, options: &[(&str, &str)]) -> String {
     let module =
         if mechanism == Mechanism::Plain { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
     let options =

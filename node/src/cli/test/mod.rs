@@ -4,7 +4,9 @@ mod child;
 mod control;
 mod defaults;
 mod junit;
+mod page;
 mod search;
+mod secured;
 mod serve;
 mod shrink;
 mod supervisor;
@@ -17,8 +19,12 @@ mod verdict;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::note;
+use highwater_core::config::ConfigMap;
 use highwater_report::CliError;
+use highwater_test::access::Account;
 use highwater_test::{Setup, Timeline};
+use page::Page;
+use secured::ClientSettings;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -68,6 +74,18 @@ pub(super) struct TestArgs {
     /// Run this shell command beside the test. Troubles may kill it, and it starts again; may be repeated
     #[arg(long = "service", value_name = "COMMAND", value_parser = ServiceCommand::parse)]
     services: Vec<ServiceCommand>,
+    /// Demand TLS of clients, with a certificate made for this run
+    #[arg(long)]
+    tls: bool,
+    /// Demand this login of clients, by PLAIN or SCRAM
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = secured::account)]
+    login: Option<Account>,
+    /// Serve the web UI of the cluster, and print its address
+    #[arg(long, conflicts_with = "seeds")]
+    page: bool,
+    /// Keep the cluster and its web UI after a failure, until you press Enter
+    #[arg(long, conflicts_with_all = ["seeds", "serve"])]
+    keep_open: bool,
     /// Run once with the troubles of each seed from A to before B, or of one seed
     #[arg(long, alias = "seed", value_name = "A..B", value_parser = values::seeds, conflicts_with = "replay")]
     seeds: Option<Range<u64>>,
@@ -110,6 +128,9 @@ pub(super) struct TestArgs {
     /// The typed flags that a replay needs and that its file does not hold, quoted for a shell.
     #[arg(skip)]
     replay_flags: Vec<String>,
+    /// What clients need for --tls and --login.
+    #[arg(skip)]
+    client_variables: ConfigMap,
 }
 
 impl TestArgs {
@@ -126,12 +147,14 @@ impl TestArgs {
         let topics = self.topics.iter().map(|(name, partitions)| ("--topic", format!("{name}:{partitions}")));
         let variables = self.variables.iter().map(|variable| ("--env", variable.to_string()));
         let services = self.services.iter().map(|service| ("--service", service.to_string()));
-        let all = port.chain(topics).chain(variables).chain(services);
-        all.map(|(flag, value)| format!("{flag} {}", quoted(&value))).collect()
+        let login = self.login.iter().map(|it| ("--login", format!("{}:{}", it.user(), it.password())));
+        let all = port.chain(topics).chain(variables).chain(services).chain(login);
+        let tls = self.tls.then(|| "--tls".to_owned());
+        all.map(|(flag, value)| format!("{flag} {}", quoted(&value))).chain(tls).collect()
     }
 
     /// The flags win over the replay file.
-    fn setup(&self, mut setup: Setup) -> Result<Setup, CliError> {
+    fn setup(&self, mut setup: Setup) -> Result<(Setup, ClientSettings), CliError> {
         setup.nodes = self.nodes.unwrap_or(setup.nodes);
         setup.first_node_id = self.first_node_id.or(setup.first_node_id);
         setup.port = self.port.or(setup.port);
@@ -143,23 +166,29 @@ impl TestArgs {
                 "only one cluster at a time can have a port: leave out --port, or write --jobs 1",
             ));
         }
-        Ok(setup)
+        let (access, clients) = secured::prepare(self.tls, self.login.as_ref())?;
+        setup.access = access;
+        setup.access.has_page = self.page || self.keep_open;
+        Ok((setup, clients))
     }
 }
 
 pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
     let replay = typed.replay.as_ref().map(Setup::read).transpose().map_err(CliError::usage)?;
     if typed.serve {
-        return serve::run(typed.setup(replay.unwrap_or_default())?).map(|()| ExitCode::SUCCESS);
+        let (setup, clients) = typed.setup(replay.unwrap_or_default())?;
+        return serve::run(setup, &clients).map(|()| ExitCode::SUCCESS);
     }
     let mut args = TestArgs { replay_flags: typed.flags_for_replay(), ..typed.clone() };
     defaults::fill(&mut args, replay.as_ref())?;
-    let (args, setup) = (&args, args.setup(replay.unwrap_or_default())?);
+    let (setup, clients) = args.setup(replay.unwrap_or_default())?;
+    // The rest of `clients` keeps their files until this function ends.
+    let args = &TestArgs { client_variables: clients.variables, ..args };
     let limit_of_replay = setup.timeout_ms.map(Duration::from_millis);
     let limit = args.timeout.unwrap_or(Limit::Of(limit_of_replay.unwrap_or(FIRST_LIMIT)));
     let trials = Trials { args, limit, keeps_output: args.seeds.is_some() || output.is_json() };
-    let (verdict, code) = match args.seeds.clone() {
-        Some(seeds) => (search::run(trials, &setup, seeds)?, 1),
+    let (verdict, code, page) = match args.seeds.clone() {
+        Some(seeds) => (search::run(trials, &setup, seeds)?, 1, None),
         None => once(trials, &setup)?,
     };
     // The verdict comes first: it must not get lost with a report that cannot be written.
@@ -167,10 +196,16 @@ pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError
     if let Some(path) = &args.junit {
         junit::write(path, &verdict)?;
     }
+    if let Some(page) = page
+        && args.keep_open
+        && !verdict.passed
+    {
+        page.keep_open()?;
+    }
     Ok(ExitCode::from(if verdict.passed { 0 } else { code }))
 }
 
-fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8), CliError> {
+fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<Page>), CliError> {
     let trial = trials.run(setup)?;
     let met = trial.all_troubles();
     let mut unmet: Vec<_> = setup.troubles.iter().filter(|trouble| !met.contains(trouble)).cloned().collect();
@@ -180,5 +215,5 @@ fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8), CliError> {
     }
     let mut verdict = Verdict::of(trials.args, &trial, None, "timeline")?;
     verdict.cases = vec![junit::Case::of("the command", &verdict, trial.took)];
-    Ok((Verdict { unmet, ..verdict }, trial.end.code()))
+    Ok((Verdict { unmet, ..verdict }, trial.end.code(), trial.page))
 }

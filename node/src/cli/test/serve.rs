@@ -1,5 +1,7 @@
 //! `highwater test --serve`: a cluster that ends with the fixture that started it.
 
+use super::page::Page;
+use super::secured::ClientSettings;
 use super::{CliError, control};
 use crate::cli::serve::Ends;
 use highwater_cli_common::output::json_line;
@@ -10,15 +12,25 @@ use std::os::unix::process::parent_id;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-pub(super) fn run(setup: Setup) -> Result<(), CliError> {
+pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError> {
     // A process that the test forks keeps the input open, so the parent is watched, too.
     let parent = parent_id();
+    let has_page = setup.access.has_page;
     let cluster = Arc::new(Cluster::start_from(setup).map_err(CliError::new)?);
+    let page = has_page.then(|| Page::open(&cluster)).transpose()?;
     let (ended, input) = oneshot::channel();
     std::thread::Builder::new().spawn(|| ended.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
     control::serve(&cluster, async |url| {
         let mut ends = Ends::hear(true, Some(parent))?;
-        json_line(&mut io::stdout(), &json!({ "bootstrap": cluster.bootstrap(), "url": url }))?;
+        let ready = json!({
+            "bootstrap": cluster.bootstrap(),
+            "url": url,
+            "page": page.as_ref().map(|page| &page.url),
+            "librdkafka": clients.librdkafka,
+            "java": clients.java,
+            "variables": clients.variables,
+        });
+        json_line(&mut io::stdout(), &ready)?;
         tokio::select! {
             biased;
             _ = input => Ok(()),

@@ -1,10 +1,12 @@
 //! One run of the command against one fresh cluster.
 
 use super::child::{End, Family};
+use super::page::Page;
 use super::supervisor::Supervisor;
 use super::values::Limit;
 use super::{CliError, TestArgs, control, variables};
 use futures_util::future::select_all;
+use highwater_cli_common::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_test::sweep::{Collector, Report};
 use highwater_test::{Cluster, Fault, Options, Setup};
@@ -34,6 +36,8 @@ pub(super) struct Trial {
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
     pub(super) reports_lost: usize,
+    /// With `--page`. It keeps the cluster running.
+    pub(super) page: Option<Page>,
 }
 
 impl Trials<'_> {
@@ -47,11 +51,16 @@ impl Trials<'_> {
         let mut cluster = Cluster::start_from(setup.clone()).map_err(CliError::new)?;
         cluster.keep_quiet();
         let cluster = Arc::new(cluster);
+        let page = setup.access.has_page.then(|| Page::open(&cluster)).transpose()?;
+        if let Some(page) = &page {
+            note(format!("the cluster's page is at {}", page.url));
+        }
         let collector = Collector::start(setup, older).map_err(CliError::new)?;
         let output = self.keeps_output.then(tempfile::tempfile).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
         let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
             let mut environment = Vec::from(addresses);
+            environment.extend(self.args.client_variables.clone());
             environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
             let (end, _family) = self.run_processes(&cluster, &environment, output.as_ref()).await?;
             // The command's other processes are killed only after their clusters have reported.
@@ -61,7 +70,7 @@ impl Trials<'_> {
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
         let output = output.as_ref().map(read_end).transpose()?;
-        Ok(Trial { end, took: began.elapsed(), output, reports, reports_lost })
+        Ok(Trial { end, took: began.elapsed(), output, reports, reports_lost, page })
     }
 
     async fn run_processes(

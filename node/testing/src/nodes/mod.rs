@@ -1,5 +1,6 @@
 //! The production broker on a machine that is made of memory.
 
+pub(crate) mod direct;
 pub(crate) mod host;
 mod memory;
 pub(crate) mod network;
@@ -8,9 +9,10 @@ mod running;
 pub(crate) use running::Running;
 
 use crate::Error;
+use highwater_broker::api::NodeService;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
-use highwater_broker::node::{NodeSetup, Platform};
+use highwater_broker::node::{Node, NodeSetup, Platform};
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
 use highwater_broker::runtime::clock::{Clock, FastForward};
@@ -20,6 +22,7 @@ use highwater_core::metadata::Endpoint;
 use highwater_core::random::SplitMix64;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
+use highwater_net_tcp::Server;
 use host::{Host, run_on};
 use memory::Memory;
 use network::{Network, PeerDial, Port};
@@ -28,9 +31,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LISTENER: &str = "PLAINTEXT";
+pub(crate) const LISTENER: &str = "PLAINTEXT";
 /// Services have a listener of their own, so that metadata lead them to their own proxies.
-const SERVICE_LISTENER: &str = "SERVICE";
+pub(crate) const SERVICE_LISTENER: &str = "SERVICE";
+/// See [`direct`].
+pub(crate) const DIRECT_LISTENER: &str = "DIRECT";
 /// Tools that see the quorum's addresses must not find a real machine there (RFC 2606).
 const PEER_HOST: &str = "memory.invalid";
 
@@ -41,6 +46,8 @@ pub(crate) struct Machine {
     pub(crate) address: SocketAddr,
     /// Of its proxy for services.
     pub(crate) service_address: SocketAddr,
+    /// Of its [`direct`] listener, if the cluster needs one.
+    pub(crate) direct_address: Option<SocketAddr>,
     setup: NodeSetup,
     network: Arc<Network>,
     memory: Arc<Memory>,
@@ -55,6 +62,7 @@ impl Machine {
         id: i32,
         nodes: Range<i32>,
         [address, service_address]: [SocketAddr; 2],
+        direct_address: Option<SocketAddr>,
         fixed: ConfigMap,
         network: Arc<Network>,
     ) -> Self {
@@ -69,6 +77,8 @@ impl Machine {
             host: address.ip().to_string(),
             port: address.port(),
         };
+        let mut endpoints = vec![endpoint(LISTENER, address), endpoint(SERVICE_LISTENER, service_address)];
+        endpoints.extend(direct_address.map(|address| endpoint(DIRECT_LISTENER, address)));
         let setup = NodeSetup {
             node_id: BrokerId(id),
             roles: Default::default(),
@@ -77,7 +87,7 @@ impl Machine {
             initial_controllers: nodes.map(voter).collect(),
             bootstrap_servers: Vec::new(),
             fixed,
-            endpoints: vec![endpoint(LISTENER, address), endpoint(SERVICE_LISTENER, service_address)],
+            endpoints,
             peer_address: Some(PeerAddress { host: PEER_HOST.into(), port: network::peer_port(id) }),
             open_files_max: 1 << 14,
             connections_max: usize::MAX,
@@ -89,6 +99,7 @@ impl Machine {
             id,
             address,
             service_address,
+            direct_address,
             setup,
             network,
             memory: Default::default(),
@@ -124,6 +135,7 @@ impl Machine {
             let listeners = vec![
                 (LISTENER.to_owned(), network.listen(Port::Clients(id))),
                 (SERVICE_LISTENER.to_owned(), network.listen(Port::Services(id))),
+                (DIRECT_LISTENER.to_owned(), network.listen(Port::Direct(id))),
             ];
             let runtime = Runtime { clock: time.clock(), workers: Workers::Tasks };
             Broker::start_on(runtime, setup, platform, listeners).map_err(|error| error.to_string())
@@ -143,6 +155,10 @@ impl Machine {
         let life = self.life.lock();
         life.as_ref()
             .map(|(host, broker)| Running { node: broker.node().clone(), host: host.spawner.clone() })
+    }
+
+    pub(crate) fn node_and_server(&self) -> Option<(Arc<Node>, Server<NodeService>)> {
+        self.life.lock().as_ref().map(|(_, broker)| (broker.node().clone(), broker.server().clone()))
     }
 
     pub(crate) async fn advance(&self, by: Duration) {

@@ -18,6 +18,7 @@ const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 pub(crate) enum Port {
     Clients(i32),
     Services(i32),
+    Direct(i32),
     Peers(i32),
 }
 

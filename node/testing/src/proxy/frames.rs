@@ -1,7 +1,7 @@
 //! Kafka's frames on one side of a proxy.
 
+use crate::access::ClientStream;
 use bytes::{Buf, Bytes, BytesMut};
-use highwater_client::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub(super) const LENGTH_BYTES: usize = 4;
@@ -14,7 +14,7 @@ pub(super) struct Frames<S> {
     buffer: BytesMut,
 }
 
-impl<S: Stream> Frames<S> {
+impl<S: ClientStream> Frames<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { stream, buffer: BytesMut::new() }
     }

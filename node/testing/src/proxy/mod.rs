@@ -12,6 +12,7 @@ mod watched;
 
 pub(crate) use shared::Shared;
 
+use crate::access::{ClientStream, TlsAcceptor};
 use crate::nodes::Machine;
 use crate::nodes::network::Port;
 use crate::timeline::Lane;
@@ -32,12 +33,13 @@ pub(crate) struct Proxy {
     pub(crate) shared: Arc<Shared>,
     /// Whether only services know its address.
     pub(crate) is_for_services: bool,
+    pub(crate) tls: Option<TlsAcceptor>,
 }
 
 struct Connection {
     proxy: Proxy,
     number: u64,
-    client: Frames<TcpStream>,
+    client: Frames<Box<dyn ClientStream>>,
     broker: Frames<DuplexStream>,
     context: Context,
 }
@@ -75,6 +77,7 @@ impl Proxy {
     async fn relay(self, client: TcpStream, number: u64) -> Option<()> {
         client.set_nodelay(true).ok()?;
         let context = Context { running: self.machine.running()?, positions: SortedMap::new() };
+        let client = self.shake_hands(client).await?;
         let port = if self.is_for_services { Port::Services } else { Port::Clients };
         let broker = Frames::new(self.shared.network.connect(port(self.machine.id))?);
         let mut connection = Connection { proxy: self, number, client: Frames::new(client), broker, context };
@@ -89,6 +92,12 @@ impl Proxy {
             }
             connection.pass(&frame?).await?;
         }
+    }
+
+    /// The proxy ends TLS, because it has to read the requests.
+    async fn shake_hands(&self, client: TcpStream) -> Option<Box<dyn ClientStream>> {
+        let Some(TlsAcceptor(accept)) = &self.tls else { return Some(Box::new(client)) };
+        accept(client).await.inspect_err(|why| self.note(&format!("closes a connection: {why}"))).ok()
     }
 
     fn note(&self, text: &str) {

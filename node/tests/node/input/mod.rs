@@ -8,4 +8,5 @@ mod habits;
 mod records;
 mod settings;
 mod testing;
+mod testing_access;
 mod times;

@@ -148,7 +148,7 @@ function render(look, doorTable) {
       otherGroups(look),
       command("group", "list"),
     ),
-    doorTable !== null && doors(doorTable),
+    doorTable !== null && doorTable.doors.length > 0 && doors(doorTable),
     h("p", { class: "quiet" }, `Cluster ${look.cluster_id}, Highwater ${look.version}`),
   ];
 }

@@ -1,0 +1,67 @@
+//! `--page` and `--keep-open`: the web UI of a test cluster.
+
+use super::CliError;
+use highwater_admin::{Admin, PageSettings};
+use highwater_cli_common::output::note;
+use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
+use highwater_test::{Cluster, World};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+/// How soon the page moves to another node when its own dies.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The page, with metrics and health, at one address for the cluster's whole life. It ends when this is dropped.
+pub(super) struct Page {
+    pub(super) url: String,
+    _runtime: Runtime,
+    /// It ends after the page that looks at it.
+    cluster: Arc<Cluster>,
+}
+
+impl Page {
+    /// The cluster must have started with `Access::has_page`.
+    pub(super) fn open(cluster: &Arc<Cluster>) -> Result<Self, CliError> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let listener = runtime.block_on(TcpListen::bind(address, SocketOptions::default()))?;
+        let url = format!("http://{}/", listener.local_addr()?);
+        let admin = Admin::new(Arc::default());
+        runtime.spawn(follow_nodes(World::clone(cluster), admin.clone()));
+        runtime.spawn(admin.serve(listener, PageSettings::default()));
+        Ok(Self { url, _runtime: runtime, cluster: cluster.clone() })
+    }
+
+    /// Returns when the user has seen enough of a failed run's cluster. Ctrl-C ends the whole process.
+    pub(super) fn keep_open(self) -> Result<(), CliError> {
+        let (bootstrap, url) = (self.cluster.bootstrap(), &self.url);
+        note(format!("the cluster stays at {bootstrap}, and its page at {url}\n  press Enter to end them"));
+        if io::stdin().read_line(&mut String::new())? == 0 {
+            note("standard input has ended, so the cluster ends now");
+        }
+        Ok(())
+    }
+}
+
+/// Shows the cluster through the first node that runs and is not cut off.
+async fn follow_nodes(world: World, admin: Admin) {
+    let mut shown = Weak::new();
+    loop {
+        match world.node_for_page() {
+            Some((node, _)) if shown.as_ptr() == Arc::as_ptr(&node) => {}
+            Some((node, server)) => {
+                admin.running_in_test(&node, &server, world.direct_bootstrap());
+                admin.ready();
+                shown = Arc::downgrade(&node);
+            }
+            None => {
+                admin.stopping();
+                shown = Weak::new();
+            }
+        }
+        tokio::time::sleep(FOLLOW_INTERVAL).await;
+    }
+}

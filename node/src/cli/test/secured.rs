@@ -1,0 +1,147 @@
+//! `--tls` and `--login`: a certificate made on the fly, and the settings with which clients get in.
+
+use super::CliError;
+use crate::cli::secure::files::{jaas_entry, lines};
+use highwater_client::Stream;
+use highwater_core::config::ConfigMap;
+use highwater_core::security::ListenerSettings;
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::scram::Hash;
+use highwater_security::{Authority, Role, Socket, Tls};
+use highwater_test::access::{Access, Account, ClientStream, TlsAcceptor};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tempfile::TempDir;
+
+const DAY: Duration = Duration::from_secs(86_400);
+const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
+const MECHANISM: Mechanism = Mechanism::Scram(Hash::Sha512);
+
+/// What clients need besides the address. All of it is empty for an open cluster.
+#[derive(Debug, Default)]
+pub(super) struct ClientSettings {
+    pub(super) librdkafka: ConfigMap,
+    pub(super) java: ConfigMap,
+    pub(super) variables: ConfigMap,
+    /// Has the files that the settings name, and removes them when it is dropped.
+    files: Option<TempDir>,
+}
+
+/// Reads the value of `--login`.
+pub(super) fn account(text: &str) -> Result<Account, String> {
+    let (user, password) = text.split_once(':').ok_or("write a user, a colon and a password")?;
+    Account::new(user, password).map_err(|why| why.to_string())
+}
+
+/// Returns what the cluster demands, and what its clients need for it.
+pub(super) fn prepare(has_tls: bool, login: Option<&Account>) -> Result<(Access, ClientSettings), CliError> {
+    let (mut access, mut clients) = (Access::default(), ClientSettings::default());
+    let protocol = match (has_tls, login.is_some()) {
+        (false, false) => return Ok((access, clients)),
+        (true, false) => "SSL",
+        (false, true) => "SASL_PLAINTEXT",
+        (true, true) => "SASL_SSL",
+    };
+    clients.set_both("security.protocol", protocol);
+    if has_tls {
+        let (acceptor, authority) = certify()?;
+        access.tls = Some(acceptor);
+        let path = clients.save("ca.pem", &authority)?;
+        clients.trust(&path);
+    }
+    if let Some(account) = login {
+        access.login = Some(account.clone());
+        clients.log_in(account);
+    }
+    clients.fill_variables()?;
+    Ok((access, clients))
+}
+
+/// Returns the server's side of TLS, and the certificate of its authority. The keys never leave the memory.
+fn certify() -> Result<(TlsAcceptor, String), CliError> {
+    let failed =
+        |why: &dyn std::fmt::Display| CliError::new(format!("--tls: no certificate can be made: {why}"));
+    let valid = SystemTime::now() - DAY..SystemTime::now() + 365 * DAY;
+    let (authority, key) = Authority::create(valid.clone()).map_err(|why| failed(&why))?;
+    let own = Authority::open(&authority, &key)
+        .and_then(|authority| authority.issue("localhost", &HOSTS.map(str::to_owned), valid))
+        .map_err(|why| failed(&why))?;
+    let store = [
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.key", &own),
+        ("ssl.keystore.certificate.chain", &own[own.find("-----BEGIN CERTIFICATE").unwrap_or_default()..]),
+    ];
+    let store = ConfigMap::from_iter(store.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let tls = Tls::load(ListenerSettings::fixed(&store, ""), Role::Listener).map_err(|why| failed(&why))?;
+    let acceptor = TlsAcceptor(Arc::new(move |stream| {
+        let mut socket = Socket::accept(tls.clone(), stream);
+        Box::pin(async move {
+            std::future::poll_fn(|cx| socket.poll_handshake(cx)).await?;
+            Ok(Box::new(socket) as Box<dyn ClientStream>)
+        })
+    }));
+    Ok((acceptor, authority))
+}
+
+impl ClientSettings {
+    fn set_both(&mut self, name: &str, value: &str) {
+        set(&mut self.librdkafka, name, value);
+        set(&mut self.java, name, value);
+    }
+
+    fn trust(&mut self, authority: &str) {
+        set(&mut self.librdkafka, "ssl.ca.location", authority);
+        set(&mut self.java, "ssl.truststore.type", "PEM");
+        set(&mut self.java, "ssl.truststore.location", authority);
+    }
+
+    fn log_in(&mut self, account: &Account) {
+        self.set_both("sasl.mechanism", MECHANISM.name());
+        set(&mut self.librdkafka, "sasl.username", account.user());
+        set(&mut self.librdkafka, "sasl.password", account.password());
+        let entry = jaas_entry(MECHANISM, &[("username", account.user()), ("password", account.password())]);
+        set(&mut self.java, "sasl.jaas.config", &entry);
+    }
+
+    /// Each setting as a variable, and each dialect as a file.
+    fn fill_variables(&mut self) -> Result<(), CliError> {
+        for (prefix, settings) in [("HIGHWATER_", &self.librdkafka), ("SPRING_KAFKA_PROPERTIES_", &self.java)]
+        {
+            for (name, value) in settings {
+                set(
+                    &mut self.variables,
+                    &format!("{prefix}{}", name.to_uppercase().replace('.', "_")),
+                    value,
+                );
+            }
+        }
+        let java = lines(&Vec::from_iter(self.java.iter().map(|(name, value)| (&**name, &**value))));
+        let librdkafka =
+            String::from_iter(self.librdkafka.iter().map(|(name, value)| format!("{name}={value}\n")));
+        let files = [
+            ("HIGHWATER_COMMAND_CONFIG", "client.properties", java),
+            ("KCAT_CONFIG", "client.librdkafka.conf", librdkafka),
+        ];
+        for (variable, name, text) in files {
+            let path = self.save(name, &text)?;
+            set(&mut self.variables, variable, &path);
+        }
+        Ok(())
+    }
+
+    /// Returns the file's path.
+    fn save(&mut self, name: &str, text: &str) -> Result<String, CliError> {
+        let failed = |error| CliError::new(format!("{name} for the clients cannot be written: {error}"));
+        let directory = match self.files.take() {
+            Some(directory) => directory,
+            None => TempDir::with_prefix("highwater-test-").map_err(failed)?,
+        };
+        let path = self.files.insert(directory).path().join(name);
+        std::fs::write(&path, text).map_err(failed)?;
+        Ok(path.display().to_string())
+    }
+}
+
+fn set(settings: &mut ConfigMap, name: &str, value: &str) {
+    settings.insert(name.to_owned(), value.to_owned());
+}

@@ -1,0 +1,71 @@
+//! `highwater test` with TLS, a login and the page.
+
+use super::harness::{Ran, command, ran};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The script has the program in `$0`.
+fn test_command(dir: &Path, flags: &str, script: &str) -> Command {
+    let mut test = command(&["test"]);
+    test.args(flags.split_whitespace());
+    test.args(["--", "sh", "-ec", script, env!("CARGO_BIN_EXE_highwater")])
+        .current_dir(dir)
+        .env("TMPDIR", dir);
+    test
+}
+
+fn test(dir: &Path, flags: &str, script: &str) -> Ran {
+    ran(test_command(dir, flags, script), b"")
+}
+
+/// The whole answer, with its head.
+fn get(address: &str, path: &str) -> String {
+    let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\nHost: {address}\r\n\r\n").unwrap();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn the_command_gets_what_tls_and_the_login_need() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "echo pizza | $0 produce orders; $0 consume orders; echo $HIGHWATER_SECURITY_PROTOCOL";
+    for (flags, protocol) in
+        [("--tls", "SSL"), ("--login ada:a:b", "SASL_PLAINTEXT"), ("--tls --login ada:b", "SASL_SSL")]
+    {
+        let ran = test(dir.path(), &format!("--topic orders:1 {flags}"), script);
+        assert!(ran.ok().contains("pizza") && ran.out.lines().any(|line| line == protocol), "{}", ran.out);
+    }
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0, "the clients' files are removed");
+}
+
+#[test]
+fn a_wrong_login_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let wrong = test(dir.path(), "--login ada:right", "HIGHWATER_SASL_PASSWORD=wrong $0 topic list");
+    assert!(wrong.code == Some(1) && wrong.err.contains("has failed"), "{}", wrong.err);
+    assert!(test(dir.path(), "--login ada", "true").err.contains("a colon and a password"));
+    assert!(test(dir.path(), "--login ada:", "true").err.contains("the password is empty"));
+}
+
+#[test]
+fn the_page_outlives_a_failed_command_until_enter() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "echo pizza | $0 produce orders; exit 7";
+    let mut run = test_command(dir.path(), "--nodes 3 --topic orders:1 --login ada:b --keep-open", script);
+    let mut run = run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(run.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let stays = said.find(|line| line.contains("the cluster stays")).expect("the run says where the page is");
+    let address = stays.split_once("http://").unwrap().1.trim_end_matches('/');
+    let began = Instant::now();
+    while !get(address, "/api/records?topic=orders").contains("pizza") {
+        assert!(began.elapsed() < Duration::from_secs(60), "{}", get(address, "/api/records?topic=orders"));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(dir.path().join("highwater-test/timeline.html").exists(), "Ctrl-C would lose nothing");
+    run.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    assert_eq!(run.wait().unwrap().code(), Some(7));
+}
