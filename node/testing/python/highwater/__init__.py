@@ -2,33 +2,38 @@
 
 from __future__ import annotations
 
-import http.client
+import contextlib
 import json
 import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from importlib import metadata
+from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-__all__ = ["Cluster", "HighwaterError"]
+from highwater._control import HighwaterError, ask
+from highwater._marks import MARKS
+from highwater._service import BOOTSTRAP_VARIABLES, Service
 
-_PATIENCE_SECONDS = 90
+__all__ = ["Cluster", "HighwaterError", "HighwaterWarning", "Service"]
 
 
-class HighwaterError(Exception):
-    """The cluster did not do what the test asked for."""
+class HighwaterWarning(UserWarning):
+    """A test has not tested what it seems to, such as a trouble that never fired."""
 
 
 def _program() -> str:
     """The wheel's own program, also where its environment is not activated."""
     if named := os.environ.get("HIGHWATER_BIN"):
         return named
-    own = (str(file.locate()) for file in metadata.files("highwater") or [] if file.name == "highwater")
-    return next(filter(os.path.isfile, own), "highwater")
+    # `pip install --target` puts it beside the package, and records a path where it is not.
+    places = [str(Path(__file__).parent.parent / "bin" / "highwater")]
+    with contextlib.suppress(metadata.PackageNotFoundError):
+        places += [str(file.locate()) for file in metadata.files("highwater") or [] if file.name == "highwater"]
+    return next(filter(os.path.isfile, places), "highwater")
 
 
 def _texts(settings: Mapping[str, object] | None) -> dict[str, str]:
@@ -37,18 +42,37 @@ def _texts(settings: Mapping[str, object] | None) -> dict[str, str]:
     }
 
 
+def _login_flag(login: tuple[str, str]) -> str:
+    if isinstance(login, str) or ":" in login[0]:
+        raise HighwaterError('write login=("user", "password"), with no colon in the name of the user')
+    user, password = login
+    return f"--login={user}:{password}"
+
+
 class Cluster:
     """A cluster with its data in memory. It ends with `close`, with its `with` block, or with this process."""
 
     bootstrap: str
     """For `bootstrap.servers`."""
+    client_settings: dict[str, str]
+    """For librdkafka: `bootstrap.servers`, and what TLS and the login need."""
+    variables: dict[str, str]
+    """The same as variables, for a process that the test starts."""
+    page: str | None
+    """The address of the web UI, with `page=True`."""
 
     def __init__(
         self,
         nodes: int | None = None,
         settings: Mapping[str, object] | None = None,
         replay: str | os.PathLike[str] | None = None,
+        *,
+        port: int | None = None,
+        tls: bool = False,
+        login: tuple[str, str] | None = None,
+        page: bool = False,
     ) -> None:
+        """`port` is that of the first node, and `login` a user with a password."""
         command = [
             _program(),
             "test",
@@ -57,6 +81,11 @@ class Cluster:
         ]
         command += [] if nodes is None else [f"--nodes={nodes}"]
         command += [] if replay is None else [f"--replay={os.fspath(replay)}"]
+        command += [] if port is None else [f"--port={port}"]
+        command += [] if login is None else [_login_flag(login)]
+        command += ["--tls"] if tls else []
+        command += ["--page"] if page else []
+        self._services: list[Service] = []
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
         assert self._process.stdout is not None
@@ -64,7 +93,10 @@ class Cluster:
         if not line:
             raise HighwaterError(self._end().strip() or f"highwater ended with code {self._process.returncode}")
         ready = json.loads(line)
-        self.bootstrap, self._url = ready["bootstrap"], urlsplit(ready["url"])
+        self.bootstrap, self._url, self.page = ready["bootstrap"], ready["url"], ready.get("page")
+        self.client_settings = {"bootstrap.servers": self.bootstrap, **ready.get("librdkafka", {})}
+        self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **ready.get("variables", {})}
+        MARKS.add(self._url)
 
     def create_topic(self, name: str, partitions: int = 1, settings: Mapping[str, object] | None = None) -> None:
         """Creates a topic, and waits until all nodes know it."""
@@ -113,6 +145,22 @@ class Cluster:
             raise HighwaterError("time cannot go back")
         self._ask("advance", ms=total // timedelta(milliseconds=1))
 
+    def service(
+        self,
+        command: str | Sequence[str | os.PathLike[str]],
+        env: Mapping[str, str] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+    ) -> Service:
+        """Runs the service under test, so that troubles can kill it. A text is a command for the shell.
+
+        The service finds the cluster in KAFKA_BOOTSTRAP_SERVERS, and in values of `env` that have `{bootstrap}`,
+        `{host}` or `{port}`. It is started again unless it exits with code 0. It ends with the test or fixture that
+        started it, or with the cluster.
+        """
+        service = Service(self._url, command, {**os.environ, **self.variables}, env or {}, cwd)
+        self._services.append(service)
+        return service
+
     def timeline(self) -> dict[str, Any]:
         """What has happened so far: steps, records, findings and troubles."""
         return dict(json.loads(self._ask("timeline")))
@@ -128,6 +176,9 @@ class Cluster:
     def close(self) -> None:
         """Ends the cluster."""
         if not self._errors.closed:
+            for service in self._services:
+                service.stop()
+            MARKS.remove(self._url)
             self._process.terminate()
             sys.stderr.write(self._end())
 
@@ -147,18 +198,4 @@ class Cluster:
             return self._errors.read().decode(errors="replace")
 
     def _ask(self, command: str, /, **fields: object) -> str:
-        # Not urllib, which would send this to a proxy of the environment.
-        connection = http.client.HTTPConnection(self._url.netloc, timeout=_PATIENCE_SECONDS)
-        try:
-            connection.request(
-                "POST" if fields else "GET", f"{self._url.path}/{command}", json.dumps(fields) if fields else None
-            )
-            answer = connection.getresponse()
-            text = answer.read().decode()
-        except OSError as error:
-            raise HighwaterError(f"{command}: the cluster does not answer: {error}") from None
-        finally:
-            connection.close()
-        if answer.status != http.client.OK:
-            raise HighwaterError(text.strip())
-        return text
+        return ask(self._url, command, fields or None)

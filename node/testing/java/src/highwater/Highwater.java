@@ -24,4 +24,13 @@ public @interface Highwater {
 
     /** The path of a replay file. */
     String replay() default "";
+
+    /** Whether clients must speak TLS. {@link Cluster#clientSettings} has what they need. */
+    boolean tls() default false;
+
+    /** {@code user:password}, if clients must log in. {@link Cluster#clientSettings} has what they need. */
+    String login() default "";
+
+    /** Whether the cluster has the web UI, at {@link Cluster#page}. */
+    boolean page() default false;
 }

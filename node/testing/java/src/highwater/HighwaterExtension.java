@@ -27,8 +27,7 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
         Cluster cluster = store(context).get(Cluster.class, Cluster.class);
         try {
             if (cluster != null && context.getExecutionException().isPresent()) {
-                String test = context.getRequiredTestClass().getSimpleName() + "." + context.getDisplayName();
-                System.err.println(cluster.reportFailure(test));
+                System.err.println(cluster.reportFailure(name(context)));
             }
         } finally {
             afterAll(context);
@@ -39,6 +38,12 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
     @Override
     public void afterAll(ExtensionContext context) {
         Optional.ofNullable(store(context).remove(Cluster.class, Cluster.class)).ifPresent(Cluster::close);
+    }
+
+    /** The name that the cluster knows from the marks, if it has had them. */
+    private static String name(ExtensionContext context) {
+        String own = context.getRequiredTestClass().getSimpleName() + "." + context.getDisplayName();
+        return Optional.ofNullable(Scope.current()).map(scope -> scope.test).orElse(own);
     }
 
     private static ExtensionContext.Store store(ExtensionContext context) {
@@ -56,6 +61,15 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
         }
         if (!options.replay().isEmpty()) {
             flags.add("--replay=" + options.replay());
+        }
+        if (options.tls()) {
+            flags.add("--tls");
+        }
+        if (!options.login().isEmpty()) {
+            flags.add("--login=" + options.login());
+        }
+        if (options.page()) {
+            flags.add("--page");
         }
         for (String setting : options.settings()) {
             flags.add("--set=" + setting);

@@ -39,13 +39,26 @@ class ClusterTest {
     }
 
     @Test
+    @Highwater(tls = true, login = "ada:a \"b\" \\c", page = true)
+    void theClientSettingsOpenAClosedCluster(Cluster kafka) throws Exception {
+        kafka.createTopic("orders", 1);
+        kafka.loseAnswer("Produce");
+        assertEquals("SASL_SSL", kafka.clientSettings().get("security.protocol"));
+        assertEquals(0, send(kafka));
+        assertTrue(kafka.timeline().contains("its answer is lost"));
+        assertTrue(kafka.page().orElseThrow().startsWith("http://127.0.0.1:"));
+    }
+
+    @Test
     void aMistakeIsNamed(Cluster kafka) {
         var error = assertThrows(IllegalStateException.class, () -> kafka.expireMember("billing", "\"ä\""));
         assertTrue(error.getMessage().contains("has no member \"ä\""), error.getMessage());
     }
 
     private static long send(Cluster kafka) throws Exception {
-        try (var shop = new KafkaProducer<String, String>(Earnings.settings(kafka.bootstrap(), "shop"))) {
+        var settings = Earnings.settings(kafka.bootstrap(), "shop");
+        settings.putAll(kafka.clientSettings());
+        try (var shop = new KafkaProducer<String, String>(settings)) {
             return shop.send(new ProducerRecord<>("orders", "pizza")).get().offset();
         }
     }

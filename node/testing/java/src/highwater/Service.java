@@ -1,0 +1,238 @@
+package highwater;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.io.File;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.UncheckedIOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+
+/** A service under test, which troubles may kill between two of its requests. {@link Cluster#service} starts one. */
+public final class Service implements AutoCloseable {
+    private static final List<String> BOOTSTRAP_VARIABLES = List.of(
+            "HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS");
+
+    private static final long RESTART_PAUSE_MS = 500;
+    private static final long GRACE_MS = 2000;
+    /** A shell gives these exit codes if it cannot run or find a program. Another start would not help. */
+    private static final List<Integer> CANNOT_START = List.of(126, 127);
+    /**
+     * Leaves a watchdog in the process group, and becomes the service. The watchdog kills the group when its input
+     * ends, which it also does after {@code kill -9} of the test.
+     */
+    private static final String WATCHED = "exec 3<&0 </dev/null\n"
+            + "( (trap '' TERM; read _ <&3; kill -9 0) >/dev/null 2>&1 & )\n"
+            + "exec \"$@\" 3<&-";
+
+    private final Control control;
+    private final String name;
+    private final Map<String, Object> id;
+    private final String bootstrap;
+    private final ProcessBuilder builder;
+    private final CompletableFuture<Void> mustStop = new CompletableFuture<>();
+    /** Null if the work is done, and otherwise why it is not. */
+    private final CompletableFuture<String> end = new CompletableFuture<>();
+    /** The cluster's order to kill the service. It holds a future that the supervisor completes after the death. */
+    private volatile CompletableFuture<CompletableFuture<Void>> mustDie = new CompletableFuture<>();
+
+    private volatile int starts;
+
+    Service(Control control, List<String> command, Map<String, String> inherited, Map<String, String> env) {
+        this.control = control;
+        this.name = "service `" + String.join(" ", command) + "`";
+        // setsid gives the service its own process group, which Java cannot do.
+        List<String> words = new ArrayList<>(List.of("setsid", "/bin/sh", "-c", WATCHED, "service"));
+        words.addAll(command);
+        this.builder = new ProcessBuilder(words).redirectErrorStream(true);
+        checkProgram(command, env.getOrDefault("PATH", builder.environment().getOrDefault("PATH", "")));
+        Map<String, Object> answer = Json.read(control.post("service", Map.of()));
+        this.id = Map.of("id", answer.get("id"));
+        this.bootstrap = (String) answer.get("bootstrap");
+        builder.environment().putAll(inherited);
+        BOOTSTRAP_VARIABLES.forEach(variable -> builder.environment().put(variable, bootstrap));
+        env.forEach((variable, template) -> builder.environment().put(variable, filled(template)));
+        Process first = start();
+        inBackground(() -> supervise(first));
+        inBackground(this::listen);
+    }
+
+    /** The addresses by which the cluster knows the service's requests. Other clients must not use them. */
+    public String bootstrap() {
+        return bootstrap;
+    }
+
+    /** How often the process has been started. */
+    public int starts() {
+        return starts;
+    }
+
+    /** Waits until the service has done its work and exits with code 0. */
+    public void await(Duration timeout) throws InterruptedException {
+        String failure;
+        try {
+            failure = end.get(timeout.toMillis(), MILLISECONDS);
+        } catch (TimeoutException | ExecutionException late) {
+            failure = "has not exited with code 0 within " + timeout.toMillis() + " ms";
+        }
+        if (failure != null) {
+            throw new IllegalStateException("The " + name + " " + failure);
+        }
+    }
+
+    /** Ends the service and its children: with SIGTERM, and after two seconds with SIGKILL. */
+    @Override
+    public void close() {
+        mustStop.complete(null);
+        end.join();
+    }
+
+    private Process start() {
+        try {
+            Process process = builder.start();
+            starts++;
+            // Not inherited: Maven's test runner speaks to its JVM over the standard output.
+            inBackground(() -> show(process.getInputStream()));
+            return process;
+        } catch (IOException error) {
+            throw new UncheckedIOException("The " + name + " cannot be started", error);
+        }
+    }
+
+    /** Only this thread starts and ends processes. */
+    private void supervise(Process first) {
+        String failure = "was stopped";
+        try {
+            Process process = first;
+            while (awaitEnd(process)) {
+                process = start();
+            }
+            if (!mustStop.isDone()) {
+                failure = process.exitValue() == 0 ? null : "cannot be started (exit code " + process.exitValue() + ")";
+            }
+        } catch (UncheckedIOException error) {
+            failure = "cannot be started: " + error.getCause().getMessage();
+        } finally {
+            if (mustStop.complete(null) && failure != null) {
+                say(failure);
+            }
+            tell("service-end");
+            end.complete(failure);
+        }
+    }
+
+    /** Waits until this life of the service is over. Returns whether it gets another one. */
+    private boolean awaitEnd(Process process) {
+        CompletableFuture.anyOf(mustStop, mustDie, process.onExit()).join();
+        if (mustStop.isDone()) {
+            List<ProcessHandle> family = family(process);
+            family.forEach(ProcessHandle::destroy);
+            process.onExit().completeOnTimeout(process, GRACE_MS, MILLISECONDS).join();
+            family.forEach(ProcessHandle::destroyForcibly);
+            kill(process);
+            return false;
+        }
+        kill(process);
+        if (mustDie.isDone()) {
+            CompletableFuture<Void> hasDied = mustDie.join();
+            mustDie = new CompletableFuture<>();
+            say("was killed by a trouble, and starts again");
+            tell("service-died");
+            hasDied.complete(null);
+            return true;
+        }
+        int code = process.exitValue();
+        if (code == 0 || CANNOT_START.contains(code)) {
+            return false;
+        }
+        say("exited with code " + code + ", and starts again in " + RESTART_PAUSE_MS + " ms");
+        mustStop.copy().completeOnTimeout(null, RESTART_PAUSE_MS, MILLISECONDS).join();
+        return !mustStop.isDone();
+    }
+
+    /** Passes the cluster's orders on to the supervisor. */
+    private void listen() {
+        try {
+            while (!mustStop.isDone()) {
+                if (Boolean.TRUE.equals(Json.read(control.post("service-wait", id)).get("kill"))) {
+                    CompletableFuture<Void> hasDied = new CompletableFuture<>();
+                    mustDie.complete(hasDied);
+                    // The cluster would repeat its order until it hears of the death.
+                    CompletableFuture.anyOf(hasDied, mustStop).join();
+                }
+            }
+        } catch (IllegalStateException | UncheckedIOException error) {
+            if (!mustStop.isDone()) {
+                say("can no longer be killed by troubles: " + error.getMessage());
+            }
+        }
+    }
+
+    /** Closing the input makes the watchdog kill those children that have lost their parent. */
+    private static void kill(Process process) {
+        family(process).forEach(ProcessHandle::destroyForcibly);
+        process.destroyForcibly().onExit().join();
+    }
+
+    private static List<ProcessHandle> family(Process process) {
+        if (!process.isAlive()) {
+            return List.of();
+        }
+        return Stream.concat(Stream.of(process.toHandle()), process.descendants()).collect(Collectors.toList());
+    }
+
+    private static void checkProgram(List<String> command, String path) {
+        if (command.isEmpty()) {
+            throw new IllegalArgumentException("The command of the service is empty");
+        }
+        String program = command.get(0);
+        Stream<File> places = program.contains("/")
+                ? Stream.of(new File(program))
+                : Stream.of(path.split(":")).map(directory -> new File(directory, program));
+        if (places.noneMatch(File::canExecute)) {
+            throw new IllegalArgumentException("The service cannot be started: there is no program " + program);
+        }
+    }
+
+    private String filled(String template) {
+        String first = bootstrap.split(",")[0];
+        int colon = first.lastIndexOf(':');
+        return template.replace("{bootstrap}", bootstrap)
+                .replace("{host}", first.substring(0, colon))
+                .replace("{port}", first.substring(colon + 1));
+    }
+
+    private void tell(String command) {
+        try {
+            control.post(command, id);
+        } catch (IllegalStateException | UncheckedIOException error) {
+            say("has lost its cluster: " + error.getMessage());
+        }
+    }
+
+    private void say(String what) {
+        System.err.println("highwater: the " + name + " " + what);
+    }
+
+    private static void show(InputStream output) {
+        try (output) {
+            output.transferTo(System.err);
+        } catch (IOException closed) {
+            // Killing a process closes its output.
+        }
+    }
+
+    private static void inBackground(Runnable work) {
+        Thread thread = new Thread(work, "highwater-service");
+        thread.setDaemon(true);
+        thread.start();
+    }
+}

@@ -1,0 +1,186 @@
+package highwater.kafka;
+
+import com.github.dockerjava.api.DockerClient;
+import com.github.dockerjava.api.command.CreateContainerCmd;
+import highwater.Cluster;
+import highwater.internal.StandIn;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import org.testcontainers.containers.Network;
+import org.testcontainers.containers.output.OutputFrame;
+import org.testcontainers.containers.wait.strategy.WaitStrategy;
+import org.testcontainers.images.builder.Transferable;
+import org.testcontainers.lifecycle.Startable;
+import org.testcontainers.lifecycle.TestDescription;
+import org.testcontainers.lifecycle.TestLifecycleAware;
+import org.testcontainers.utility.DockerImageName;
+import org.testcontainers.utility.MountableFile;
+
+/** Takes the place of {@code org.testcontainers.kafka.KafkaContainer}: a test cluster, without Docker. */
+public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer implements TestLifecycleAware {
+    /** The base class refuses other images. */
+    private static final DockerImageName IMAGE = DockerImageName.parse("apache/kafka");
+
+    private final StandIn standIn = new StandIn(this);
+    private final String image;
+
+    public KafkaContainer(String image) {
+        this(DockerImageName.parse(image));
+    }
+
+    public KafkaContainer(DockerImageName image) {
+        super(IMAGE);
+        this.image = image.asCanonicalNameString();
+    }
+
+    /** The cluster behind it, which has the troubles and the timeline. */
+    public Cluster getCluster() {
+        return standIn.cluster();
+    }
+
+    /** Adds flags of {@code highwater test}, such as {@code --nodes=3} or {@code --tls}. */
+    public KafkaContainer withFlags(String... flags) {
+        standIn.addFlags(flags);
+        return this;
+    }
+
+    @Override
+    public void start() {
+        standIn.start();
+    }
+
+    @Override
+    public void stop() {
+        standIn.stop();
+    }
+
+    @Override
+    public boolean isRunning() {
+        return standIn.isRunning();
+    }
+
+    @Override
+    public boolean isCreated() {
+        return standIn.isRunning();
+    }
+
+    @Override
+    public String getHost() {
+        return "127.0.0.1";
+    }
+
+    @Override
+    public Integer getMappedPort(int port) {
+        return standIn.mappedPort(port);
+    }
+
+    @Override
+    public String getDockerImageName() {
+        return image;
+    }
+
+    @Override
+    public DockerClient getDockerClient() {
+        throw StandIn.noDocker();
+    }
+
+    @Override
+    public void beforeTest(TestDescription test) {
+        // TestMarks tells the cluster of every test.
+    }
+
+    @Override
+    public void afterTest(TestDescription test, Optional<Throwable> failure) {
+        standIn.afterTest(test, failure);
+    }
+
+    @Override
+    public KafkaContainer withCopyFileToContainer(MountableFile file, String path) {
+        throw StandIn.noFiles();
+    }
+
+    @Override
+    public KafkaContainer withCopyToContainer(Transferable file, String path) {
+        throw StandIn.noFiles();
+    }
+
+    @Override
+    public KafkaContainer withListener(String listener) {
+        throw StandIn.noListener();
+    }
+
+    @Override
+    public KafkaContainer withListener(String listener, Supplier<String> advertised) {
+        throw StandIn.noListener();
+    }
+
+    // The rest only returns this class, so that a chain of calls can be assigned to it.
+
+    @Override
+    public KafkaContainer withEnv(String key, String value) {
+        return (KafkaContainer) super.withEnv(key, value);
+    }
+
+    @Override
+    public KafkaContainer withEnv(Map<String, String> env) {
+        return (KafkaContainer) super.withEnv(env);
+    }
+
+    @Override
+    public KafkaContainer withReuse(boolean reusable) {
+        return (KafkaContainer) super.withReuse(reusable);
+    }
+
+    @Override
+    public KafkaContainer withExposedPorts(Integer... ports) {
+        return (KafkaContainer) super.withExposedPorts(ports);
+    }
+
+    @Override
+    public KafkaContainer withStartupTimeout(Duration timeout) {
+        return (KafkaContainer) super.withStartupTimeout(timeout);
+    }
+
+    @Override
+    public KafkaContainer withStartupAttempts(int attempts) {
+        return (KafkaContainer) super.withStartupAttempts(attempts);
+    }
+
+    @Override
+    public KafkaContainer waitingFor(WaitStrategy strategy) {
+        return (KafkaContainer) super.waitingFor(strategy);
+    }
+
+    @Override
+    public KafkaContainer withNetwork(Network network) {
+        return (KafkaContainer) super.withNetwork(network);
+    }
+
+    @Override
+    public KafkaContainer withNetworkAliases(String... aliases) {
+        return (KafkaContainer) super.withNetworkAliases(aliases);
+    }
+
+    @Override
+    public KafkaContainer withLabel(String key, String value) {
+        return (KafkaContainer) super.withLabel(key, value);
+    }
+
+    @Override
+    public KafkaContainer withLogConsumer(Consumer<OutputFrame> consumer) {
+        return (KafkaContainer) super.withLogConsumer(consumer);
+    }
+
+    @Override
+    public KafkaContainer withCreateContainerCmdModifier(Consumer<CreateContainerCmd> modifier) {
+        return (KafkaContainer) super.withCreateContainerCmdModifier(modifier);
+    }
+
+    @Override
+    public KafkaContainer dependsOn(Startable... startables) {
+        return (KafkaContainer) super.dependsOn(startables);
+    }
+}

@@ -1,0 +1,162 @@
+"""Takes the place of `testcontainers.kafka`: the same calls start a Highwater cluster, without Docker."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, NoReturn
+
+from highwater import Cluster, HighwaterError
+
+if TYPE_CHECKING:
+    from typing import Self
+
+__all__ = ["KafkaContainer"]
+
+# These variables connect the broker to its container, to other nodes or to Java. A test cluster needs none of them.
+_WIRING = re.compile(
+    r"KAFKA_(CFG_)?(LISTENER.*|ADVERTISED_.*|INTER_BROKER_.*|CONTROLLER_.*|ZOOKEEPER_.*|CONFLUENT_.*|PROCESS_ROLES"
+    r"|(BROKER|NODE|CLUSTER|KRAFT_CLUSTER)_ID|ENABLE_KRAFT|LOG_DIRS?|JMX_.*|(TOOLS_)?LOG4J_.*|(.*_)?OPTS)"
+)
+_SECURITY = re.compile(r"KAFKA_(.*_)?(SASL|SSL)_.*")
+_USE_OWN_SECURITY = "use with_tls() or with_login(user, password), and give clients cluster.client_settings"
+
+_NO_NETWORK = "the cluster listens on 127.0.0.1, where containers cannot reach it"
+_NO_FILES = "there is no container, and the cluster reads no files; use with_env for its settings"
+_WHY_NOT = {
+    "with_network": _NO_NETWORK,
+    "with_volume_mapping": _NO_FILES,
+    "with_env_file": _NO_FILES,
+    "with_copy_into_container": _NO_FILES,
+    "copy_into_container": _NO_FILES,
+    "copy_from_container": _NO_FILES,
+    "create_file": _NO_FILES,
+    "with_command": "there is no container; use with_env for the cluster's settings",
+    "with_cluster_id": "a test cluster draws its own id, which an admin client can read",
+    "exec": "there is no container; use cluster.create_topic or an admin client",
+    "get_logs": "a test cluster writes no log; see cluster.timeline()",
+    "get_wrapped_container": "there is no container; cluster.kill, restart, cut and heal break the broker",
+    "get_docker_client": "there is no container; cluster.kill, restart, cut and heal break the broker",
+}
+
+
+class KafkaContainer:
+    """A test cluster with the methods of Testcontainers' class. The image is not used."""
+
+    def __init__(
+        self,
+        image: str = "confluentinc/cp-kafka:7.6.0",
+        port: int = 9093,
+        wait_strategy_check_string: str = "",
+        listener_name: str = "PLAINTEXT",
+        security_protocol: str = "PLAINTEXT",
+        **kwargs: object,
+    ) -> None:
+        if security_protocol != "PLAINTEXT":
+            raise HighwaterError(f"security_protocol={security_protocol} cannot work: {_USE_OWN_SECURITY}")
+        if kwargs.get("network") is not None:
+            raise HighwaterError(f"a network cannot work: {_NO_NETWORK}")
+        self.image, self.port = image, port
+        env = kwargs.get("env")
+        self.env: dict[str, object] = dict(env) if isinstance(env, Mapping) else {}
+        self._host_port: int | None = None
+        self._has_tls = False
+        self._login: tuple[str, str] | None = None
+        self._cluster: Cluster | None = None
+
+    @property
+    def cluster(self) -> Cluster:
+        """The cluster behind it, which has the troubles and the timeline."""
+        if self._cluster is None:
+            raise HighwaterError("the KafkaContainer does not run: call start() first")
+        return self._cluster
+
+    @property
+    def status(self) -> str:
+        return "not_started" if self._cluster is None else "running"
+
+    def start(self, timeout: float = 30) -> Self:
+        if self._cluster is None:
+            self._cluster = Cluster(
+                settings=_settings(self.env), port=self._host_port, tls=self._has_tls, login=self._login
+            )
+        return self
+
+    def stop(self, force: bool = True, delete_volume: bool = True) -> None:
+        if self._cluster is not None:
+            self._cluster.close()
+            self._cluster = None
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def get_bootstrap_server(self) -> str:
+        """One address, as callers expect, also where `highwater test --nodes` makes the cluster larger."""
+        return self.cluster.bootstrap.split(",")[0]
+
+    def get_container_host_ip(self) -> str:
+        return self.get_bootstrap_server().rpartition(":")[0]
+
+    def get_exposed_port(self, port: int | str) -> int:
+        self._check_port(port)
+        return int(self.get_bootstrap_server().rpartition(":")[2])
+
+    def with_env(self, key: str, value: object) -> Self:
+        """`KAFKA_NUM_PARTITIONS` sets `num.partitions`. Variables about listeners, ZooKeeper and Java are not used."""
+        self.env[key] = value
+        return self
+
+    def with_envs(self, **variables: object) -> Self:
+        self.env.update(variables)
+        return self
+
+    def with_bind_ports(self, container: int | str, host: int | str | None = None) -> Self:
+        self._check_port(container)
+        self._host_port = None if host is None else int(host)
+        return self
+
+    def with_tls(self) -> Self:
+        """Not in Testcontainers. Clients need `cluster.client_settings`."""
+        self._has_tls = True
+        return self
+
+    def with_login(self, user: str, password: str) -> Self:
+        """Not in Testcontainers. Clients need `cluster.client_settings`."""
+        self._login = (user, password)
+        return self
+
+    def _unchanged(self, *_: object, **__: object) -> Self:
+        """Concerns only Docker, or asks for what a test cluster has anyway."""
+        return self
+
+    with_kraft = with_name = with_exposed_ports = with_network_aliases = with_kwargs = _unchanged
+    with_tmpfs_mount = maybe_emulate_amd64 = waiting_for = _unchanged
+
+    def __getattr__(self, name: str) -> NoReturn:
+        if name in _WHY_NOT:
+            raise _UnsupportedError(f"{name} cannot work: {_WHY_NOT[name]}")
+        raise AttributeError(f"Highwater's KafkaContainer has no attribute {name!r}")
+
+    def _check_port(self, port: int | str) -> None:
+        if str(port).removesuffix("/tcp") not in (str(self.port), "9092"):
+            raise HighwaterError(f"nothing listens for port {port}: a test cluster has only Kafka's, {self.port}")
+
+
+class _UnsupportedError(HighwaterError, AttributeError):
+    """Also an AttributeError, so that `hasattr` works."""
+
+
+def _settings(env: Mapping[str, object]) -> dict[str, object]:
+    """Reads variables as the images of Apache and Confluent do."""
+    settings = {}
+    for variable, value in env.items():
+        has_secure_listener = variable.endswith("_PROTOCOL_MAP") and re.search(":(SASL|SSL)", str(value))
+        if has_secure_listener or _SECURITY.fullmatch(variable):
+            raise HighwaterError(f"{variable} cannot work: {_USE_OWN_SECURITY}")
+        if variable.startswith("KAFKA_") and not _WIRING.fullmatch(variable):
+            name = variable.removeprefix("KAFKA_").removeprefix("CFG_").lower()
+            settings[name.replace("_", ".").replace("...", "-").replace("..", "_")] = value
+    return settings

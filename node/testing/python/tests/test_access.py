@@ -1,0 +1,65 @@
+"""Clusters with TLS, a login and the page, with librdkafka."""
+
+import http.client
+import json
+import time
+from urllib.parse import urlsplit
+
+import pytest
+from confluent_kafka import KafkaError, Producer
+from highwater import Cluster
+
+PASSWORD = 'a "b",c:\\ä]'
+
+
+def send(settings: dict[str, str]) -> int:
+    offsets: list[int] = []
+    producer = Producer({**settings, "enable.idempotence": True})
+    producer.produce("orders", "pizza", on_delivery=lambda error, record: offsets.append(error or record.offset()))
+    producer.flush(60)
+    return offsets[0]
+
+
+def first_error(settings: dict[str, str]) -> KafkaError:
+    errors: list[KafkaError] = []
+    producer = Producer({**settings, "error_cb": errors.append, "log_level": 0})
+    while not errors:
+        producer.poll(0.05)
+    return errors[0]
+
+
+@pytest.mark.highwater(nodes=3, tls=True, login=("ada", PASSWORD))
+def test_troubles_and_the_timeline_work_under_each_mechanism(kafka: Cluster) -> None:
+    kafka.create_topic("orders")
+    for offset, mechanism in enumerate(["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]):
+        kafka.lose_answer("Produce")
+        assert send({**kafka.client_settings, "sasl.mechanism": mechanism}) == offset
+    assert len(kafka.timeline()["records"]) == 3
+    assert json.dumps(kafka.timeline()).count("its answer is lost") >= 3
+    assert first_error({**kafka.client_settings, "sasl.password": "wrong"}).code() == KafkaError._AUTHENTICATION
+
+
+@pytest.mark.highwater(tls=True)
+def test_a_client_must_trust_the_clusters_own_authority(kafka: Cluster) -> None:
+    assert send(kafka.client_settings) == 0
+    stranger = {"bootstrap.servers": kafka.bootstrap, "security.protocol": "SSL"}
+    assert "certificate verify failed" in first_error(stranger).str()
+
+
+@pytest.mark.highwater(nodes=3, page=True)
+def test_the_page_moves_on_when_its_node_dies(kafka: Cluster) -> None:
+    def until_shown(path: str, text: bytes) -> None:
+        deadline = time.monotonic() + 60
+        while True:
+            page = http.client.HTTPConnection(urlsplit(kafka.page).netloc)
+            page.request("GET", path)
+            if text in page.getresponse().read():
+                return
+            assert time.monotonic() < deadline
+            time.sleep(0.05)
+
+    send(kafka.client_settings)
+    until_shown("/api/about", b'"id":1')
+    kafka.kill(1)
+    until_shown("/api/about", b'"id":2')
+    until_shown("/api/records?topic=orders", b"pizza")

@@ -1,0 +1,36 @@
+"""The class that takes the place of Testcontainers' one."""
+
+import socket
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+from highwater import HighwaterError
+from highwater.kafka import KafkaContainer
+
+
+def test_variables_become_settings_and_those_of_docker_are_left_out() -> None:
+    container = KafkaContainer(image="confluentinc/cp-kafka:7.8.0").with_kraft().with_env("KAFKA_NUM_PARTITIONS", "4")
+    container.with_envs(
+        KAFKA_HEAP_OPTS="-Xmx1G", KAFKA_LISTENERS="PLAINTEXT://0.0.0.0:9093", KAFKA_BROKER_ID=7, TZ="UTC"
+    )
+    with container as kafka:
+        address = (kafka.get_container_host_ip(), kafka.get_exposed_port(kafka.port))
+        assert kafka.get_bootstrap_server() == f"{address[0]}:{address[1]}"
+        admin = AdminClient({"bootstrap.servers": kafka.get_bootstrap_server()})
+        admin.create_topics([NewTopic("orders", -1)])["orders"].result()
+        assert len(admin.list_topics("orders").topics["orders"].partitions) == 4
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(address)
+
+
+def test_what_cannot_work_says_why() -> None:
+    with pytest.raises(HighwaterError, match="call start"):
+        KafkaContainer().get_bootstrap_server()
+    with pytest.raises(HighwaterError, match="containers cannot reach it"):
+        KafkaContainer().with_network(object())
+    with pytest.raises(HighwaterError, match="with_login"):
+        KafkaContainer().with_env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:SASL_PLAINTEXT").start()
+    with pytest.raises(HighwaterError, match=r"num\.partitons"):
+        KafkaContainer().with_env("KAFKA_NUM_PARTITONS", "4").start()
+    with pytest.raises(HighwaterError, match="port 2181"):
+        KafkaContainer().get_exposed_port(2181)

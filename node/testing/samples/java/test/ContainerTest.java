@@ -1,0 +1,68 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import highwater.kafka.ConfluentKafkaContainer;
+import highwater.kafka.KafkaContainer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.testcontainers.containers.Network;
+import org.testcontainers.junit.jupiter.Container;
+import org.testcontainers.junit.jupiter.Testcontainers;
+import org.testcontainers.utility.DockerImageName;
+
+/** A test for Testcontainers, in which only the imports of the containers have changed. */
+@Testcontainers
+class ContainerTest {
+    @Container
+    static final KafkaContainer KAFKA = new KafkaContainer(DockerImageName.parse("apache/kafka-native:3.8.0"))
+            .withEnv("KAFKA_NUM_PARTITIONS", "4")
+            .withEnv("KAFKA_HEAP_OPTS", "-Xmx1G")
+            .withReuse(true);
+
+    @Test
+    void variablesBecomeSettings() {
+        assertEquals(KAFKA.getHost() + ":" + KAFKA.getMappedPort(9092), KAFKA.getBootstrapServers());
+        assertEquals(4, partitions(KAFKA.getBootstrapServers()));
+    }
+
+    @Test
+    void theOtherClassesStartAndStop() {
+        var confluent = new ConfluentKafkaContainer("confluentinc/cp-kafka:7.8.0");
+        try (confluent; var older = new highwater.containers.KafkaContainer().withKraft()) {
+            confluent.start();
+            older.start();
+            assertTrue(confluent.isRunning());
+            assertEquals(1, partitions(confluent.getBootstrapServers()));
+            assertEquals(1, partitions(older.getBootstrapServers()));
+        }
+        assertFalse(confluent.isRunning());
+    }
+
+    @Test
+    void whatCannotWorkSaysWhy() {
+        assertSays("there is no container", () -> KAFKA.execInContainer("ls"));
+        assertSays("there is no container", KAFKA::getLogs);
+        assertSays("port 2181", () -> KAFKA.getMappedPort(2181));
+        assertSays("call start", fresh()::getBootstrapServers);
+        assertSays("containers cannot reach it", fresh().withNetwork(Network.SHARED)::start);
+        assertSays("--login", fresh().withEnv("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN")::start);
+    }
+
+    private static KafkaContainer fresh() {
+        return new KafkaContainer("apache/kafka");
+    }
+
+    private static void assertSays(String words, Executable call) {
+        String message = assertThrows(RuntimeException.class, call).getMessage();
+        assertTrue(message.contains(words), message);
+    }
+
+    private static int partitions(String bootstrap) {
+        try (var shop = new KafkaProducer<String, String>(Earnings.settings(bootstrap, "shop"))) {
+            return shop.partitionsFor("orders").size();
+        }
+    }
+}
