@@ -2,7 +2,7 @@
 
 use super::CliError;
 use super::junit::Case;
-use super::shrink::{Shrinker, tell};
+use super::shrink::{REPLAYS, Shrinker, tell};
 use super::tally::Tally;
 use super::trial::{Trial, Trials};
 use super::values::Limit;
@@ -20,6 +20,8 @@ use std::time::Duration;
 
 const LIMIT_BASE: Duration = Duration::from_secs(120);
 const LIMIT_FACTOR: u32 = 10;
+/// How many failures are looked at in the hope of one that every replay repeats.
+const FAILURES_MAX: u32 = 3;
 
 pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
     let args = trials.args;
@@ -50,7 +52,7 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
         without.push("more-partitions".to_owned());
     }
     let sweep = Sweep { trials, base, survey: &survey, without: &without };
-    let verdict = sweep.conclude(sweep.try_seeds(&seeds)?)?;
+    let verdict = sweep.conclude(sweep.search(seeds)?);
     Ok(Verdict { unmet, ..verdict })
 }
 
@@ -116,6 +118,37 @@ struct Outcome {
 }
 
 impl Sweep<'_> {
+    /// Tries seeds and explains their failures, until one repeats well.
+    fn search(&self, mut seeds: Range<u64>) -> Result<Vec<Outcome>, CliError> {
+        let (args, mut outcomes) = (self.trials.args, Vec::new());
+        for attempt in 1..=FAILURES_MAX {
+            let mut tried = self.try_seeds(&seeds)?;
+            if !args.no_shrink {
+                self.explain(&mut tried)?;
+            }
+            let last = tried.last().expect("the range has a seed");
+            let repeats_badly = last.verdict.replays_failed.is_some_and(|failed| failed < REPLAYS);
+            seeds.start = last.seed + 1;
+            outcomes.append(&mut tried);
+            if !repeats_badly || seeds.is_empty() || attempt == FAILURES_MAX {
+                break;
+            }
+            note("some replays pass; trying further seeds for a failure that repeats better");
+        }
+        Ok(outcomes)
+    }
+
+    /// Shrinking takes many runs, so it is done once for each set of failing tests.
+    fn explain(&self, outcomes: &mut [Outcome]) -> Result<(), CliError> {
+        let mut explained = SortedSet::new();
+        for Outcome { seed, verdict, .. } in outcomes {
+            if !verdict.passed && explained.insert(verdict.failed_tests.clone()) {
+                *verdict = self.shrinker(*seed).explain(std::mem::take(verdict))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Seeds begin in order, and those under way are finished. So the result does not depend on the number of jobs.
     fn try_seeds(&self, seeds: &Range<u64>) -> Result<Vec<Outcome>, CliError> {
         let (args, next, outcomes) = (self.trials.args, AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
@@ -172,30 +205,25 @@ impl Sweep<'_> {
         Shrinker { trials: self.trials, base: self.base, seed }
     }
 
-    fn conclude(&self, outcomes: Vec<Outcome>) -> Result<Verdict, CliError> {
+    fn conclude(&self, outcomes: Vec<Outcome>) -> Verdict {
         let tally = Tally::of(self.survey, outcomes.iter().flat_map(|outcome| &outcome.met));
         let (mut seeds_passed, mut seeds_without_trouble) = (0, Vec::new());
-        let (mut failures, mut cases, mut explained) = (Vec::new(), Vec::new(), SortedSet::new());
-        for Outcome { seed, took, met, mut verdict } in outcomes {
+        let (mut failures, mut cases) = (Vec::new(), Vec::new());
+        for Outcome { seed, took, met, verdict } in outcomes {
             let name = format!("seed {seed}");
             if verdict.passed && met.is_empty() {
                 seeds_without_trouble.push(seed);
                 cases.push(Case::skipped(&name, "no trouble happened", took));
                 continue;
             }
-            // Shrinking takes many runs, so it is done once for each set of failing tests.
-            if !verdict.passed
-                && !self.trials.args.no_shrink
-                && explained.insert(verdict.failed_tests.clone())
-            {
-                verdict = self.shrinker(seed).explain(verdict)?;
-            }
             cases.push(Case::of(&name, &verdict, took));
             if verdict.passed { seeds_passed += 1 } else { failures.push(verdict) }
         }
+        // The one that repeats best comes first. Otherwise they stay in the order of their seeds.
+        failures.sort_by_key(|failure: &Verdict| std::cmp::Reverse(failure.replays_failed));
         let mut failures = failures.into_iter();
         let first = failures.next().unwrap_or(Verdict { passed: seeds_passed > 0, ..Verdict::default() });
         let more_failures = failures.collect();
-        Ok(Verdict { seeds_passed, seeds_without_trouble, tried: Some(tally), more_failures, cases, ..first })
+        Verdict { seeds_passed, seeds_without_trouble, tried: Some(tally), more_failures, cases, ..first }
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Verdict {
     /// Only those in which a trouble happened.
     pub(super) seeds_passed: u64,
     pub(super) seeds_without_trouble: Vec<u64>,
-    /// The first that fails.
+    /// The first that fails, or a later one whose replays fail more often.
     pub(super) seed: Option<u64>,
     pub(super) end: Option<String>,
     pub(super) failed_tests: Vec<String>,
@@ -38,7 +38,7 @@ pub(super) struct Verdict {
     pub(super) replay: Option<String>,
     pub(super) replay_command: Option<String>,
     pub(super) tried: Option<Tally>,
-    /// With `--keep-going`, the other seeds that fail.
+    /// The other seeds that fail.
     pub(super) more_failures: Vec<Verdict>,
     #[serde(skip)]
     pub(super) cases: Vec<Case>,

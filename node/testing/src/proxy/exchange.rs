@@ -148,6 +148,7 @@ impl Connection {
         it.trouble = shared.plan.lock().due(it.sighting(), |effect| match effect {
             Effect::Rebalance => has_member,
             Effect::KillService => is_fetch && shared.services.has_any(),
+            Effect::KillServiceAfter => shared.services.has_any(),
             other => is_fetch || !comes_first(other),
         });
         if let Some(met) = it.trouble.as_ref().filter(|met| met.fault.effect == Effect::Hold) {
@@ -218,7 +219,7 @@ impl Connection {
                 self.proxy.clone().kill_for(fault.time());
                 return None;
             }
-            Effect::KillService => {
+            Effect::KillService | Effect::KillServiceAfter => {
                 self.proxy.shared.kill_services();
                 self.proxy.shared.services.until_dead().await;
                 return None;

@@ -1,8 +1,8 @@
 //! The troubles that a sweep draws from. Each is something that a real cluster, or a real machine, does to a correct client.
 
 use crate::FaultEffect::{
-    Delay, Duplicate, Hold, KillNode, KillService, LoseAnswer, LoseRequest, MorePartitions, Rebalance,
-    Refuse, RefuseLate, TimeOut,
+    Delay, Duplicate, Hold, KillNode, KillService, KillServiceAfter, LoseAnswer, LoseRequest, MorePartitions,
+    Rebalance, Refuse, RefuseLate, TimeOut,
 };
 use crate::trouble::fault::REFUSE_FOR_GOOD;
 use crate::trouble::usage::Counts;
@@ -58,7 +58,7 @@ const OF_WRITES: &[Choice] = &[
     for_good("UNKNOWN_SERVER_ERROR"),
     for_good("TOPIC_AUTHORIZATION_FAILED"),
     just(KillService),
-    just(KillService),
+    just(KillServiceAfter),
 ];
 const OF_FETCHES: &[Choice] = &[
     just(LoseAnswer),
@@ -67,6 +67,7 @@ const OF_FETCHES: &[Choice] = &[
     lasting(Hold, HOLD_MS),
     lasting(Hold, HOLD_MS),
     just(Rebalance),
+    just(KillService),
 ];
 const OF_COMMITS: &[Choice] = &[
     just(LoseAnswer),
@@ -78,7 +79,7 @@ const OF_COMMITS: &[Choice] = &[
     lasting(Delay, LONG_MS),
     just(KillNode),
     just(KillService),
-    just(KillService),
+    just(KillServiceAfter),
 ];
 const OF_ENDS: &[Choice] = &[
     just(LoseAnswer),
@@ -87,6 +88,7 @@ const OF_ENDS: &[Choice] = &[
     lasting(Delay, LONG_MS),
     just(KillNode),
     just(KillService),
+    just(KillServiceAfter),
 ];
 const OF_SHARE_FETCHES: &[Choice] = &[just(LoseAnswer), just(Delay), just(KillNode)];
 const OF_STARTS: &[Choice] = &[just(LoseAnswer), just(Refuse)];
@@ -110,6 +112,14 @@ pub(super) const fn of(request: Request) -> &'static [Choice] {
     }
 }
 
+/// How likely a request is to get a further trouble. Client libraries cope alone with those of joining and starting.
+pub(super) const fn weight(request: Request) -> usize {
+    match request {
+        Request::OffsetFetch | Request::SyncGroup | Request::JoinGroup | Request::InitProducerId => 1,
+        _ => 4,
+    }
+}
+
 /// The kinds of trouble that seeds draw, as [`crate::Fault::kind`] names them.
 pub fn kinds() -> Vec<&'static str> {
     let all =
@@ -128,7 +138,7 @@ impl Choice {
         match self.effect {
             // A service can read its input again. A test that only feeds records has no way to mend a lost write.
             _ if self.is_final => counts.results.values().any(|results| results.is_some_and(|it| it > 0)),
-            KillService => counts.of_services > 0,
+            KillService | KillServiceAfter => counts.of_services > 0,
             Rebalance => counts.has_member,
             RefuseLate => counts.all > 1,
             _ => counts.all > 0,

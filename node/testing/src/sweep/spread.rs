@@ -46,9 +46,7 @@ impl Survey {
         let turns = self.tests.len().div_ceil(TESTS_PER_SEED).clamp(1, TURNS_MAX) as u64;
         let has_more_partitions = seed % MORE_PARTITIONS_EVERY == 1
             && allows(FaultEffect::MorePartitions.name())
-            && self
-                .targets()
-                .any(|it| it.blank.request == Request::Produce && it.counts.has_default_partitions);
+            && self.targets().any(|it| it.request() == Request::Produce && it.counts.has_default_partitions);
         let mut faults = Vec::new();
         if has_more_partitions {
             faults.push(Fault::new(Request::Produce, FaultEffect::MorePartitions));
@@ -85,7 +83,9 @@ impl Test<'_> {
     fn draw(&mut self, round: u64) -> Vec<Fault> {
         // The orders depend on the test alone, so that the rounds go through all of them.
         let mut fixed = Dice(SplitMix64::new(self.name));
-        let (mut kinds, mut targets) = (self.kinds(), self.targets.iter().collect::<Vec<_>>());
+        let by_weight = |target| std::iter::repeat_n(target, choices::weight(Target::request(target)));
+        let (mut kinds, mut targets) =
+            (self.kinds(), self.targets.iter().flat_map(by_weight).collect::<Vec<_>>());
         fixed.shuffle(&mut kinds);
         fixed.shuffle(&mut targets);
         if kinds.is_empty() {
@@ -93,13 +93,12 @@ impl Test<'_> {
         }
         let (request, choice) = kinds[(round % kinds.len() as u64) as usize];
         let suited: Vec<_> =
-            targets.iter().filter(|it| it.blank.request == request && choice.suits(&it.counts)).collect();
+            targets.iter().filter(|it| it.request() == request && choice.suits(&it.counts)).collect();
         let target = self.dice.pick(&suited).expect("a kind suits some target");
         let mut faults = vec![self.aim(target, choice)];
-        let for_size = (targets.len() / TARGETS_PER_TROUBLE).min(TROUBLES_MAX);
+        let for_size = (self.targets.len() / TARGETS_PER_TROUBLE).clamp(1, TROUBLES_MAX);
         let next = (round % targets.len() as u64) as usize * (for_size + 1);
-        // From none to two more in a small test: some mistakes need two troubles, and many troubles hide each other.
-        let count = for_size.saturating_sub(1) + self.dice.below(3);
+        let count = for_size + self.dice.below(2);
         for target in targets.iter().cycle().skip(next % targets.len()).take(count) {
             let choices: Vec<_> = self.choices(target).collect();
             faults.extend(self.dice.pick(&choices).map(|choice| self.aim(target, *choice)));
@@ -108,19 +107,19 @@ impl Test<'_> {
     }
 
     fn choices(&self, target: &Target) -> impl Iterator<Item = Choice> {
-        let all = choices::of(target.blank.request).iter().copied();
+        let all = choices::of(target.request()).iter().copied();
         all.filter(|choice| (self.allows)(choice.kind()) && choice.suits(&target.counts))
     }
 
     /// Each choice that suits some target.
     fn kinds(&self) -> Vec<(Request, Choice)> {
-        let requests: SortedSet<_> = self.targets.iter().map(|it| it.blank.request).collect();
+        let requests: SortedSet<_> = self.targets.iter().map(|it| it.request()).collect();
         let all = requests
             .into_iter()
             .flat_map(|request| choices::of(request).iter().map(move |it| (request, *it)));
         let is_possible = |(request, choice): &(Request, Choice)| {
             (self.allows)(choice.kind())
-                && self.targets.iter().any(|it| it.blank.request == *request && choice.suits(&it.counts))
+                && self.targets.iter().any(|it| it.request() == *request && choice.suits(&it.counts))
         };
         all.filter(is_possible).collect()
     }
@@ -137,7 +136,7 @@ impl Test<'_> {
             let (client, results) =
                 *self.dice.pick(&writers.collect::<Vec<_>>()).expect("the choice suits the target");
             (fault.client, requests) = (Some(client.clone()), results);
-        } else if choice.effect == FaultEffect::KillService {
+        } else if choice.effect.kills_service() {
             requests = counts.of_services;
         } else if choice.effect == FaultEffect::RefuseLate {
             // Nothing could overtake the last one.
@@ -158,8 +157,7 @@ impl Test<'_> {
 
     /// Makes the records of a topic that has got more partitions arrive in another order.
     fn hold_new_partition(&mut self) -> Option<Fault> {
-        let is_affected =
-            |it: &&Target| it.blank.request == Request::Fetch && it.counts.has_default_partitions;
+        let is_affected = |it: &&Target| it.request() == Request::Fetch && it.counts.has_default_partitions;
         let fetches: Vec<_> = self.targets.iter().filter(is_affected).collect();
         let blank = self.dice.pick(&fetches)?.blank.clone();
         let partition = Some(self.dice.below(MORE_PARTITIONS as usize) as i32);

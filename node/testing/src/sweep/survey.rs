@@ -42,6 +42,12 @@ pub(super) struct Target {
 /// A name that a trouble can find again: itself, or a glob and its place among the matches.
 type Handle = (String, Option<u32>);
 
+impl Target {
+    pub(super) const fn request(&self) -> Request {
+        self.blank.request
+    }
+}
+
 impl Subject {
     /// What a trouble is aimed at. InitProducerId and EndTxn name nothing.
     pub fn of(fault: &Fault) -> Option<Self> {

@@ -45,6 +45,8 @@ pub enum FaultEffect {
     MorePartitions,
     /// The [services](crate::Service) die just before this request of theirs, and start again.
     KillService,
+    /// A request of the services is carried out, and they die before its answer. They start again.
+    KillServiceAfter,
 }
 
 /// One thing that goes wrong: a [`Trouble`] that can also name a test, count names, and have any [`FaultEffect`].
@@ -115,8 +117,16 @@ impl FaultEffect {
             Self::Duplicate => Effect::Duplicate,
             Self::KillNode => Effect::KillNode,
             Self::Rebalance => Effect::Rebalance,
-            Self::RefuseLate | Self::Hold | Self::MorePartitions | Self::KillService => return None,
+            Self::RefuseLate
+            | Self::Hold
+            | Self::MorePartitions
+            | Self::KillService
+            | Self::KillServiceAfter => return None,
         })
+    }
+
+    pub(crate) const fn kills_service(self) -> bool {
+        matches!(self, Self::KillService | Self::KillServiceAfter)
     }
 
     /// As replay files write it.
@@ -134,6 +144,7 @@ impl FaultEffect {
             Self::Hold => "hold",
             Self::MorePartitions => "more-partitions",
             Self::KillService => "kill-service",
+            Self::KillServiceAfter => "kill-service-after",
         }
     }
 }
@@ -289,6 +300,9 @@ impl Fault {
             FaultEffect::Hold => format!("gets these records {seconds} s late"),
             FaultEffect::MorePartitions => format!("goes to a topic with {MORE_PARTITIONS} partitions"),
             FaultEffect::KillService => "is not sent: the service dies just before it".to_owned(),
+            FaultEffect::KillServiceAfter => {
+                "is carried out, and the service dies before the answer".to_owned()
+            }
         }
     }
 

@@ -209,7 +209,7 @@ impl Armed {
         };
         let names_place = fault.topic.is_some() || fault.partition.is_some();
         let suits_effect = match fault.effect {
-            FaultEffect::KillService => seen.is_service,
+            FaultEffect::KillService | FaultEffect::KillServiceAfter => seen.is_service,
             FaultEffect::MorePartitions => {
                 self.places(seen).any(|it| usage.has_default_partitions(&it.topic))
             }

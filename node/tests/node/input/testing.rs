@@ -132,6 +132,8 @@ fn the_file_of_the_project_gives_defaults_and_flags_win() {
 
 #[test]
 fn a_service_dies_between_two_writes_and_starts_again() {
+    const WRITES: &str =
+        "for step in one two; do echo $step | $HW produce steps >/dev/null; done; touch done";
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(
         dir.path().join("dies.toml"),
@@ -146,8 +148,14 @@ fn a_service_dies_between_two_writes_and_starts_again() {
         ran(test, b"")
     };
     assert!(run("no-such-service").err.contains("cannot find or run the service"));
-    let steps = run("for step in one two; do echo $step | $HW produce steps >/dev/null; done; touch done")
-        .ok()
-        .to_owned();
+    let steps = run(WRITES).ok().to_owned();
     assert_eq!(steps.split_whitespace().collect::<Vec<_>>(), ["one", "one", "two"]);
+
+    std::fs::remove_file(dir.path().join("done")).unwrap();
+    std::fs::write(
+        dir.path().join("dies.toml"),
+        "trouble = [{request = 'Produce', effect = 'kill-service-after', nth = 2}]",
+    )
+    .unwrap();
+    assert_eq!(run(WRITES).ok().split_whitespace().collect::<Vec<_>>(), ["one", "two", "one", "two"]);
 }
