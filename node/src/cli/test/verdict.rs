@@ -181,7 +181,9 @@ impl fmt::Display for Failure<'_> {
             let doubt = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
             writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
         }
-        if near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
+        // A hint about the service's mistake must not stand beside an excuse for it.
+        let has_hint = verdict.findings.iter().any(|finding| !finding.hint.is_empty());
+        if !has_hint && near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
             writeln!(
                 f,
                 "Clients do not retry such a refusal. If your test is right to fail then, add --without {REFUSE_FOR_GOOD}."
