@@ -2,7 +2,7 @@
 
 use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
-use crate::timeline::Fact;
+use crate::timeline::{Fact, Identity};
 use highwater_protocol::{ErrorCode, Message, Reader, Uuid, messages as wire};
 
 /// All have a group, a member and one error. They differ in the fact that they tell.
@@ -21,7 +21,11 @@ macro_rules! membership {
 
             fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
                 let fact: fn(&Self, &Self::Response, &Context) -> Option<Fact> = $fact;
-                ResponseSummary::of(answer.error_code, fact(self, answer, context))
+                let Some(fact) = fact(self, answer, context) else {
+                    return ResponseSummary::of(answer.error_code, None);
+                };
+                let member = Identity::member(&self.member_id).map(Fact::Member);
+                ResponseSummary::of(answer.error_code, member.into_iter().chain([fact]))
             }
         }
     };

@@ -2,12 +2,12 @@
 
 use super::watched::{Context, ResponseSummary, Watched};
 use crate::Request;
-use crate::timeline::Fact;
+use crate::timeline::{Fact, Identity};
 use highwater_protocol::{ErrorCode, messages as wire};
 
 /// The two kinds of commit differ in their types only.
 macro_rules! commit {
-    ($kind:ident, $request:ident, $topic:ident, $partition:ident) => {
+    ($kind:ident, $request:ident, $topic:ident, $partition:ident, $sender:expr) => {
         impl Watched for wire::$request {
             const KIND: Request = Request::$kind;
 
@@ -34,12 +34,15 @@ macro_rules! commit {
                         offsets.insert(place, it.committed_offset);
                     }
                 }
+                let sender: fn(&Self) -> Option<Identity> = $sender;
+                let sender = sender(self);
                 for topic in &answer.topics {
                     for it in &topic.partitions {
                         let place = context.place(&topic.name, topic.topic_id, it.partition_index);
                         let (next, is_stored) = (offsets.remove(&place), !it.error_code.is_error());
-                        outcome
-                            .add(it.error_code, next.map(|next| Fact::Committed { place, next, is_stored }));
+                        let sender = sender.clone();
+                        let fact = next.map(|next| Fact::Committed { place, next, is_stored, sender });
+                        outcome.add(it.error_code, fact);
                     }
                 }
                 outcome
@@ -48,12 +51,19 @@ macro_rules! commit {
     };
 }
 
-commit!(OffsetCommit, OffsetCommitRequest, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
+commit!(
+    OffsetCommit,
+    OffsetCommitRequest,
+    OffsetCommitResponseTopic,
+    OffsetCommitResponsePartition,
+    |commit| Identity::member(&commit.member_id)
+);
 commit!(
     TxnOffsetCommit,
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponseTopic,
-    TxnOffsetCommitResponsePartition
+    TxnOffsetCommitResponsePartition,
+    |commit| Some(Identity::Producer(commit.producer_id))
 );
 
 impl Watched for wire::OffsetFetchRequest {
@@ -101,7 +111,10 @@ impl Watched for wire::InitProducerIdRequest {
     }
 
     fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
-        ResponseSummary::of(answer.error_code, [Fact::Began { is_stored: !answer.error_code.is_error() }])
+        ResponseSummary::of(
+            answer.error_code,
+            [Fact::Began { producer_id: answer.producer_id, is_stored: !answer.error_code.is_error() }],
+        )
     }
 }
 
@@ -115,7 +128,11 @@ impl Watched for wire::EndTxnRequest {
     fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
         ResponseSummary::of(
             answer.error_code,
-            [Fact::Ended { commits: self.committed, is_stored: !answer.error_code.is_error() }],
+            [Fact::Ended {
+                producer_id: self.producer_id,
+                commits: self.committed,
+                is_stored: !answer.error_code.is_error(),
+            }],
         )
     }
 }

@@ -8,6 +8,8 @@ use highwater_core::batch::{records, whole_batches};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 
+const READ_UNCOMMITTED: i8 = 0;
+
 impl Watched for wire::ProduceRequest {
     const KIND: Request = Request::Produce;
 
@@ -54,20 +56,31 @@ impl Watched for wire::ProduceRequest {
                 };
                 let place = context.place(&topic.name, topic.topic_id, it.index);
                 let batch = batches.remove(&place).and_then(Option::as_ref);
-                outcome.add(it.error_code, batch.and_then(|batch| write(place, stored, batch)));
+                outcome.add(
+                    it.error_code,
+                    batch.and_then(|batch| write(place, stored, batch, self.is_answered())),
+                );
             }
         }
         outcome
     }
 }
 
-fn write(place: Place, stored: Stored, batch: &Bytes) -> Option<Fact> {
+fn write(place: Place, stored: Stored, batch: &Bytes, awaits_answer: bool) -> Option<Fact> {
     let records = records(batch).ok()?;
-    let (is_idempotent, is_transactional) =
-        (records.batch().has_producer_id(), records.batch().attributes.is_transactional());
-    let is_first_of_producer = is_idempotent && records.batch().base_sequence.0 == 0;
-    let records = records.map_while(Result::ok).take(RECORDS_MAX + 1).map(|it| Excerpt::of(&it)).collect();
-    Some(Fact::Wrote(Write { place, stored, records, is_idempotent, is_transactional, is_first_of_producer }))
+    let header = records.batch();
+    let is_idempotent = header.has_producer_id();
+    Some(Fact::Wrote(Write {
+        place,
+        stored,
+        is_idempotent,
+        is_transactional: header.attributes.is_transactional(),
+        is_first_of_producer: is_idempotent && header.base_sequence.0 == 0,
+        producer_id: header.producer_id.0,
+        producer_epoch: header.producer_epoch.0,
+        awaits_answer,
+        records: records.map_while(Result::ok).take(RECORDS_MAX + 1).map(|it| Excerpt::of(&it)).collect(),
+    }))
 }
 
 impl Watched for wire::FetchRequest {
@@ -107,6 +120,7 @@ impl Watched for wire::FetchRequest {
                     .insert(context.place(&topic.topic, topic.topic_id, it.partition), it.fetch_offset);
             }
         }
+        let takes_aborted = Some(self.isolation_level == READ_UNCOMMITTED);
         let mut outcome = ResponseSummary::of(answer.error_code, None);
         for topic in &answer.responses {
             for it in &topic.partitions {
@@ -120,7 +134,8 @@ impl Watched for wire::FetchRequest {
                 let position = context.positions.get(&place).copied().unwrap_or(0);
                 let offsets =
                     span.map(|(first, last)| first.max(position)..=last).filter(|it| !it.is_empty());
-                outcome.add(it.error_code, offsets.map(|offsets| Fact::Read { place, offsets }));
+                outcome
+                    .add(it.error_code, offsets.map(|offsets| Fact::Read { place, offsets, takes_aborted }));
             }
         }
         outcome
@@ -163,6 +178,7 @@ impl Watched for wire::ShareFetchRequest {
                 let reads = it.acquired_records.iter().map(|got| Fact::Read {
                     place: place(topic.topic_id, it.partition_index),
                     offsets: got.first_offset..=got.last_offset,
+                    takes_aborted: None,
                 });
                 outcome.add(it.acknowledge_error_code, None);
                 outcome.add(it.error_code, reads);

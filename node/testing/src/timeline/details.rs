@@ -25,4 +25,40 @@ pub struct Heading {
 pub struct Details {
     /// The steps that met an injected trouble, each with the trouble's sentence.
     pub(super) troubles: Vec<(usize, String)>,
+    pub(super) clients: Vec<ClientDetails>,
+    /// For each step that is a request, an index into `clients`.
+    pub(super) client_of_step: Vec<Option<usize>>,
+    /// In the order in which they began.
+    pub(super) tests: Vec<TestDetails>,
+}
+
+/// One producer or consumer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ClientDetails {
+    /// The `client.id`, with a number if several clients have it.
+    pub(super) name: String,
+    /// Such as `producer` or `consumer in billing`.
+    pub(super) role: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct TestDetails {
+    pub(super) name: String,
+    pub(super) outcome: TestOutcome,
+    /// The number of its first step.
+    pub(super) first: usize,
+    /// The number of the step after its last one.
+    pub(super) end: usize,
+    pub(super) has_trouble: bool,
+    /// How many of its steps are missing because the timeline was full.
+    pub(super) steps_left_out: u64,
+}
+
+/// The worst comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum TestOutcome {
+    Failed,
+    Unfinished,
+    Passed,
 }

@@ -9,6 +9,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const EXCERPT_BYTES_MAX: usize = 80;
+/// September 2001. A timestamp before it does not come from a clock.
+const CLOCK_MS_MIN: i64 = 1_000_000_000_000;
 
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,27 @@ pub(crate) struct Excerpt {
     pub(super) value: Option<String>,
     /// Of the whole key and value.
     pub(super) hash: u64,
+    /// Of the whole key, unless it is null or empty.
+    pub(super) key_hash: Option<u64>,
+    /// Of the whole value, unless it is null or empty.
+    pub(super) value_hash: Option<u64>,
+    /// When the application made the record, if its timestamp looks like the time of day. Most client libraries keep it in a
+    /// retry, so it tells their retries from records that the application sends anew.
+    pub(super) made_ms: Option<i64>,
+}
+
+/// What tells a client from others with the same `client.id`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Identity {
+    Member(Arc<str>),
+    Producer(i64),
+}
+
+impl Identity {
+    /// A consumer that has not joined its group sends an empty id.
+    pub(crate) fn member(id: &str) -> Option<Self> {
+        (!id.is_empty()).then(|| Self::Member(id.into()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +65,11 @@ pub(crate) struct Write {
     pub(crate) is_transactional: bool,
     /// An idempotent batch with base sequence 0.
     pub(crate) is_first_of_producer: bool,
+    /// It means nothing unless the write is idempotent.
+    pub(crate) producer_id: i64,
+    pub(crate) producer_epoch: i16,
+    /// False with `acks=0`.
+    pub(crate) awaits_answer: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -50,6 +78,8 @@ pub(crate) enum Fact {
     Read {
         place: Place,
         offsets: RangeInclusive<i64>,
+        /// Whether the client hands on records of aborted transactions. It is unknown for a share group.
+        takes_aborted: Option<bool>,
     },
     Acknowledged {
         place: Place,
@@ -60,16 +90,21 @@ pub(crate) enum Fact {
         place: Place,
         next: i64,
         is_stored: bool,
+        sender: Option<Identity>,
     },
+    /// Comes with the three facts below, and says whom they are about.
+    Member(Identity),
     Joined,
     Assigned(Vec<Place>),
     Left,
     /// A producer, which aborts the transaction of the one before.
     Began {
+        producer_id: i64,
         is_stored: bool,
     },
     /// A transaction.
     Ended {
+        producer_id: i64,
         commits: bool,
         is_stored: bool,
     },
@@ -77,14 +112,27 @@ pub(crate) enum Fact {
 
 impl Excerpt {
     pub(crate) fn of(record: &Record) -> Self {
-        let mut hasher = DefaultHasher::new();
-        (&record.key, &record.value).hash(&mut hasher);
+        let part_hash = |part: &Option<Bytes>| part.as_ref().filter(|bytes| !bytes.is_empty()).map(hash);
         Self {
             key: record.key.as_ref().map(beginning),
             value: record.value.as_ref().map(beginning),
-            hash: hasher.finish(),
+            hash: hash(&(&record.key, &record.value)),
+            key_hash: part_hash(&record.key),
+            value_hash: part_hash(&record.value),
+            made_ms: Some(record.timestamp.0).filter(|ms| *ms >= CLOCK_MS_MIN),
         }
     }
+
+    /// What links a result to its input: the key, or the value of a record without a key.
+    pub(super) fn link(&self) -> Option<u64> {
+        self.key_hash.or(self.value_hash)
+    }
+}
+
+fn hash(content: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    content.hash(&mut hasher);
+    hasher.finish()
 }
 
 fn beginning(bytes: &Bytes) -> String {
@@ -107,6 +155,17 @@ impl Fact {
         }
     }
 
+    pub(super) fn identity(&self) -> Option<Identity> {
+        match self {
+            Self::Wrote(Write { is_idempotent: true, producer_id, .. })
+            | Self::Began { producer_id, is_stored: true }
+            | Self::Ended { producer_id, .. } => Some(Identity::Producer(*producer_id)),
+            Self::Committed { sender, .. } => sender.clone(),
+            Self::Member(identity) => Some(identity.clone()),
+            _ => None,
+        }
+    }
+
     /// How many records or partitions it keeps in memory.
     pub(super) const fn weight(&self) -> usize {
         match self {
@@ -117,8 +176,9 @@ impl Fact {
     }
 
     /// What the client does.
-    pub(super) fn told(&self, group: &str) -> String {
-        match self {
+    pub(super) fn told(&self, group: &str) -> Option<String> {
+        Some(match self {
+            Self::Member(_) => return None,
             Self::Wrote(Write { place, stored, records, .. }) => {
                 let what = if let [one] = &records[..] {
                     one.to_string()
@@ -133,7 +193,7 @@ impl Fact {
                     Stored::Perhaps | Stored::No => format!("sends {what} to {place}"),
                 }
             }
-            Self::Read { place, offsets } => format!("fetches {}", place.span(offsets)),
+            Self::Read { place, offsets, .. } => format!("fetches {}", place.span(offsets)),
             Self::Acknowledged { place, offsets, verb } => format!("{verb} {}", place.span(offsets)),
             Self::Committed { place, next: next @ 1.., .. } => format!("commits up to {place}@{}", next - 1),
             Self::Committed { place, .. } => format!("commits the start of {place}"),
@@ -147,12 +207,12 @@ impl Fact {
             Self::Began { .. } => "asks for a producer id".to_owned(),
             Self::Ended { commits: true, .. } => "commits its transaction".to_owned(),
             Self::Ended { commits: false, .. } => "aborts its transaction".to_owned(),
-        }
+        })
     }
 }
 
 impl Place {
-    fn span(&self, offsets: &RangeInclusive<i64>) -> String {
+    pub(super) fn span(&self, offsets: &RangeInclusive<i64>) -> String {
         let (first, last) = (offsets.start(), offsets.end());
         if first == last { format!("{self}@{first}") } else { format!("{self}@{first} to {last}") }
     }

@@ -1,6 +1,9 @@
 //! Collects the steps of a running cluster, in bounded memory.
 
-use super::{Details, Fact, Lane, Step, Timeline, Visit, findings, printable, ways};
+use super::clients::Clients;
+use super::findings::{self, Evidence};
+use super::spans::{Keep, Spans};
+use super::{Details, Fact, Lane, Step, Timeline, printable, ways};
 use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -13,24 +16,58 @@ use tokio::time::Instant;
 const STEPS_MAX: usize = 20_000;
 pub(crate) const RECORDS_MAX: usize = 50_000;
 
+/// A step with all that the hints need to know about it.
 pub(super) struct Entry {
     pub(super) step: Step,
+    /// Counts all steps of the run. Unlike the step's number, it stays when earlier steps are dropped.
+    pub(super) serial: u64,
     pub(super) group: Option<String>,
     pub(super) facts: Vec<Fact>,
+    pub(super) connection: Option<u64>,
+    pub(super) is_service: bool,
+    /// The sentence of the injected trouble that the request met.
+    pub(super) trouble: Option<String>,
+    pub(super) event: Option<Event>,
+}
+
+/// A step that is no request, and that changes what later requests mean.
+#[derive(PartialEq, Eq)]
+pub(super) enum Event {
+    ServiceDied,
+    /// Its offsets begin at 0 again.
+    TopicRecreated(Arc<str>),
 }
 
 impl Entry {
-    pub(super) fn visit(&self) -> Visit {
-        Visit { step: self.step.number, client: self.step.lane.to_string(), group: self.group.clone() }
+    fn weight(&self) -> usize {
+        self.facts.iter().map(Fact::weight).sum()
+    }
+
+    /// Whether it is the same failed request as `other`.
+    fn repeats(&self, other: &Self) -> bool {
+        let Step { number, ms, times, .. } = other.step;
+        self.step.mishap.is_some()
+            && self.facts == other.facts
+            && other.step == Step { number, ms, times, ..self.step.clone() }
     }
 }
 
+/// For each connection that has taken a step, the serial of the first step after its end.
+pub(super) type Connections = SortedMap<u64, Option<u64>>;
+
 pub(crate) struct Journal {
     began: Instant,
+    /// Stands in for the clock.
+    #[cfg(test)]
+    pub(super) fixed_ms: Option<u64>,
     entries: Vec<Entry>,
+    next_serial: u64,
     weight: usize,
-    left_out: u64,
-    details: Details,
+    /// The serials of the steps that found no room.
+    gaps: Vec<std::ops::Range<u64>>,
+    spans: Spans,
+    connections: Connections,
+    written_topics: SortedSet<Arc<str>>,
     image: Arc<MetadataImage>,
     /// Nodes that were the controller at the last look. One that is cut off may not know that it is no more.
     controllers: SortedSet<BrokerId>,
@@ -40,21 +77,25 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new() -> Self {
-        let (entries, details, image, controllers, rebalances) = Default::default();
         Self {
             began: Instant::now(),
-            entries,
+            #[cfg(test)]
+            fixed_ms: None,
+            entries: Vec::new(),
+            next_serial: 0,
             weight: 0,
-            left_out: 0,
-            details,
-            image,
-            controllers,
-            rebalances,
+            gaps: Vec::new(),
+            spans: Spans::default(),
+            connections: Connections::new(),
+            written_topics: SortedSet::new(),
+            image: Arc::default(),
+            controllers: SortedSet::new(),
+            rebalances: SortedMap::new(),
         }
     }
 
     pub(crate) fn note(&mut self, lane: Lane, text: &str) {
-        self.push(Entry { step: self.step(lane, text), group: None, facts: Vec::new() });
+        self.push(self.entry(self.step(lane, text)));
     }
 
     /// `trouble` is the sentence of the injected trouble that the request met. A mishap without it is the broker's own error.
@@ -66,25 +107,27 @@ impl Journal {
         mishap: Option<String>,
         trouble: Option<String>,
     ) {
-        let told: Vec<_> = facts.iter().map(|fact| fact.told(seen.group.unwrap_or_default())).collect();
+        let told: Vec<_> =
+            facts.iter().filter_map(|fact| fact.told(seen.group.unwrap_or_default())).collect();
         let text = if told.is_empty() { format!("sends {:?}", seen.request) } else { told.join("; ") };
         let step = self.step(Lane::Client(printable(seen.client)), &text);
         let step = Step { request: Some(seen.request), node: Some(node), mishap, ..step };
-        let is_again = |last: &&mut Entry| {
-            let Step { number, ms, times, .. } = last.step;
-            step.mishap.is_some()
-                && last.facts == facts
-                && last.step == Step { number, ms, times, ..step.clone() }
+        let entry = Entry {
+            group: seen.group.map(printable),
+            facts,
+            connection: Some(seen.connection),
+            is_service: seen.is_service,
+            trouble,
+            ..self.entry(step)
         };
-        match self.entries.last_mut().filter(is_again) {
-            Some(last) => last.step.times += 1,
-            None => self.push(Entry { step, group: seen.group.map(printable), facts }),
+        if entry.trouble.is_some() {
+            self.spans.see_trouble();
         }
-        self.details.troubles.extend(trouble.map(|sentence| (self.entries.len(), sentence)));
-    }
-
-    pub(crate) fn details(&self) -> Details {
-        self.details.clone()
+        let test_began = self.spans.last_change();
+        match self.entries.last_mut() {
+            Some(last) if last.serial >= test_began && entry.repeats(last) => last.step.times += 1,
+            _ => self.push(entry),
+        }
     }
 
     /// Notes the elections that this node knows of.
@@ -99,7 +142,11 @@ impl Journal {
             return;
         }
         let mut elected = SortedMap::<BrokerId, Vec<String>>::new();
+        let mut created = Vec::new();
         for topic in image.topics() {
+            if self.image.topic_by_id(topic.id).is_none() {
+                created.push(topic.name.clone());
+            }
             for (index, state) in topic.partitions.iter() {
                 let before = self.image.partition(TopicPartition { topic_id: topic.id, partition: *index });
                 let is_news =
@@ -110,6 +157,12 @@ impl Journal {
             }
         }
         self.image = image;
+        for topic in created {
+            if self.written_topics.remove(&topic) {
+                let step = self.step(Lane::Node(node.id().0), &format!("creates {topic} anew"));
+                self.push(Entry { event: Some(Event::TopicRecreated(topic)), ..self.entry(step) });
+            }
+        }
         for (leader, partitions) in elected {
             self.note(Lane::Node(leader.0), &format!("leads {}", partitions.join(", ")));
         }
@@ -139,45 +192,124 @@ impl Journal {
     }
 
     pub(crate) fn timeline(&self) -> Timeline {
-        let ways = ways::of(&self.entries);
+        let clients = Clients::of(&self.entries, &self.connections);
+        let ways = ways::of(&self.entries, &clients);
+        let evidence = Evidence { entries: &self.entries, clients: &clients, ways: &ways };
+        let parts = self.spans.parts(self.now_ms(), &self.gaps);
         Timeline {
-            findings: findings::of(&self.entries, &ways, self.left_out == 0),
+            findings: findings::of(evidence, &parts),
             steps: self.entries.iter().map(|entry| entry.step.clone()).collect(),
-            records: ways.into_values().collect(),
-            steps_left_out: self.left_out,
+            records: ways.into_records(),
+            steps_left_out: self.next_serial - self.entries.len() as u64,
             ..Timeline::default()
         }
     }
 
-    fn step(&self, lane: Lane, text: &str) -> Step {
-        let (number, ms) = (self.entries.len() + 1, self.began.elapsed().as_millis() as u64);
-        Step { number, ms, lane, request: None, node: None, text: printable(text), mishap: None, times: 1 }
-    }
-
-    fn push(&mut self, entry: Entry) {
-        self.weight = self.weight.saturating_add(entry.facts.iter().map(Fact::weight).sum());
-        if self.entries.len() < STEPS_MAX && self.weight <= RECORDS_MAX {
-            self.entries.push(entry);
-        } else {
-            self.left_out += 1;
+    pub(crate) fn details(&self) -> Details {
+        let (clients, client_of_step) = Clients::of(&self.entries, &self.connections).into_details();
+        let troubled = self.entries.iter().filter_map(|it| Some((it.step.number, it.trouble.clone()?)));
+        Details {
+            clients,
+            client_of_step,
+            troubles: troubled.collect(),
+            tests: self.spans.details(&self.entries, self.next_serial),
         }
     }
-}
 
-impl Journal {
+    fn now_ms(&self) -> u64 {
+        #[cfg(test)]
+        if let Some(ms) = self.fixed_ms {
+            return ms;
+        }
+
+        self.began.elapsed().as_millis() as u64
+    }
+
+    /// It gets its number when it is pushed.
+    fn step(&self, lane: Lane, text: &str) -> Step {
+        let text = printable(text);
+        Step { number: 0, ms: self.now_ms(), lane, request: None, node: None, text, mishap: None, times: 1 }
+    }
+
+    const fn entry(&self, step: Step) -> Entry {
+        Entry {
+            step,
+            serial: self.next_serial,
+            group: None,
+            facts: Vec::new(),
+            connection: None,
+            is_service: false,
+            trouble: None,
+            event: None,
+        }
+    }
+
+    fn push(&mut self, mut entry: Entry) {
+        self.next_serial += 1;
+        let weight = entry.weight();
+        for keep in [Keep::Troubled, Keep::NotPassed] {
+            if !self.has_room(weight) {
+                self.drop_passed_tests(keep);
+            }
+        }
+        // After a gap, a test's steps would mislead. The next test may find room again.
+        let last_gap = self.gaps.last_mut().filter(|gap| gap.end == entry.serial);
+        if let Some(gap) = last_gap.filter(|gap| gap.end > self.spans.last_change()) {
+            gap.end += 1;
+            return;
+        }
+        if !self.has_room(weight) {
+            self.gaps.push(entry.serial..self.next_serial);
+            return;
+        }
+        if let Some(connection) = entry.connection {
+            self.connections.entry(connection).or_default();
+        }
+        for fact in &entry.facts {
+            if let Fact::Wrote(write) = fact {
+                self.written_topics.insert(write.place.topic.clone());
+            }
+        }
+        self.weight += weight;
+        entry.step.number = self.entries.len() + 1;
+        self.entries.push(entry);
+    }
+
+    const fn has_room(&self, weight: usize) -> bool {
+        self.entries.len() < STEPS_MAX && self.weight + weight <= RECORDS_MAX
+    }
+
+    /// Makes room for the test that may fail yet.
+    fn drop_passed_tests(&mut self, keep: Keep) {
+        let Some(dropped) = self.spans.give_up(keep) else { return };
+        let is_needed = |entry: &Entry| matches!(entry.event, Some(Event::TopicRecreated(_)));
+        self.entries.retain(|entry| is_needed(entry) || !dropped.contains(entry.serial));
+        for (number, entry) in (1..).zip(&mut self.entries) {
+            entry.step.number = number;
+        }
+        self.weight = self.entries.iter().map(Entry::weight).sum();
+        let used: SortedSet<_> = self.entries.iter().filter_map(|entry| entry.connection).collect();
+        self.connections.retain(|connection, _| used.contains(connection));
+    }
+
+    /// Tests may overlap, and a test may never end.
     pub(crate) fn begin_test(&mut self, name: &str) {
-        self.note(Lane::Test, &format!("begins {name}"));
+        self.spans.begin(printable(name), self.next_serial);
     }
 
     pub(crate) fn end_test(&mut self, name: &str, has_failed: bool) {
-        self.note(Lane::Test, &format!("{name} {}", if has_failed { "fails" } else { "passes" }));
+        self.spans.end(&printable(name), has_failed, self.next_serial, self.now_ms());
     }
 
     pub(crate) fn connection_closed(&mut self, connection: u64) {
-        self.note(Lane::Test, &format!("closes connection {connection}"));
+        if let Some(end) = self.connections.get_mut(&connection) {
+            *end = Some(self.next_serial);
+        }
     }
 
     pub(crate) fn service_died(&mut self) {
-        self.note(Lane::Test, "kills the service");
+        let step = self.step(Lane::Test, "kills the service");
+        self.spans.see_trouble();
+        self.push(Entry { event: Some(Event::ServiceDied), ..self.entry(step) });
     }
 }

@@ -1,15 +1,20 @@
 //! What happened in a test cluster: its steps, each record's way, and what follows from them.
 
+mod clients;
 mod details;
 mod fact;
 mod findings;
 mod html;
 mod journal;
+mod mishap;
+mod spans;
+#[cfg(test)]
+mod story;
 mod ways;
 
 #[doc(hidden)]
 pub use details::{Details, Heading};
-pub(crate) use fact::{Excerpt, Fact, Place, Stored, Write};
+pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX};
 
 use crate::{Error, Request, Trouble};
@@ -27,13 +32,13 @@ pub struct Timeline {
     pub failed_test: Option<String>,
     /// The troubles of the seed or the options that happened.
     pub troubles: Vec<Trouble>,
-    /// What the steps prove, the gravest first.
+    /// What the steps prove. Those of failed tests come first, and among them the gravest.
     pub findings: Vec<Finding>,
     /// Without heartbeats and fetches that brought nothing new.
     pub steps: Vec<Step>,
     /// Each record that a client is known to have stored.
     pub records: Vec<Way>,
-    /// How many steps came after the timeline was full.
+    /// How many steps are missing because the timeline was full.
     pub steps_left_out: u64,
 }
 
