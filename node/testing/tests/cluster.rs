@@ -232,7 +232,9 @@ async fn the_timeline_names_who_handled_a_record_twice_and_keeps_their_text_as_t
     assert!(kafka.expire_member("billing", "<a>").is_err());
     let page = Timeline::html("<script>", &[kafka.timeline()]);
     assert!(page.contains("orders-0@0 is handled by &lt;a&gt;, and b gets it again"), "{page}");
-    assert!(["<script", "<a>", "\x1b"].iter().all(|text| !page.contains(text)), "{page}");
+    assert!(["<script>", "<a>", "\x1b"].iter().all(|text| !page.contains(text)), "{page}");
+    // The page has two elements of its own: its data and its script.
+    assert_eq!(page.matches("<script").count(), 2, "{page}");
 }
 
 #[tokio::test]

@@ -11,6 +11,8 @@ use highwater_core::sorted::SortedMap;
 
 /// How many of the latest clients with an id are tried as the owner of a new connection.
 const CANDIDATES_MAX: usize = 32;
+/// After a longer silence, only a common topic shows that a new connection belongs to a known client.
+const SILENCE_MS_MAX: u64 = 1000;
 
 /// What a connection is used for. A client has one connection to a node for each purpose.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -192,15 +194,25 @@ impl<'a> Sorter<'a> {
                     Some(newest) if is_one_group => Some(*newest),
                     // Members of several groups can have sent it.
                     Some(_) => None,
-                    None => candidates.find(|index| !self.all[*index].has_identity),
+                    None => candidates.find(|index| self.goes_on(&self.all[*index], entry)),
                 }
             }
             // A client with another id is another client, and one without idempotence has no id.
             _ if has_identity || slot.1 == Purpose::Write => {
-                candidates.find(|it| !self.all[*it].has_identity)
+                candidates.find(|index| self.goes_on(&self.all[*index], entry))
             }
             _ => candidates.next(),
         }
+    }
+
+    /// Whether the request goes on with the work of a client that has no id of its own.
+    fn goes_on(&self, client: &Client, entry: &Entry) -> bool {
+        let topic =
+            |entry: &'_ Entry| entry.facts.iter().find_map(Fact::place).map(|place| place.topic.clone());
+        let is_related =
+            |last: &Entry| entry.step.ms - last.step.ms <= SILENCE_MS_MAX || topic(last) == topic(entry);
+        let mut last_steps = client.connections.values().map(|connection| self.last_steps[connection]);
+        !client.has_identity && (client.connections.is_empty() || last_steps.any(is_related))
     }
 
     fn can_open(&self, client: &Client, entry: &Entry, slot: Slot) -> bool {

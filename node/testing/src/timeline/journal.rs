@@ -247,7 +247,7 @@ impl Journal {
     fn push(&mut self, mut entry: Entry) {
         self.next_serial += 1;
         let weight = entry.weight();
-        for keep in [Keep::Troubled, Keep::NotPassed] {
+        for keep in [Keep::Troubled, Keep::NotPassed, Keep::Failed] {
             if !self.has_room(weight) {
                 self.drop_passed_tests(keep);
             }

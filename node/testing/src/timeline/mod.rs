@@ -1,6 +1,7 @@
 //! What happened in a test cluster: its steps, each record's way, and what follows from them.
 
 mod clients;
+mod data;
 mod details;
 mod fact;
 mod findings;
@@ -122,9 +123,13 @@ impl Timeline {
     /// Where failed tests leave their timelines, below the current directory.
     pub const DIRECTORY: &str = "highwater-test";
 
-    /// One page with these timelines. It needs no server and no script.
+    /// One page with these timelines. It is one file, and makes no request.
     pub fn html(title: &str, timelines: &[Self]) -> String {
-        html::Page { title, timelines }.to_string()
+        let troubles = timelines.iter().flat_map(|timeline| &timeline.troubles).map(Trouble::to_string);
+        let heading =
+            Heading { command: title.to_owned(), troubles: troubles.collect(), ..Heading::default() };
+        let details = Details::default();
+        page(&heading, &timelines.iter().map(|timeline| (timeline, &details)).collect::<Vec<_>>())
     }
 
     /// Writes the page, and makes its directory.
@@ -161,8 +166,7 @@ impl Timeline {
 /// One page for the clusters of a run.
 #[doc(hidden)]
 pub fn page(heading: &Heading, clusters: &[(&Timeline, &Details)]) -> String {
-    let timelines: Vec<_> = clusters.iter().map(|(timeline, _)| (*timeline).clone()).collect();
-    Timeline::html(&heading.command, &timelines)
+    html::Page { heading, clusters }.to_string()
 }
 
 fn write_page(path: &Path, page: &str) -> Result<(), Error> {

@@ -26,6 +26,8 @@ pub(super) struct Spans {
     /// Tests that have passed and still have their steps.
     passed: Vec<usize>,
     last_change: u64,
+    /// Whether tests that have not ended may still hold steps which passed tests have given up.
+    has_spared_steps: bool,
 }
 
 /// Which tests keep their steps when the timeline is full.
@@ -34,6 +36,8 @@ pub(super) enum Keep {
     /// All that have met a trouble or have not passed.
     Troubled,
     NotPassed,
+    /// A test that never ends overlaps all later ones, and would keep their steps for ever.
+    Failed,
 }
 
 /// The steps that are to be dropped.
@@ -98,6 +102,10 @@ impl Spans {
 
     /// Lets passed tests give up their steps. `None` if there is no such test.
     pub(super) fn give_up(&mut self, keep: Keep) -> Option<Dropped> {
+        if keep == Keep::Failed {
+            return std::mem::take(&mut self.has_spared_steps)
+                .then(|| self.dropped(|it| it.outcome == TestOutcome::Failed));
+        }
         let count_before = self.passed.len();
         self.passed.retain(|index| {
             let span = &mut self.all[*index];
@@ -107,8 +115,13 @@ impl Spans {
         if self.passed.len() == count_before {
             return None;
         }
-        let serials = |is_given_up| joined(self.all.iter().filter(|it| it.is_given_up == is_given_up));
-        Some(Dropped { given_up: serials(true), kept: serials(false) })
+        self.has_spared_steps = true;
+        Some(self.dropped(|span| !span.is_given_up))
+    }
+
+    fn dropped(&self, keeps: impl Fn(&Span) -> bool) -> Dropped {
+        let given_up = joined(self.all.iter().filter(|span| span.is_given_up));
+        Dropped { given_up, kept: joined(self.all.iter().filter(|span| keeps(span))) }
     }
 
     /// `gaps` are the steps that found no room, in their order.
@@ -116,19 +129,23 @@ impl Spans {
         let between =
             |serials| Part { serials, end_ms: now_ms, outcome: TestOutcome::Unfinished, is_whole: true };
         let mut parts = Vec::<Part>::new();
-        for span in &self.all {
+        for (index, span) in self.all.iter().enumerate() {
             let end_ms = span.end_ms.unwrap_or(now_ms);
+            let mut serials = span.serials.clone();
+            // A test that never ends would make one part of all later tests.
+            if let (TestOutcome::Unfinished, Some(next)) = (span.outcome, self.all.get(index + 1)) {
+                serials.end = next.serials.start;
+            }
             match parts.last_mut() {
-                Some(last) if span.serials.start < last.serials.end => {
-                    last.serials.end = last.serials.end.max(span.serials.end);
+                Some(last) if serials.start < last.serials.end => {
+                    last.serials.end = last.serials.end.max(serials.end);
                     last.end_ms = last.end_ms.max(end_ms);
                     last.outcome = last.outcome.min(span.outcome);
                     last.is_whole &= !span.is_given_up;
                 }
                 last => {
                     let start = last.map_or(0, |last| last.serials.end);
-                    parts.push(between(start..span.serials.start));
-                    let serials = span.serials.clone();
+                    parts.push(between(start..serials.start));
                     parts.push(Part { serials, end_ms, outcome: span.outcome, is_whole: !span.is_given_up });
                 }
             }

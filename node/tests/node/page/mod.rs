@@ -4,6 +4,7 @@
 
 mod browser;
 mod story;
+mod timeline;
 
 use crate::cluster::harness::DevCluster;
 use browser::Browser;

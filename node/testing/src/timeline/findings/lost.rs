@@ -199,8 +199,8 @@ fn is_last_write(scope: &Scope<'_>, attempt: &Attempt<'_>) -> bool {
 
 fn left_early(who: &str) -> String {
     format!(
-        "It seems that {who} leaves without waiting for its writes, or has retries turned off. Call flush() before the end, \
-         and check that no record is left."
+        "It seems that {who} leaves without waiting for its writes, or gives up on them too early. Leave retries \
+         on, call flush() before the end, and check that no record is left."
     )
 }
 
@@ -223,7 +223,7 @@ pub(super) fn abandoned(scope: &Scope<'_>) -> Vec<Finding> {
             return None;
         }
         let text = format!(
-            "{who} never learns whether {} is stored: its write at step {at} {}, and it sends nothing more.",
+            "{who} never learns whether {} is stored: its write at step {at} {}. No retry follows.",
             attempt.record,
             attempt.entry.mishap()
         );

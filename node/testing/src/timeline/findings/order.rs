@@ -49,13 +49,12 @@ pub(super) fn overtaken(scope: &Scope<'_>) -> Vec<Finding> {
             (true, false) => return None,
         };
         let text = format!(
-            "The order in {} changes: {who} sends {} before {}, but they are stored as {} and {}. The write at step {} {}, and \
-             its retry comes at step {}.",
+            "The order in {} changes: {who} sends {} before {}, but it is stored behind it, as {}. Its write at step {} {}. The \
+             retry comes at step {}.",
             late.place,
             late.record,
             early.record,
             late.way.name,
-            early.way.name,
             failed.step(),
             failed.entry.mishap(),
             retry.step()
@@ -97,7 +96,7 @@ pub(super) fn across_partitions(scope: &Scope<'_>) -> Vec<Finding> {
         {
             let who = scope.name(delivery.step);
             let text = format!(
-                "{who} gets {} of {} at step {early_step}, before {} of {} at step {}, which was sent earlier.",
+                "{who} gets {} of {} at step {early_step}, before {} of {} at step {}, which is older.",
                 early.record, early.place, trace.record, trace.place, delivery.step
             );
             let hint = order_hint(who, early, trace);
@@ -109,7 +108,8 @@ pub(super) fn across_partitions(scope: &Scope<'_>) -> Vec<Finding> {
 
 fn is_sent_before(one: &Trace<'_>, other: &Trace<'_>) -> bool {
     match (one.record.made_ms, other.record.made_ms) {
-        (Some(one_ms), Some(other_ms)) if one_ms != other_ms => one_ms < other_ms,
+        // Batches for different partitions leave a producer in any order, so their steps prove nothing.
+        (Some(one_ms), Some(other_ms)) => one_ms < other_ms,
         _ => one.way.written.step < other.way.written.step,
     }
 }

@@ -289,6 +289,21 @@ fn a_long_suite_keeps_its_failed_test_and_its_troubles() {
 }
 
 #[test]
+fn a_test_that_never_ends_does_not_hide_a_later_failure() {
+    let mut story = Story::new();
+    story.journal.begin_test("hangs");
+    for number in 0..21 {
+        story.journal.begin_test(&number.to_string());
+        story.feed(1000);
+        story.journal.end_test(&number.to_string(), false);
+    }
+    story.journal.begin_test("fails");
+    story.write(Plain(1), "invoices", "a=due", DENIED);
+    story.journal.end_test("fails", true);
+    story.shows(&["never reaches invoices"]);
+}
+
+#[test]
 fn a_full_timeline_does_not_say_never() {
     let mut story = Story::new();
     let record = story.write(Plain(1), "invoices", "a=due", REFUSED);

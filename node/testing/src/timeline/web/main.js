@@ -1,0 +1,223 @@
+/**
+ * Puts the page together, and opens it at the step that matters.
+ * @module
+ */
+
+import { Drawing, linked } from "./drawing.js";
+import { readCluster, stepsOf } from "./model.js";
+import { recordPanel, searchPanel, stepPanel } from "./panel.js";
+import { button, counted, element, part, shortened } from "./text.js";
+
+/** @typedef {import("./model.js").Step} Step */
+/** @typedef {import("./model.js").Section} Section */
+/** @typedef {{details: HTMLDetailsElement, drawing: Drawing | null}} Fold */
+
+/** How much of the drawing stays visible above the step to which the page goes. */
+const CONTEXT_SHARE = 0.4;
+const OUTCOMES = { failed: "fails", passed: "passes", unfinished: "has not ended" };
+
+/** @type {import("./model.js").ClusterData[]} */
+const clusterData = JSON.parse(part("#data").textContent ?? "");
+const clusters = clusterData.map((data, index) => readCluster(data, `Cluster ${index + 1}`));
+const sections = clusters.flatMap((cluster) => cluster.sections);
+const troubledSteps = clusters.flatMap((cluster) => cluster.steps.filter((step) => step.trouble !== null));
+const scroller = part("#tests");
+const panel = part("#panel");
+/** @type {Map<Section, Fold>} */
+const folds = new Map();
+/** @type {Step | null} */
+let currentStep = null;
+/** @type {Set<Step>} The way of the record in the panel. */
+let stepsOfRecord = new Set();
+/** @type {WeakMap<Element, Step>} */
+const stepOfRow = new WeakMap();
+
+const actions = {
+  /** @param {Step} step */
+  showStep(step) {
+    currentStep = step;
+    stepsOfRecord = new Set();
+    showPanel(stepPanel(step, actions));
+  },
+
+  /** @param {import("./model.js").Way} way */
+  showRecord(way) {
+    stepsOfRecord = new Set(stepsOf(way));
+    showPanel(recordPanel(way, actions));
+  },
+
+  /**
+   * @param {HTMLElement} row
+   * @param {Step} step
+   */
+  mark(row, step) {
+    stepOfRow.set(row, step);
+    row.classList.toggle("current", step === currentStep);
+    row.classList.toggle("on-way", stepsOfRecord.has(step));
+  },
+
+  /** @param {Step} step */
+  goTo(step) {
+    const holders = step.cluster.sections.filter((section) => section.steps.includes(step));
+    const section = holders.find((holder) => holder.outcome === "failed") ?? holders.at(-1);
+    const drawing = section && unfold(section);
+    if (!drawing) return;
+    currentStep = step;
+    const bodyTop = drawing.body.getBoundingClientRect().top - scroller.getBoundingClientRect().top;
+    scroller.scrollTop += bodyTop + drawing.top(step) - scroller.clientHeight * CONTEXT_SHARE;
+    markRows();
+  },
+};
+
+function markRows() {
+  for (const row of scroller.querySelectorAll(".step")) {
+    const step = stepOfRow.get(row);
+    if (step && row instanceof HTMLElement) actions.mark(row, step);
+  }
+}
+
+/** @param {import("./text.js").Child[]} content */
+function showPanel(content) {
+  const close = button("close", "✕", closePanel);
+  close.ariaLabel = "Close";
+  panel.replaceChildren(element("div", "", close, ...content));
+  panel.hidden = false;
+  markRows();
+}
+
+function closePanel() {
+  panel.hidden = true;
+  stepsOfRecord = new Set();
+  markRows();
+}
+
+/**
+ * Opens a section, and draws it when that is first needed.
+ * @param {Section} section
+ */
+function unfold(section) {
+  const fold = folds.get(section);
+  if (!fold) return null;
+  if (!fold.drawing && section.steps.length > 0) {
+    fold.drawing = new Drawing(section, scroller, actions);
+    fold.details.append(fold.drawing.element);
+  }
+  fold.details.hidden = false;
+  fold.details.open = true;
+  return fold.drawing;
+}
+
+/** @param {Section} section */
+function addSection(section) {
+  const size = section.leftOut > 0 && section.steps.length === 0 ? "steps not kept" : counted(section.steps.length, "step");
+  const summary = element(
+    "summary",
+    section.outcome ?? "",
+    element("span", "name", shortened(section.name)),
+    section.hasTrouble && element("span", "tag bad", "trouble"),
+    element("span", "quiet size", size),
+    element("span", "outcome", section.outcome && OUTCOMES[section.outcome]),
+  );
+  const details = element("details", "fold", summary);
+  const remarks = [
+    section.leftOut > 0 && `The timeline was full, so it lacks ${counted(section.leftOut, "step")} of this test.`,
+    section.overlaps && "Other tests ran at the same time. Their steps are drawn here, too.",
+    section.steps.length === 0 && section.leftOut === 0 && "No client wrote a record or joined a group.",
+  ];
+  details.append(...remarks.flatMap((remark) => (remark ? element("p", "remark", remark) : [])));
+  details.ontoggle = () => details.open && unfold(section);
+  folds.set(section, { details, drawing: null });
+  scroller.append(details);
+}
+
+/** The findings and troubles are in the file as plain text. Here their steps and records become buttons. */
+function linkSummary() {
+  for (const text of document.querySelectorAll("[data-cluster]")) {
+    if (!(text instanceof HTMLElement)) continue;
+    const cluster = clusters[Number(text.dataset.cluster)];
+    const lastStep = Number(text.dataset.step);
+    // A trouble names its test in full. The link to its step tells tests with one name apart.
+    const whole = text.textContent ?? "";
+    const pieces = (text.matches("li") ? whole.replace(/^In \S+::/, "In ") : whole).split(/(?<=at )(step \d+)/).flatMap((piece, index) => {
+      const step = index % 2 === 1 && cluster.steps[Number(piece.split(" ")[1]) - 1];
+      return step ? [button("link", piece, () => actions.goTo(step))] : linked(piece, cluster, lastStep, actions);
+    });
+    text.replaceChildren(...pieces);
+    const troubled = text.matches("li") && cluster.steps[lastStep - 1];
+    if (troubled) text.append(" ", button("link", `step ${lastStep}`, () => actions.goTo(troubled)));
+  }
+}
+
+function addTools() {
+  const search = element("input", "");
+  search.type = "search";
+  search.placeholder = search.ariaLabel = "Find a record or step";
+  search.oninput = () => (search.value ? showPanel(searchPanel(search.value, clusters, actions)) : closePanel());
+  const tools = [];
+  if (troubledSteps.length > 0) {
+    tools.push(
+      button("", "Next trouble", () => {
+        const rank = (/** @type {Step} */ step) => clusters.indexOf(step.cluster) * 2 ** 32 + step.number;
+        const now = currentStep ? rank(currentStep) : 0;
+        actions.goTo(troubledSteps.find((step) => rank(step) > now) ?? troubledSteps[0]);
+      }),
+    );
+  }
+  if (sections.length > 1) {
+    tools.push(
+      button("", "Fold all", () => {
+        for (const { details } of folds.values()) details.open = false;
+      }),
+    );
+  }
+  const steps = clusters.reduce((sum, cluster) => sum + cluster.steps.length, 0);
+  const tests = sections.filter((section) => section.outcome !== null).length;
+  part("#size").textContent = `${tests > 1 ? `${counted(tests, "test")}, ` : ""}${counted(steps, "step")}`;
+  part("#tools").append(...tools, search);
+  document.querySelector("#replay")?.after(copyButton());
+}
+
+function copyButton() {
+  const copy = button("", "Copy", async () => {
+    getSelection()?.selectAllChildren(part("#replay"));
+    try {
+      await navigator.clipboard.writeText(part("#replay").textContent ?? "");
+      copy.textContent = "Copied";
+    } catch {
+      copy.textContent = "Selected: press Ctrl+C";
+    }
+  });
+  return copy;
+}
+
+/** The first finding's trouble, or else the first trouble of a failed test, or else that test's end. */
+function openWhereItMatters() {
+  const finding = document.querySelector(".finding [data-cluster]");
+  const failed = sections.find((section) => section.outcome === "failed");
+  let step = failed ? (failed.steps.find((it) => it.trouble !== null) ?? failed.steps.at(-1)) : troubledSteps.at(0);
+  if (finding instanceof HTMLElement) {
+    const { steps } = clusters[Number(finding.dataset.cluster)];
+    const cited = (finding.dataset.steps ?? "").split(" ").flatMap((number) => steps[Number(number) - 1] ?? []);
+    const first = cited.find((it) => it.trouble !== null) ?? cited.at(0);
+    if (first && (!failed || failed.steps.includes(first))) step = first;
+  }
+  if (step) {
+    actions.goTo(step);
+  } else if (sections.length > 0) {
+    unfold(failed ?? sections[0]);
+  }
+}
+
+sections.forEach(addSection);
+scroller.classList.toggle("single", sections.length === 1);
+scroller.onscroll = () => {
+  for (const { details, drawing } of folds.values()) {
+    if (details.open) drawing?.nameLanes(drawing.head.getBoundingClientRect().bottom - drawing.body.getBoundingClientRect().top);
+  }
+};
+document.onkeydown = (event) => {
+  if (event.key === "Escape") closePanel();
+};
+linkSummary();
+addTools();
+openWhereItMatters();

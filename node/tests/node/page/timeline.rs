@@ -1,0 +1,168 @@
+//! The timeline of a test cluster in a browser.
+
+use super::browser::Browser;
+use super::{ESCAPE, MARKUP};
+use highwater_client::{
+    Consumer, ConsumerOptions, MembershipOptions, NewRecord, Producer, ProducerOptions, Reset,
+};
+use highwater_test::sweep::Report;
+use highwater_test::timeline::{Details, Heading, Lane, Step, page};
+use highwater_test::{Cluster, Request, Timeline};
+use serde_json::{Value, json};
+use std::path::Path;
+
+const TOPIC: &str = "orders-3f2b8c1e-07aa-4c1d-9e55-0123456789ab";
+/// Whether the step to which the page has gone is inside the drawing's window.
+const CURRENT_IS_VISIBLE: &str = "(() => {
+    const [step, window] = ['.step.current', '#tests'].map((it) => document.querySelector(it).getBoundingClientRect());
+    return step.top > window.top && step.bottom < window.bottom && window.bottom <= innerHeight;
+})()";
+
+#[tokio::test]
+async fn a_timeline_opens_at_its_trouble_and_shows_the_way_of_a_record() {
+    let Some(mut browser) = Browser::start() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    browser.look(1280, 800, false);
+    // The policy reports each script, style or request that it blocks.
+    let listener = "window.problems = [];
+        addEventListener('securitypolicyviolation', (event) => problems.push(event.violatedDirective));
+        addEventListener('error', (event) => problems.push(event.message));";
+    browser.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": listener }));
+
+    let kafka = two_tests().await;
+    let report = Report::of(&kafka);
+    let heading = Heading {
+        command: MARKUP.to_owned(),
+        seed: Some(7),
+        end: Some("exit code 1".to_owned()),
+        failed_tests: vec!["test_billing".to_owned()],
+        troubles: Vec::new(),
+        replay_command: Some(format!("highwater test --replay seed-7.toml -- {MARKUP}")),
+    };
+    open(&mut browser, &dir.path().join("run.html"), &page(&heading, &[(&report.timeline, &report.details)]));
+    for words in
+        ["test_billing fails", "seed 7", "its answer is lost", "--replay seed-7.toml", "is stored twice"]
+    {
+        assert!(text(&mut browser, "#summary").contains(words), "{words}");
+    }
+    browser.until(CURRENT_IS_VISIBLE);
+    assert!(text(&mut browser, ".step.current.trouble").contains("its answer is lost"));
+    assert_eq!(text(&mut browser, ".fold[open] > summary .name"), "test_billing");
+    let lanes = text(&mut browser, ".lanes");
+    assert!(["#2", "#3", "consumer in billing", "node 1"].iter().all(|it| lanes.contains(it)), "{lanes}");
+
+    assert_eq!(text(&mut browser, ".step.current .record"), "orders-3f2b…-0@1");
+    browser.value("document.querySelector('.step.current .record').click()");
+    let way = text(&mut browser, "#panel");
+    let stations = [TOPIC, "Written by rdkafka #2", "Delivered to rdkafka #3", "Committed by rdkafka #3"];
+    assert!(stations.iter().all(|it| way.contains(it)), "{way}");
+    assert!(way.contains("</script><script>window.harmed=1") && way.contains("\\u{202e}"), "{way}");
+    assert_eq!(browser.value("document.querySelectorAll('.step.on-way').length"), 3);
+    browser.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": "Escape" }));
+    browser.until("document.querySelector('#panel').hidden");
+    assert_is_unharmed(&mut browser);
+
+    open(&mut browser, &dir.path().join("bare.html"), &Timeline::html(MARKUP, &[kafka.timeline()]));
+    browser.until(CURRENT_IS_VISIBLE);
+    assert_is_unharmed(&mut browser);
+    open(&mut browser, &dir.path().join("empty.html"), &Timeline::html("", &[Timeline::default()]));
+    assert_is_unharmed(&mut browser);
+
+    a_long_suite(&mut browser, dir.path());
+}
+
+/// The first test passes. In the second, a retry stores a record twice.
+async fn two_tests() -> Cluster {
+    let kafka = Cluster::start().unwrap();
+    kafka.create_topic(TOPIC, 1).unwrap();
+    let send = async |idempotent| {
+        let options = ProducerOptions { idempotent, ..Default::default() };
+        let producer = Producer::new(kafka.client("rdkafka"), options).await.unwrap();
+        let record = NewRecord {
+            key: Some(ESCAPE.into()),
+            value: Some(format!("</script>{MARKUP}").into()),
+            ..Default::default()
+        };
+        producer.send(TOPIC, None, record).await.unwrap().delivered().await.unwrap();
+    };
+    kafka.begin_test(MARKUP);
+    send(true).await;
+    kafka.end_test(MARKUP, false);
+
+    kafka.begin_test("test_billing");
+    kafka.lose_answer(Request::Produce);
+    send(false).await;
+    let options = ConsumerOptions { reset: Reset::Earliest, auto_commit: None, ..Default::default() };
+    let group = MembershipOptions::of_group("billing");
+    let mut member = Consumer::subscribe(kafka.client("rdkafka"), options, group, [TOPIC.into()]);
+    let mut count = 0;
+    while count < 3 {
+        count += member.poll().await.unwrap().len();
+    }
+    member.commit().await.unwrap();
+    kafka.end_test("test_billing", true);
+    kafka
+}
+
+/// 20,000 steps, with and without marks of tests. Only the rows near the window exist.
+fn a_long_suite(browser: &mut Browser, dir: &Path) {
+    const TESTS: usize = 400;
+    const STEPS_OF_TEST: usize = 50;
+    const TROUBLED_STEP: usize = 18_020;
+    let steps = (1..=TESTS * STEPS_OF_TEST).map(|number| Step {
+        number,
+        ms: number as u64,
+        lane: Lane::Client(format!("client-{}", number / 20)),
+        request: Some(Request::Produce),
+        node: Some(1),
+        text: format!("writes record {number}"),
+        mishap: (number == TROUBLED_STEP).then(|| "is lost on its way".to_owned()),
+        times: 1,
+    });
+    let timeline = Timeline { steps: steps.collect(), ..Timeline::default() };
+    let tests = (0..TESTS).map(|index| {
+        let steps = 1 + index * STEPS_OF_TEST..1 + (index + 1) * STEPS_OF_TEST;
+        let has_failed = steps.contains(&TROUBLED_STEP);
+        json!({
+            "name": format!("test_{index}"),
+            "outcome": if has_failed { "failed" } else { "passed" },
+            "first": steps.start,
+            "end": steps.end,
+            "has_trouble": has_failed,
+            "steps_left_out": 0,
+        })
+    });
+    let marks: Details = serde_json::from_value(json!({ "tests": tests.collect::<Value>() })).unwrap();
+    for (name, details, folds) in [("tests.html", marks, TESTS), ("steps.html", Details::default(), 1)] {
+        open(browser, &dir.join(name), &page(&Heading::default(), &[(&timeline, &details)]));
+        browser.until(CURRENT_IS_VISIBLE);
+        assert!(text(browser, ".step.current").contains("writes record 18020"));
+        browser.until("document.querySelector('.lanes').innerText.includes('client-901')");
+        assert_eq!(browser.value("document.querySelectorAll('.fold').length"), folds);
+        assert_eq!(browser.value("document.querySelectorAll('.step').length < 500"), true);
+
+        browser.value("(() => { const find = document.querySelector('input'); find.value = 'record 12345'; find.oninput(); })()");
+        browser.value("document.querySelector('#panel .found button').click()");
+        browser.until(&format!(
+            "document.querySelector('.step.current').dataset.step === '12345' && {CURRENT_IS_VISIBLE}"
+        ));
+        assert_is_unharmed(browser);
+    }
+}
+
+fn open(browser: &mut Browser, path: &Path, html: &str) {
+    std::fs::write(path, html).unwrap();
+    browser.open(&format!("file://{}", path.display()));
+    let name = path.file_name().unwrap().to_string_lossy();
+    browser
+        .until(&format!("location.pathname.endsWith('{name}') && document.querySelector('#size').innerText"));
+}
+
+fn text(browser: &mut Browser, selector: &str) -> String {
+    browser.value(&format!("document.querySelector('{selector}').innerText")).as_str().unwrap().to_owned()
+}
+
+fn assert_is_unharmed(browser: &mut Browser) {
+    let state = "[window.harmed ?? null, problems, performance.getEntriesByType('resource').length]";
+    assert_eq!(browser.value(state), json!([null, [], 0]));
+}
