@@ -3,7 +3,7 @@
 use super::clients::Clients;
 use super::findings::{self, Evidence};
 use super::spans::{Keep, Spans};
-use super::{Details, Fact, Lane, Step, Timeline, printable, ways};
+use super::{Details, Fact, Lane, Place, Step, Stored, Timeline, Write, printable, ways};
 use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 const STEPS_MAX: usize = 20_000;
 pub(crate) const RECORDS_MAX: usize = 50_000;
+/// How many steps before a write the fetch that has read it is looked for.
+const OVERTAKING_STEPS_MAX: usize = 64;
 
 /// A step with all that the hints need to know about it.
 pub(super) struct Entry {
@@ -67,7 +69,8 @@ pub(crate) struct Journal {
     gaps: Vec<std::ops::Range<u64>>,
     spans: Spans,
     connections: Connections,
-    written_topics: SortedSet<Arc<str>>,
+    /// The offset behind the last record that is known to be stored.
+    log_ends: SortedMap<Place, i64>,
     image: Arc<MetadataImage>,
     /// Nodes that were the controller at the last look. One that is cut off may not know that it is no more.
     controllers: SortedSet<BrokerId>,
@@ -87,7 +90,7 @@ impl Journal {
             gaps: Vec::new(),
             spans: Spans::default(),
             connections: Connections::new(),
-            written_topics: SortedSet::new(),
+            log_ends: SortedMap::new(),
             image: Arc::default(),
             controllers: SortedSet::new(),
             rebalances: SortedMap::new(),
@@ -158,7 +161,8 @@ impl Journal {
         }
         self.image = image;
         for topic in created {
-            if self.written_topics.remove(&topic) {
+            let had_records = !self.log_ends.take_if(|place, _| place.topic == topic).is_empty();
+            if had_records {
                 let step = self.step(Lane::Node(node.id().0), &format!("creates {topic} anew"));
                 self.push(Entry { event: Some(Event::TopicRecreated(topic)), ..self.entry(step) });
             }
@@ -265,14 +269,47 @@ impl Journal {
         if let Some(connection) = entry.connection {
             self.connections.entry(connection).or_default();
         }
-        for fact in &entry.facts {
-            if let Fact::Wrote(write) = fact {
-                self.written_topics.insert(write.place.topic.clone());
-            }
-        }
         self.weight += weight;
+        let early_fetch = self.early_fetch(&entry);
         entry.step.number = self.entries.len() + 1;
         self.entries.push(entry);
+        if let Some(index) = early_fetch {
+            self.move_last_to(index);
+        }
+    }
+
+    /// The broker can answer a waiting fetch before it answers the write that has woken it. Returns the index of the first fetch
+    /// that has read new records of this entry.
+    fn early_fetch(&mut self, entry: &Entry) -> Option<usize> {
+        let mut new_records = Vec::new();
+        for fact in &entry.facts {
+            if let Fact::Wrote(Write { place, stored: Stored::At(first), records, .. }) = fact {
+                let end = self.log_ends.entry(place.clone()).or_default();
+                if *first >= *end {
+                    *end = first + records.len() as i64;
+                    new_records.push((place, *first));
+                }
+            }
+        }
+        let reads_them = |fact: &Fact| {
+            let Fact::Read { place, offsets, .. } = fact else { return false };
+            new_records.iter().any(|(written, first)| *written == place && offsets.contains(first))
+        };
+        let recent = self.entries.iter().enumerate().rev().take(OVERTAKING_STEPS_MAX);
+        let recent = recent.take_while(|(_, it)| it.serial >= self.spans.last_change() && it.event.is_none());
+        recent.filter(|(_, it)| it.facts.iter().any(reads_them)).last().map(|(index, _)| index)
+    }
+
+    /// Numbers, serials and times stay in their order.
+    fn move_last_to(&mut self, index: usize) {
+        let moved = &mut self.entries[index..];
+        let positions: Vec<_> = moved.iter().map(|entry| (entry.step.number, entry.serial)).collect();
+        moved.rotate_right(1);
+        moved[0].step.ms = moved[1].step.ms;
+        for (entry, (number, serial)) in moved.iter_mut().zip(positions) {
+            entry.step.number = number;
+            entry.serial = serial;
+        }
     }
 
     const fn has_room(&self, weight: usize) -> bool {

@@ -39,7 +39,8 @@ pub(super) struct Delivery {
     pub(super) step: usize,
     /// An index into [`Ways::traces`].
     pub(super) trace: usize,
-    pub(super) takes_aborted: bool,
+    /// See [`Fact::Read`].
+    pub(super) takes_aborted: Option<bool>,
 }
 
 #[derive(Default)]
@@ -53,6 +54,20 @@ pub(super) struct Ways<'a> {
 }
 
 impl Ways<'_> {
+    /// With `read_committed`, the client drops the aborted records that a fetch brings. This waits for the end of all steps,
+    /// because the fetch can be reported before the end of the transaction.
+    fn remove_dropped_deliveries(&mut self) {
+        self.deliveries.retain(|delivery| {
+            let trace = &mut self.traces[delivery.trace];
+            let is_aborted = matches!(trace.transaction, Transaction::Aborted { .. } | Transaction::Open);
+            let is_dropped = is_aborted && delivery.takes_aborted == Some(false);
+            if is_dropped {
+                trace.way.delivered.retain(|visit| visit.step != delivery.step);
+            }
+            !is_dropped
+        });
+    }
+
     pub(super) fn into_records(mut self) -> Vec<Way> {
         self.traces.sort_by_key(|trace| trace.place);
         self.traces.into_iter().map(|trace| trace.way).collect()
@@ -91,6 +106,7 @@ pub(super) fn of<'a>(entries: &'a [Entry], clients: &Clients) -> Ways<'a> {
         }
         entry.facts.iter().for_each(|fact| tracer.see(entry, fact));
     }
+    tracer.ways.remove_dropped_deliveries();
     tracer.ways
 }
 
@@ -189,15 +205,9 @@ impl<'a> Tracer<'a, '_> {
         let visit = Visit { group, ..self.visit(entry) };
         for index in self.within(place, offsets) {
             let trace = &mut self.ways.traces[index];
-            let is_aborted = matches!(trace.transaction, Transaction::Aborted { .. } | Transaction::Open);
-            let is_dropped_by_client = is_aborted && takes_aborted == Some(false);
-            if !is_dropped_by_client && trace.way.delivered.len() < VISITS_MAX {
+            if trace.way.delivered.len() < VISITS_MAX {
                 trace.way.delivered.push(visit.clone());
-                self.ways.deliveries.push(Delivery {
-                    step,
-                    trace: index,
-                    takes_aborted: takes_aborted == Some(true),
-                });
+                self.ways.deliveries.push(Delivery { step, trace: index, takes_aborted });
             }
         }
     }

@@ -12,15 +12,17 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 /// A consumer with `read_uncommitted` gets records of a transaction that is not committed.
 pub(super) fn dirty_reads(scope: &Scope<'_>) -> Vec<Finding> {
     let mut readers = SortedSet::new();
-    let dirty = scope.deliveries.iter().filter(|delivery| delivery.takes_aborted).filter_map(|delivery| {
-        let trace = scope.trace(delivery.trace);
-        let abort = match trace.transaction {
-            Transaction::Aborted { step } => Some(step),
-            Transaction::Open if scope.part.is_whole => None,
-            _ => return None,
-        };
-        readers.insert(scope.evidence.clients.at(delivery.step)).then_some((delivery.step, trace, abort))
-    });
+    let dirty = scope.deliveries.iter().filter(|delivery| delivery.takes_aborted == Some(true)).filter_map(
+        |delivery| {
+            let trace = scope.trace(delivery.trace);
+            let abort = match trace.transaction {
+                Transaction::Aborted { step } => Some(step),
+                Transaction::Open if scope.part.is_whole => None,
+                _ => return None,
+            };
+            readers.insert(scope.evidence.clients.at(delivery.step)).then_some((delivery.step, trace, abort))
+        },
+    );
     examine(dirty, |(step, trace, abort)| {
         let who = scope.name(step);
         let end =

@@ -304,6 +304,18 @@ fn a_test_that_never_ends_does_not_hide_a_later_failure() {
 }
 
 #[test]
+fn a_fetch_that_is_reported_before_its_write_or_commit_still_delivers() {
+    let mut story = Story::new();
+    story.join_and_fetch(10, 0..=0);
+    story.write(Transactional(1), "orders", "a=paid", WELL);
+    story.end_transaction(1, true);
+    let timeline = story.journal.timeline();
+    let way = &timeline.records[0];
+    assert_eq!((way.written.step, way.delivered[0].step), (2, 3));
+    assert!(timeline.steps.is_sorted_by_key(|step| (step.ms, step.number)));
+}
+
+#[test]
 fn a_full_timeline_does_not_say_never() {
     let mut story = Story::new();
     let record = story.write(Plain(1), "invoices", "a=due", REFUSED);
