@@ -161,6 +161,8 @@ export class Drawing {
       row.append(element("div", `arrow ${ARROWS[step.request ?? ""] ?? "other"}`), label);
     } else {
       label.classList.add("note", step.lane.kind);
+      // The note may lie across the lanes of other nodes.
+      if (step.lane.kind === "node") label.prepend(`${step.lane.name} `);
       label.classList.toggle("grave", /^(dies|is killed|is cut off|kills)/.test(step.text));
       row.append(label);
     }
