@@ -66,7 +66,7 @@ impl fmt::Display for Report<'_> {
                 Outcome::Passed => {}
                 Outcome::Skipped(why) => write!(f, r#"<skipped message="{}"/>"#, Xml(why))?,
                 Outcome::Failed { message, text } => {
-                    write!(f, r#"<failure message="{}">{}</failure>"#, Xml(message), Xml(text))?
+                    write!(f, r#"<failure message="{}">{}</failure>"#, Xml(message), Xml(text))?;
                 }
             }
             writeln!(f, "</testcase>")?;

@@ -163,7 +163,7 @@ impl fmt::Display for Failure<'_> {
         write!(f, "\n{who} fails ({})", verdict.end.as_deref().unwrap_or_default())?;
         match verdict.troubles.len() {
             0 if verdict.seed.is_some() => {
-                writeln!(f, " although no trouble happened, so the command is flaky.")?
+                writeln!(f, " although no trouble happened, so the command is flaky.")?;
             }
             0 => writeln!(f, ".")?,
             many => writeln!(f, " with {}:", count(many as u64, "trouble", "troubles"))?,

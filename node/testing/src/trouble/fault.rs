@@ -125,6 +125,7 @@ impl FaultEffect {
         })
     }
 
+    #[cfg(not(madsim))]
     pub(crate) const fn kills_service(self) -> bool {
         matches!(self, Self::KillService | Self::KillServiceAfter)
     }

@@ -32,6 +32,7 @@ pub(crate) fn matches(glob: &str, name: &str) -> bool {
 }
 
 /// A glob for a name that has changed between two runs. It keeps the words with which both begin and end.
+#[cfg(not(madsim))]
 pub(crate) fn glob_of(one: &str, other: &str) -> String {
     let known = pattern(one);
     if known == pattern(other) {

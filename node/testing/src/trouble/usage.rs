@@ -91,6 +91,7 @@ impl Usage {
         self.running.last().map_or(BETWEEN_TESTS, String::as_str)
     }
 
+    #[cfg(not(madsim))]
     pub(crate) fn running_tests(&self) -> &[String] {
         &self.running
     }
