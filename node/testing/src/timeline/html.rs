@@ -108,7 +108,15 @@ impl Page<'_> {
             [one] => format!("{one} fails"),
             [first, _] => format!("{first} and 1 more test fail"),
             [first, ref others @ ..] => format!("{first} and {} more tests fail", others.len()),
-            [] if self.has_command_failed() => "The command fails".to_owned(),
+            [] if self.has_command_failed() => {
+                // A run that hangs or crashes ends in the middle of a test.
+                let mut tests = self.clusters.iter().flat_map(|(_, details)| &details.tests);
+                let unfinished = tests
+                    .next_back()
+                    .filter(|test| test.outcome == TestOutcome::Unfinished && self.clusters.len() == 1);
+                unfinished
+                    .map_or("The command fails".to_owned(), |test| format!("{} has not ended", test.name))
+            }
             [] if self.heading.end.is_some() => "The command passes".to_owned(),
             [] if self.heading.command.is_empty() => "Timeline".to_owned(),
             [] => self.heading.command.clone(),
@@ -119,7 +127,7 @@ impl Page<'_> {
         let title = self.title();
         // Test runners write the file and the class before `::`.
         let (path, name) = title.split_at(title.rfind("::").map_or(0, |at| at + 2));
-        write!(f, "<div class=title><h1><span class=path>{}</span>{}</h1>", Text(path), Text(name))?;
+        write!(f, "<div class=title><h1><span class=path>{}</span><wbr>{}</h1>", Text(path), Text(name))?;
         if let Some(seed) = self.heading.seed {
             write!(f, "<span class='tag quiet'>seed {seed}</span>")?;
         }

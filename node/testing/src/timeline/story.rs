@@ -116,6 +116,11 @@ impl Story {
         self.request(connection, Request::Produce, vec![Fact::Wrote(write)], fate);
     }
 
+    pub(super) fn ask_for_id(&mut self, connection: u64, fate: Fate) {
+        let fact = Fact::Began { producer_id: connection as i64, is_stored: is_carried_out(fate) };
+        self.request(connection, Request::InitProducerId, vec![fact], fate);
+    }
+
     pub(super) fn end_transaction(&mut self, connection: u64, commits: bool) {
         let fact = Fact::Ended { producer_id: connection as i64, commits, is_stored: true };
         self.request(connection, Request::EndTxn, vec![fact], WELL);

@@ -7,7 +7,7 @@ use crate::timeline::journal::Event;
 use crate::timeline::mishap::Answer;
 use crate::timeline::ways::{Trace, Transaction};
 use crate::timeline::{Finding, Place, Visit};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// A producer that tries for longer has waited for its write.
 const BRIEF_MS: u64 = 700;
@@ -26,14 +26,12 @@ pub(super) fn unstored(scope: &Scope<'_>) -> Vec<Finding> {
             return None;
         }
         let sources = scope.sources(first);
-        let is_redone = |source: &&Trace<'_>| {
-            let again = source.way.delivered.iter().find(|visit| visit.step > first.step());
-            again.is_some_and(|again| {
-                scope.linked_to(first).any(|it| it.step() > again.step && !it.has_failed())
-            })
-        };
+        let deliveries = sources.iter().flat_map(|source| &source.way.delivered).map(|visit| visit.step);
+        let delivered_again = deliveries.filter(|step| *step > first.step()).min();
         // The service has made the result again, with another value.
-        if sources.iter().any(is_redone) {
+        if delivered_again
+            .is_some_and(|step| scope.linked_to(first).any(|it| it.step() > step && !it.has_failed()))
+        {
             return None;
         }
         // If inputs share a key, the nth result is taken for that of the nth input.
@@ -117,7 +115,7 @@ fn with_source<'a>(scope: &Scope<'a>, attempt: &Attempt<'a>, source: &'a Trace<'
             &format!(" That commit also covers {} for which no result is ever written.", records(untouched));
         ahead_of_work(who)
     } else if commit.step < at {
-        format!("It seems that {who} commits before its work is done. Commit after the write has succeeded.")
+        before_work(who)
     } else {
         format!(
             "It seems that {who} commits although its write has failed. flush() also returns after a failure: check the \
@@ -128,18 +126,18 @@ fn with_source<'a>(scope: &Scope<'a>, attempt: &Attempt<'a>, source: &'a Trace<'
 }
 
 fn is_set_aside(scope: &Scope<'_>, attempt: &Attempt<'_>, source: &Trace<'_>) -> bool {
-    let mut later =
-        scope.attempts.iter().filter(|it| it.step() > attempt.step() && it.topic() != attempt.topic());
-    later.any(|other| {
+    let (earlier, later) =
+        scope.attempts.split_at(scope.attempts.partition_point(|it| it.step() <= attempt.step()));
+    let usual_topics: SortedSet<_> = earlier.iter().map(Attempt::topic).collect();
+    later.iter().filter(|other| !other.has_failed() && !usual_topics.contains(other.topic())).any(|other| {
         let has_content =
             [source.record.value_hash, attempt.record.value_hash].contains(&other.record.value_hash);
-        let is_usual = scope
-            .attempts
-            .iter()
-            .take_while(|it| it.step() < attempt.step())
-            .any(|it| it.topic() == other.topic());
-        has_content && other.record.key_hash == attempt.record.key_hash && !other.has_failed() && !is_usual
+        has_content && other.record.key_hash == attempt.record.key_hash
     })
+}
+
+fn before_work(who: &str) -> String {
+    format!("It seems that {who} commits before its work is done. Commit after the write has succeeded.")
 }
 
 fn ahead_of_work(who: &str) -> String {
@@ -276,5 +274,6 @@ fn skipped_in<'a>(scope: &Scope<'a>, inputs: &[Input<'a>]) -> Option<Finding> {
         first.place.span(&(first.offset..=last.offset)),
         commit.step
     );
-    Some(finding(text, ahead_of_work(who), [commit.step, death]))
+    let hint = if count == 1 { before_work(who) } else { ahead_of_work(who) };
+    Some(finding(text, hint, [commit.step, death]))
 }

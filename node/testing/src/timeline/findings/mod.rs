@@ -4,6 +4,7 @@
 //! explanations that we know. docs/timeline.md lists the evidence of each hint.
 
 mod copies;
+mod deaths;
 mod lost;
 mod order;
 mod readers;
@@ -38,9 +39,10 @@ pub(super) struct Evidence<'a> {
 type Search = fn(&Scope<'_>) -> Vec<Finding>;
 
 /// Harm to records, the gravest first.
-const HARMS: [Search; 7] = [
+const HARMS: [Search; 8] = [
     lost::unstored,
     lost::skipped,
+    deaths::at_commit,
     readers::dirty_reads,
     order::overtaken,
     copies::doubled,
@@ -48,7 +50,13 @@ const HARMS: [Search; 7] = [
     lost::abandoned,
 ];
 /// What correct programs do, too. The first that applies is told, if nothing else explains a failure.
-const CIRCUMSTANCES: [Search; 3] = [readers::unread_partitions, readers::stopped, order::across_partitions];
+const CIRCUMSTANCES: [Search; 5] = [
+    deaths::after_commit,
+    readers::unread_partitions,
+    readers::stopped,
+    readers::never_started,
+    order::across_partitions,
+];
 
 pub(super) fn of(evidence: Evidence<'_>, parts: &[Part]) -> Vec<Finding> {
     let mut parts: Vec<_> = parts.iter().collect();

@@ -1,13 +1,17 @@
-//! Consumers that read what they should not, or that leave records unread.
+//! Consumers that read what they should not or leave records unread, and clients that stop.
 
 use super::order::adds_partitions;
 use super::scope::Scope;
 use super::{examine, finding, records};
 use crate::Request;
 use crate::timeline::journal::Entry;
+use crate::timeline::mishap::Answer;
 use crate::timeline::ways::{Trace, Transaction};
 use crate::timeline::{Fact, Finding, Place};
 use highwater_core::sorted::{SortedMap, SortedSet};
+
+/// Client libraries try a request again sooner than this.
+const RETRY_MS_MAX: u64 = 5000;
 
 /// A consumer with `read_uncommitted` gets records of a transaction that is not committed.
 pub(super) fn dirty_reads(scope: &Scope<'_>) -> Vec<Finding> {
@@ -133,6 +137,35 @@ pub(super) fn stopped(scope: &Scope<'_>) -> Vec<Finding> {
         let hint = format!(
             "It seems that {who} stops for good at this error, or that the test does not wait for it. A commit can fail at any \
              time: go on polling, or start the consumer again."
+        );
+        Some(finding(text, hint, [at]))
+    })
+}
+
+/// A request with which a client starts gets an error that passes, and the client never asks again.
+pub(super) fn never_started(scope: &Scope<'_>) -> Vec<Finding> {
+    use Request::{InitProducerId, JoinGroup, SyncGroup};
+    let is_suspect = |entry: &&&Entry| {
+        let is_start = matches!(entry.step.request, Some(InitProducerId | JoinGroup | SyncGroup));
+        let can_pass = entry.error().is_none_or(|code| code.is_retriable());
+        scope.part.is_whole && is_start && can_pass && entry.answer() == Answer::Missing
+    };
+    examine(scope.disturbances.iter().rev().filter(is_suspect), |failed| {
+        let at = failed.step.number;
+        let silence_ms = scope.part.end_ms.saturating_sub(failed.step.ms);
+        let goes_on = scope.after(at).iter().any(|entry| entry.step.lane == failed.step.lane);
+        if goes_on || failed.step.times > 1 || silence_ms < RETRY_MS_MAX {
+            return None;
+        }
+        let who = scope.name(at);
+        let text = format!(
+            "The {:?} of {who} at step {at} {}. The client takes no further step in the remaining {} s.",
+            failed.step.request?,
+            failed.mishap(),
+            silence_ms / 1000
+        );
+        let hint = format!(
+            "A second try would succeed. It seems that {who}, or its client library, stops for good at this error."
         );
         Some(finding(text, hint, [at]))
     })

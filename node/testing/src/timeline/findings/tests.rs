@@ -170,6 +170,44 @@ fn a_death_after_an_early_commit_skips_inputs() {
 }
 
 #[test]
+fn a_death_at_a_commit_is_told_only_if_the_commit_was_stored() {
+    for (is_stored, expected) in
+        [(true, "If rdkafka #2 commits before its work"), (false, "must be safe to repeat")]
+    {
+        let mut story = Story::new();
+        story.feed(1);
+        story.is_service = true;
+        story.join_and_fetch(10, 0..=0);
+        story.commit(10, 1, Some(("meets the death of the service", is_stored)));
+        story.journal.service_died();
+        if !is_stored {
+            story.join_and_fetch(20, 0..=0);
+        }
+        story.shows(&[expected]);
+    }
+}
+
+#[test]
+fn a_client_that_never_asks_again_is_named_after_a_while() {
+    let mut story = Story::new();
+    story.ask_for_id(1, Some(("is refused with COORDINATOR_NOT_AVAILABLE", false)));
+    story.shows(&[]);
+    story.wait(60_000);
+    story.shows(&["no further step in the remaining 60 s"]);
+    story.ask_for_id(1, WELL);
+    story.shows(&[]);
+}
+
+#[test]
+fn an_input_that_becomes_a_dead_letter_is_not_lost() {
+    let mut story = billing();
+    story.write(Plain(1), "invoices", "order-1=due", DENIED);
+    story.write(Plain(1), "orders.dlq", "order-1=paid", WELL);
+    story.commit(10, 2, WELL);
+    story.shows(&[]);
+}
+
+#[test]
 fn only_a_sum_that_differs_shows_lost_state() {
     for (first, second, expected) in [
         (r#"{"total":3}"#, r#"{"total":2}"#, "forgets its state"),

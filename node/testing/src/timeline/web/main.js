@@ -193,7 +193,9 @@ function copyButton() {
 /** The first finding's trouble, or else the first trouble of a failed test, or else that test's end. */
 function openWhereItMatters() {
   const finding = document.querySelector(".finding [data-cluster]");
-  const failed = sections.find((section) => section.outcome === "failed");
+  // A run that hangs ends in the middle of a test.
+  const hanging = sections.findLast((section) => section.outcome === "unfinished");
+  const failed = sections.find((section) => section.outcome === "failed") ?? hanging;
   let step = failed ? (failed.steps.find((it) => it.trouble !== null) ?? failed.steps.at(-1)) : troubledSteps.at(0);
   if (finding instanceof HTMLElement) {
     const { steps } = clusters[Number(finding.dataset.cluster)];
