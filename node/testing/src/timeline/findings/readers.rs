@@ -47,9 +47,7 @@ type Partitions<'a> = SortedMap<&'a Place, Vec<&'a Trace<'a>>>;
 
 /// Partitions with records that nobody reads, while a consumer that chooses its own partitions reads the topic.
 pub(super) fn unread_partitions(scope: &Scope<'_>) -> Vec<Finding> {
-    // A trouble of a fetch can keep a partition from a consumer that has asked for it.
-    let is_fetch_troubled = scope.disturbances.iter().any(|it| it.step.request == Some(Request::Fetch));
-    if !scope.part.is_whole || is_fetch_troubled {
+    if !scope.part.is_whole {
         return Vec::new();
     }
     let mut topics = SortedMap::<&str, Partitions<'_>>::new();
@@ -90,7 +88,15 @@ fn unread_in(scope: &Scope<'_>, topic: &str, partitions: &Partitions<'_>) -> Opt
     }
     let who = scope.name(step);
     let text = format!("{text} {who} chooses its partitions itself, and reads {place} at step {step}.");
-    let hint = format!("It seems that {who} takes a part of the partitions for the whole topic. {remedy}");
+    // A trouble of a fetch can keep a partition from a consumer that has asked for it.
+    let is_fetch_troubled = scope.disturbances.iter().any(|it| it.step.request == Some(Request::Fetch));
+    let hint = if is_fetch_troubled {
+        format!(
+            "Either {who} takes a part of the partitions for the whole topic, or it does not wait for slow ones. {remedy}"
+        )
+    } else {
+        format!("It seems that {who} takes a part of the partitions for the whole topic. {remedy}")
+    };
     Some(finding(text, hint, [written, step]))
 }
 

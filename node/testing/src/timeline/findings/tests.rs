@@ -265,6 +265,8 @@ fn partitions_that_nobody_reads_are_named() {
     story.shows(&[]);
     story.fetch(2, "orders", 0..=0, WELL);
     story.shows(&["Nobody reads orders-2, with 1 record."]);
+    story.fetch(2, "orders", 0..=0, LATE);
+    story.shows(&["or it does not wait for slow ones"]);
     story.fetch(2, "orders/2", 0..=0, WELL);
     story.shows(&[]);
 }
