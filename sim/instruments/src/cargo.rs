@@ -1,0 +1,132 @@
+//! Runs cargo, and reads the executables and the compiler's errors from its JSON messages.
+
+use crate::error::{At, Error, Result};
+use serde::Deserialize;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// A command for cargo in the workspace at `root`.
+pub(crate) fn command(root: &Path) -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(root);
+    // `cargo run` describes this package in the environment. The build script of `ring` watches those variables, and
+    // would build all again. Exported flags would replace those of .cargo/sim.toml.
+    let unwanted =
+        ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_TARGET_DIR", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS"];
+    for (name, _) in std::env::vars_os() {
+        if unwanted.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo
+}
+
+/// An executable that cargo has built.
+#[derive(Clone, Debug)]
+pub(crate) struct Executable {
+    /// The name of its target.
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+    /// The folder of its package, in which its tests expect to run.
+    pub(crate) package: PathBuf,
+    /// Whether it is a binary of tests.
+    pub(crate) is_test: bool,
+}
+
+/// An error or a warning of the compiler.
+#[derive(Clone, Debug, Deserialize)]
+struct Diagnostic {
+    level: String,
+    rendered: Option<String>,
+    spans: Vec<Place>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Place {
+    file_name: String,
+    line_start: usize,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+enum CargoLine {
+    CompilerArtifact {
+        manifest_path: PathBuf,
+        target: Target,
+        profile: Profile,
+        executable: Option<PathBuf>,
+    },
+    CompilerMessage {
+        message: Diagnostic,
+    },
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    test: bool,
+}
+
+/// What a build came to.
+#[derive(Debug)]
+pub(crate) struct Build {
+    has_succeeded: bool,
+    errors: Vec<Diagnostic>,
+    executables: Vec<Executable>,
+}
+
+impl Build {
+    /// Runs the command. Its progress goes to the terminal.
+    pub(crate) fn run(cargo: &mut Command) -> Result<Self> {
+        let output = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output().at("cargo")?;
+        let mut build =
+            Self { has_succeeded: output.status.success(), errors: Vec::new(), executables: Vec::new() };
+        // Macros and build scripts may print lines of their own.
+        for line in String::from_utf8_lossy(&output.stdout).lines().filter(|line| line.starts_with('{')) {
+            match serde_json::from_str(line).map_err(|cause| Error::malformed("cargo's messages", cause))? {
+                CargoLine::CompilerArtifact { manifest_path, target, profile, executable: Some(path) } => {
+                    let package = manifest_path.parent().expect("a manifest lies in a folder").to_owned();
+                    let is_test = profile.test;
+                    build.executables.push(Executable { name: target.name, path, package, is_test });
+                }
+                CargoLine::CompilerMessage { message } if message.level == "error" => {
+                    build.errors.push(message);
+                }
+                _ => {}
+            }
+        }
+        Ok(build)
+    }
+
+    /// Whether an error of the compiler points into these lines.
+    pub(crate) fn has_error_in(&self, file: &str, lines: &RangeInclusive<usize>) -> bool {
+        let mut places = self.errors.iter().flat_map(|error| &error.spans);
+        places.any(|place| place.file_name == file && lines.contains(&place.line_start))
+    }
+
+    /// What was built, or the compiler's errors.
+    pub(crate) fn executables(self) -> Result<Vec<Executable>> {
+        if self.has_succeeded {
+            return Ok(self.executables);
+        }
+        let output = self.errors.into_iter().filter_map(|error| error.rendered).collect();
+        Err(Error::Failed { program: "cargo".to_owned(), output })
+    }
+}
+
+/// What a program prints, if it succeeds.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
+    let output = command.output().at(command.get_program())?;
+    if !output.status.success() {
+        let program = command.get_program().display().to_string();
+        return Err(Error::Failed { program, output: String::from_utf8_lossy(&output.stderr).into_owned() });
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -1,0 +1,188 @@
+//! Turns the exports of `llvm-cov` into the list of what was not reached, and a table by module.
+
+use crate::DECIDING_MODULES;
+use crate::error::{At, Error, Result};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// What a sweep reached of one file.
+#[derive(Debug, Default)]
+pub(super) struct File {
+    /// Whether each line with code was run, by its number.
+    lines: BTreeMap<usize, bool>,
+    /// Line and column of each branch that was not taken, although its line was run.
+    branches: Vec<(usize, usize)>,
+}
+
+/// By path, from the root of the workspace.
+pub(super) type Files = BTreeMap<String, File>;
+
+#[derive(Deserialize)]
+struct Export {
+    data: Vec<ExportData>,
+}
+
+#[derive(Deserialize)]
+struct ExportData {
+    files: Vec<ExportFile>,
+}
+
+#[derive(Deserialize)]
+struct ExportFile {
+    filename: String,
+    /// Line, column and count; whether it has a count, begins a region, and is a gap.
+    segments: Vec<(usize, usize, u64, bool, bool, bool)>,
+}
+
+/// Takes the lines from the export in lcov's format, and the branches from that in JSON.
+pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<Files> {
+    let relative =
+        |path: &str| Path::new(path).strip_prefix(root).unwrap_or(Path::new(path)).display().to_string();
+    let mut files = Files::new();
+    let mut path = String::new();
+    for line in lcov.lines() {
+        if let Some(name) = line.strip_prefix("SF:") {
+            path = relative(name);
+        } else if let Some((number, count)) = line.strip_prefix("DA:").and_then(|rest| rest.split_once(',')) {
+            let number = number.parse().map_err(|cause| Error::malformed("llvm-cov's lines", cause))?;
+            files.entry(path.clone()).or_default().lines.insert(number, count != "0");
+        }
+    }
+    let export: Export =
+        serde_json::from_str(json).map_err(|cause| Error::malformed("llvm-cov's JSON", cause))?;
+    for exported in export.data.into_iter().flat_map(|data| data.files) {
+        let file = files.entry(relative(&exported.filename)).or_default();
+        for (line, column, count, has_count, begins_region, is_gap) in exported.segments {
+            let is_untaken = has_count && begins_region && !is_gap && count == 0;
+            let is_line_listed = file.branches.last().is_some_and(|(listed, _)| *listed == line);
+            if is_untaken && file.lines.get(&line) == Some(&true) && !is_line_listed {
+                file.branches.push((line, column));
+            }
+        }
+    }
+    Ok(files)
+}
+
+impl File {
+    /// First and last number of each run of lines that were not reached.
+    fn unreached(&self) -> Vec<(usize, usize)> {
+        let mut runs: Vec<(usize, usize)> = Vec::new();
+        let mut is_in_run = false;
+        for (&number, &is_reached) in &self.lines {
+            match runs.last_mut() {
+                _ if is_reached => {}
+                Some((_, last)) if is_in_run => *last = number,
+                _ => runs.push((number, number)),
+            }
+            is_in_run = !is_reached;
+        }
+        runs
+    }
+
+    /// One line for each run of unreached lines and each untaken branch, in the order of the source.
+    fn list(&self, path: &str, source: &str) -> String {
+        let source: Vec<&str> = source.lines().collect();
+        let text = |line: usize| source.get(line - 1).copied().unwrap_or_default();
+        let mut entries = Vec::new();
+        for (first, last) in self.unreached() {
+            let place = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            entries.push((first, format!("{path}:{place}: never run: {}\n", text(first).trim())));
+        }
+        for &(line, column) in &self.branches {
+            let branch = text(line).get(column - 1..).unwrap_or_default();
+            entries.push((line, format!("{path}:{line}:{column}: branch not taken: {branch}\n")));
+        }
+        entries.sort();
+        entries.into_iter().map(|(_, entry)| entry).collect()
+    }
+}
+
+/// The folder or file right below `src/` to which a file belongs.
+fn module(path: &str) -> &str {
+    let name_begins = path.find("src/").map_or(0, |at| at + "src/".len());
+    let name_length = path[name_begins..].find(['/', '.']).unwrap_or(path.len() - name_begins);
+    &path[..name_begins + name_length]
+}
+
+/// All that was not reached, under a heading for each module.
+pub(super) fn list(root: &Path, files: &Files) -> Result<String> {
+    let mut list = String::new();
+    let mut heading = "";
+    for (path, file) in files {
+        let entries = file.list(path, &std::fs::read_to_string(root.join(path)).at(path)?);
+        if !entries.is_empty() && module(path) != heading {
+            heading = module(path);
+            list += &format!("\n## {heading}\n");
+        }
+        list += &entries;
+    }
+    Ok(list)
+}
+
+#[derive(Default)]
+struct Sum {
+    lines: usize,
+    reached: usize,
+    branches_untaken: usize,
+}
+
+impl Sum {
+    fn add(&mut self, file: &File) {
+        self.lines += file.lines.len();
+        self.reached += file.lines.values().filter(|is_reached| **is_reached).count();
+        self.branches_untaken += file.branches.len();
+    }
+
+    fn row(&self, name: &str) -> String {
+        let Self { lines, reached, branches_untaken } = self;
+        let percent = 100.0 * *reached as f64 / (*lines).max(1) as f64;
+        format!("{name:<36}{lines:>7}{reached:>9}{percent:>7.1} %{branches_untaken:>20}\n")
+    }
+}
+
+/// The figures of each module, and of the deciding modules together.
+pub(super) fn table(files: &Files) -> String {
+    let mut modules: BTreeMap<&str, Sum> = BTreeMap::new();
+    let mut deciding = Sum::default();
+    for (path, file) in files {
+        modules.entry(module(path)).or_default().add(file);
+        if module(path).strip_prefix("core/src/").is_some_and(|name| DECIDING_MODULES.contains(&name)) {
+            deciding.add(file);
+        }
+    }
+    let mut table = format!("\n{:<36}{:>7}{:>9}{:>29}\n", "module", "lines", "reached", "branches not taken");
+    table.extend(modules.iter().map(|(name, sum)| sum.row(name)));
+    table + &format!("\ncore/src/{{{}}}\n", DECIDING_MODULES.join(",")) + &deciding.row("together")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files() -> Files {
+        let lcov = "SF:/w/core/src/quorum/log.rs\nDA:1,7\nDA:2,0\nDA:4,0\nDA:5,7\nDA:6,0\nend_of_record\n\
+                    SF:/w/core/src/retention.rs\nDA:1,0\nend_of_record\n";
+        let json = r#"{"data": [{"files": [{"filename": "/w/core/src/quorum/log.rs", "segments": [
+            [1, 1, 7, true, true, false], [2, 1, 0, true, true, false], [5, 1, 7, true, true, false],
+            [5, 6, 0, true, true, false], [5, 8, 0, false, false, false]]}]}]}"#;
+        read(Path::new("/w"), lcov, json).expect("both exports are well-formed")
+    }
+
+    #[test]
+    fn unreached_lines_are_joined_and_a_branch_is_listed_only_on_a_line_that_ran() {
+        let list = files()["core/src/quorum/log.rs"].list("log.rs", "a\n  b\n// c\nd\ne || f\ng\n");
+        assert_eq!(
+            list,
+            "log.rs:2-4: never run: b\nlog.rs:5:6: branch not taken: f\nlog.rs:6: never run: g\n"
+        );
+    }
+
+    #[test]
+    fn the_figure_counts_only_the_deciding_modules() {
+        let table = table(&files());
+        let last: Vec<_> = table.lines().last().expect("it has rows").split_whitespace().collect();
+        assert_eq!(last, ["together", "5", "2", "40.0", "%", "1"]);
+        assert!(table.contains("core/src/retention "), "{table}");
+    }
+}

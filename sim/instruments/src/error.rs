@@ -1,0 +1,62 @@
+//! Why a command could not finish.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a command could not finish.
+#[derive(Debug)]
+pub(crate) enum Error {
+    /// A file could not be read or written, or a program could not be started.
+    Io { path: PathBuf, cause: io::Error },
+    /// A file, or the output of a program, is not what it should be.
+    Malformed { what: String, cause: String },
+    /// A program ended with a failure.
+    Failed { program: String, output: String },
+    /// A tool of LLVM is not installed in the version that rustc uses.
+    LlvmMissing { tool: &'static str, version: String },
+    /// `--only` names a mutant that the tree does not have.
+    UnknownMutant(String),
+    /// `--tests` names a binary that `cargo test` does not build.
+    UnknownTests { name: String, known: Vec<String> },
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+impl Error {
+    pub(crate) fn malformed(what: impl fmt::Display, cause: impl fmt::Display) -> Self {
+        Self::Malformed { what: what.to_string(), cause: cause.to_string() }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Io { path, cause } => write!(f, "{}: {cause}", path.display()),
+            Self::Malformed { what, cause } => write!(f, "cannot read {what}: {cause}"),
+            Self::Failed { program, output } => write!(f, "{program} failed\n{output}"),
+            Self::UnknownMutant(name) => {
+                write!(f, "there is no mutant {name}: its code has changed, or it does not compile")
+            }
+            Self::UnknownTests { name, known } => {
+                write!(f, "no binary of tests is called {name}; there are {}", known.join(", "))
+            }
+            Self::LlvmMissing { tool, version } => write!(
+                f,
+                "{tool} of LLVM {version} is not installed; run `rustup component add llvm-tools`, or on Debian \
+                 `apt-get install llvm-{version}`"
+            ),
+        }
+    }
+}
+
+/// Adds the path to an error of the operating system.
+pub(crate) trait At<T> {
+    fn at(self, path: impl AsRef<Path>) -> Result<T>;
+}
+
+impl<T> At<T> for io::Result<T> {
+    fn at(self, path: impl AsRef<Path>) -> Result<T> {
+        self.map_err(|cause| Error::Io { path: path.as_ref().to_owned(), cause })
+    }
+}

@@ -1,0 +1,53 @@
+//! The switches of the mutants. This file becomes a module of the core in the copy of the tree, and only there.
+//!
+//! `HIGHWATER_MUTANT` is the number of the mutant that is on. If `HIGHWATER_MUTANT_LOG` names a file, a mutant's number is
+//! appended to it the 1st, 2nd, 4th, 8th... time that its code would have had another outcome.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The most mutants that one build can have.
+pub(crate) const MUTANTS_MAX: usize = 4096;
+
+static ON: LazyLock<Option<usize>> = LazyLock::new(|| std::env::var("HIGHWATER_MUTANT").ok()?.parse().ok());
+static DIFFERENCES: [AtomicU64; MUTANTS_MAX] = [const { AtomicU64::new(0) }; MUTANTS_MAX];
+
+/// Called where the mutant would make a difference. Says whether it is on.
+#[inline(never)]
+fn strikes(mutant: usize) -> bool {
+    let count = DIFFERENCES[mutant].fetch_add(1, Ordering::Relaxed) + 1;
+    if count.is_power_of_two()
+        && let Some(path) = std::env::var_os("HIGHWATER_MUTANT_LOG")
+    {
+        // Written at once and in one piece: tests kill their processes, and several of them share the file.
+        let log = OpenOptions::new().create(true).append(true).open(path);
+        log.and_then(|mut log| log.write_all(format!("{mutant}\n").as_bytes())).expect("the log is writable");
+    }
+    *ON == Some(mutant)
+}
+
+pub(crate) fn is_kept(mutant: usize) -> bool {
+    !strikes(mutant)
+}
+
+pub(crate) fn part(mutant: usize, neutral: bool, value: bool) -> bool {
+    if value != neutral && strikes(mutant) { neutral } else { value }
+}
+
+pub(crate) fn less<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
+    if left == right { strikes(mutant) } else { left < right }
+}
+
+pub(crate) fn at_most<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
+    if left == right { !strikes(mutant) } else { left <= right }
+}
+
+pub(crate) fn greater<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
+    less(mutant, right, left)
+}
+
+pub(crate) fn at_least<T: PartialOrd + ?Sized>(mutant: usize, left: &T, right: &T) -> bool {
+    at_most(mutant, right, left)
+}

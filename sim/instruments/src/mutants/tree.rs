@@ -1,0 +1,101 @@
+//! The copy of the tree that has the mutants in it. The contributor's own files are only read.
+
+use super::sites::{self, Mutant};
+use crate::DECIDING_MODULES;
+use crate::cargo::output_of;
+use crate::error::{At, Error, Result};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Files of the deciding modules that hold only tests, or checks for tests.
+const TEST_FILES: [&str; 3] = ["tests.rs", "testing.rs", "audit.rs"];
+
+/// The files of the workspace, as they were when the command began.
+#[derive(Debug)]
+pub(super) struct Tree {
+    root: PathBuf,
+    files: BTreeMap<String, Vec<u8>>,
+}
+
+impl Tree {
+    /// Reads what git tracks or would track.
+    pub(super) fn read(root: &Path) -> Result<Self> {
+        let arguments = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
+        let names = output_of(Command::new("git").current_dir(root).args(arguments))?;
+        let mut files = BTreeMap::new();
+        for name in names.split('\0').filter(|name| root.join(name).is_file()) {
+            files.insert(name.to_owned(), fs::read(root.join(name)).at(name)?);
+        }
+        Ok(Self { root: root.to_owned(), files })
+    }
+
+    fn source(&self, name: &str) -> Result<&str> {
+        let bytes = self.files.get(name).ok_or_else(|| Error::malformed(name, "git does not know it"))?;
+        str::from_utf8(bytes).map_err(|cause| Error::malformed(name, cause))
+    }
+
+    /// Every mutant of the deciding modules.
+    pub(super) fn mutants(&self) -> Result<Vec<Mutant>> {
+        let mut mutants = Vec::new();
+        for name in self.files.keys().filter(|name| is_deciding(name)) {
+            mutants.extend(
+                sites::find(name, self.source(name)?).map_err(|cause| Error::malformed(name, cause))?,
+            );
+        }
+        Ok(mutants)
+    }
+
+    /// Makes `copy` this tree with the mutants in it, and returns a hash of all that programs may read there.
+    ///
+    /// Files that are right already are not touched, so cargo builds only what has changed.
+    pub(super) fn write(&self, copy: &Path, mutants: &[Mutant]) -> Result<u64> {
+        let mut files = self.files.clone();
+        for name in mutants.iter().map(|mutant| &mutant.file) {
+            let of_file: Vec<_> =
+                mutants.iter().enumerate().filter(|(_, mutant)| mutant.file == *name).collect();
+            files.insert(name.clone(), sites::plant(self.source(name)?, &of_file).into_bytes());
+        }
+        let library = self.source("core/src/lib.rs")?.to_owned() + "#[allow(dead_code)]\nmod switch;\n";
+        files.insert("core/src/lib.rs".to_owned(), library.into_bytes());
+        files.insert("core/src/switch.rs".to_owned(), include_bytes!("switch.rs").to_vec());
+
+        remove_stale(copy, &files)?;
+        for (name, bytes) in &files {
+            self.write_file(name, bytes, &copy.join(name))?;
+        }
+        let read_by_programs = files.iter().filter(|(name, _)| !name.ends_with(".md"));
+        Ok(sites::hash(read_by_programs.flat_map(|(name, bytes)| name.bytes().chain(bytes.iter().copied()))))
+    }
+
+    fn write_file(&self, name: &str, bytes: &[u8], path: &Path) -> Result<()> {
+        if fs::read(path).is_ok_and(|present| present == bytes) {
+            return Ok(());
+        }
+        fs::create_dir_all(path.parent().expect("it lies in the copy")).at(path)?;
+        fs::write(path, bytes).at(path)?;
+        // Scripts stay executable. The switches have no original.
+        if let Ok(original) = fs::metadata(self.root.join(name)) {
+            fs::set_permissions(path, original.permissions()).at(path)?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes the files that an earlier run has copied and that are gone since.
+fn remove_stale(copy: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
+    fs::create_dir_all(copy).at(copy)?;
+    let list = copy.join(".copied");
+    let copied = if list.exists() { fs::read_to_string(&list).at(&list)? } else { String::new() };
+    for name in copied.lines().filter(|name| !files.contains_key(*name) && copy.join(name).exists()) {
+        fs::remove_file(copy.join(name)).at(name)?;
+    }
+    fs::write(&list, files.keys().map(|name| format!("{name}\n")).collect::<String>()).at(&list)
+}
+
+fn is_deciding(name: &str) -> bool {
+    let is_inside = DECIDING_MODULES.iter().any(|module| name.starts_with(&format!("core/src/{module}/")));
+    let file = name.rsplit('/').next().unwrap_or(name);
+    is_inside && file.ends_with(".rs") && !TEST_FILES.contains(&file)
+}
