@@ -181,7 +181,7 @@ fn a_plan_too_large_for_one_batch_is_cut_and_answered_with_its_last_piece() {
 }
 
 #[test]
-fn after_a_failed_append_the_log_is_read_again() {
+pub(crate) fn after_a_failed_append_the_log_is_read_again() {
     let mut shard = Shard::loaded(1000, vec![add(10)]);
     shard.ask(1, &[1]);
     shard.ask(2, &[1]);
@@ -227,7 +227,7 @@ fn a_coordinator_ends_with_its_log_and_no_leadership_brings_it_back() {
 }
 
 #[test]
-fn a_late_answer_to_an_append_of_another_epoch_means_nothing() {
+pub(crate) fn a_late_answer_to_an_append_of_another_epoch_means_nothing() {
     let mut shard = Shard::loaded(1000, vec![]);
     assert_eq!(shard.ask(1, &[1]), ["append 2: 1 records"]);
     assert_eq!(shard.tell(Input::Leads(None)), ["1 <- NOT_COORDINATOR"]);

@@ -121,7 +121,7 @@ fn tell(name: &str, steps: &[(Step, &str)]) {
 
 /// A process that registered before may have opened as many sessions. Its replies can come late, and again and again.
 #[test]
-fn a_reply_to_the_process_before_is_no_reply_to_this_one() {
+pub(crate) fn a_reply_to_the_process_before_is_no_reply_to_this_one() {
     let mut before = Story::new();
     before.step(&Follow(0));
     let late = before.fetcher.session();

@@ -1,5 +1,6 @@
 //! A broker's life, told as conversations with the controller.
 
+use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex};
 use highwater_core::ids::{ProducerId, TopicId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
@@ -196,9 +197,12 @@ fn it_asks_to_be_let_in_once_its_disk_knows_of_the_registration() {
     assert_eq!(asks(&broker.answer(&register, registered(50))), [false]);
     assert_eq!(asks(&broker.hears(Input::Applied(Offset(50)))), [false]);
     assert_eq!(asks(&broker.passes(600)), [false, false], "the disk is slow");
-    assert_eq!(asks(&broker.hears(Input::Remembered(BrokerEpoch(49)))), [], "that was another registration");
+    assert!(
+        asks(&broker.hears(Input::Remembered(BrokerEpoch(49)))).is_empty(),
+        "that was another registration"
+    );
     assert_eq!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))), [true], "at once");
-    assert_eq!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))), [], "once");
+    assert!(asks(&broker.hears(Input::Remembered(BrokerEpoch(50)))).is_empty(), "once");
     assert_eq!(asks(&broker.passes(300)), [true]);
 
     let beat = sent(&broker.passes(300)).remove(0);
@@ -210,7 +214,7 @@ fn it_asks_to_be_let_in_once_its_disk_knows_of_the_registration() {
 }
 
 #[test]
-fn late_answers_of_an_older_life_are_dropped() {
+pub(crate) fn late_answers_of_an_older_life_are_dropped() {
     let mut broker = Broker::new();
     let register = sent(&broker.hears(Input::Controller(Some(CONTROLLER)))).remove(0);
     let of_older_life = BrokerReply { incarnation: [9; 16], ..register.reply(registered(4)) };
@@ -225,7 +229,7 @@ fn late_answers_of_an_older_life_are_dropped() {
 }
 
 #[test]
-fn a_new_controller_hears_of_it_at_once_and_the_old_one_is_not_believed() {
+pub(crate) fn a_new_controller_hears_of_it_at_once_and_the_old_one_is_not_believed() {
     let mut broker = Broker::active();
     let old = sent(&broker.passes(300)).remove(0);
     let effects = broker.hears(Input::Controller(Some(OTHER)));
@@ -259,6 +263,15 @@ fn a_process_that_stood_still_holds_no_lease_until_it_is_heard_anew() {
 }
 
 /// O3, O20: what it leads is given away while it stops, and the new leader may begin before it hears of that.
+/// Another broker may coordinate its groups by now, and have taken newer commits (O20).
+#[test]
+pub(crate) fn a_broker_that_stood_still_tells_no_committed_offsets() {
+    let mut broker = Broker::active();
+    assert!(may_tell_offsets(broker.machine.holds_lease(broker.now().mono)));
+    broker.ms += 60_000;
+    assert!(!may_tell_offsets(broker.machine.holds_lease(broker.now().mono)));
+}
+
 #[test]
 fn a_broker_that_stops_holds_no_lease() {
     let mut broker = Broker::active();
@@ -378,6 +391,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+#[cfg(not(sim))]
 proptest! {
     /// Whatever is lost, late or doubled: an epoch comes from an answer to the registration that waits, each wish is
     /// answered as it was asked, and whoever lives and has a controller is not silent.

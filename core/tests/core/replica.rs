@@ -462,15 +462,16 @@ fn replay(script: &str) -> String {
 }
 
 #[test]
-fn every_script_tells_what_happens() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/core/scripts/replica");
+pub(crate) fn every_script_tells_what_happens() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/scripts/replica");
     let mut scripts: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
     assert!(!scripts.is_empty());
     for path in scripts {
         let script = std::fs::read_to_string(&path).unwrap();
         let real = replay(&script);
-        if std::env::var_os("UPDATE_SCRIPTS").is_some() {
+        // The simulation build runs the scripts with guards off.
+        if std::env::var_os("UPDATE_SCRIPTS").is_some() && cfg!(not(sim)) {
             std::fs::write(&path, &real).unwrap();
         } else {
             let differs = script.lines().zip(real.lines()).position(|(a, b)| a != b);

@@ -192,7 +192,7 @@ fn a_group_that_is_moved_or_deleted_is_no_longer_its_leaders() {
 
 /// SH-06: whoever works on a topic misses nothing of a partition that it gets later.
 #[test]
-fn a_partition_that_comes_later_is_read_from_its_first_record() {
+pub(crate) fn a_partition_that_comes_later_is_read_from_its_first_record() {
     let mut world = World::new();
     assert_eq!(world.begins(7, 1, 3), None, "the group is new");
     assert_eq!(world.begins(7, 3, 4), Some(Offset::ZERO), "it came a moment later");

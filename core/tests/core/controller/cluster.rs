@@ -268,7 +268,7 @@ fn below_the_minimum_whoever_leaves_stays_eligible_and_above_it_nobody_is() {
 
 /// The last replica standing loses its tail in a power cut: the others, who have everything that was acknowledged, lead.
 #[test]
-fn whoever_crashed_leads_only_if_there_is_nobody_else() {
+pub(crate) fn whoever_crashed_leads_only_if_there_is_nobody_else() {
     story(&[("isr 1", "1 1 23"), ("crashed 1", "2 2 3"), ("beats 1", "2 2 3"), ("isr 12", "2 12 -")]);
     // All crashed, so the last one to return leads: each has what was acknowledged, unless too many lost power at once.
     story(&[
@@ -313,7 +313,7 @@ fn a_stopping_broker_is_not_let_in_again_before_it_registers() {
 }
 
 #[test]
-fn registrations_by_life_directory_and_epoch() {
+pub(crate) fn registrations_by_life_directory_and_epoch() {
     let mut trio = Trio::with_topic();
     let first = trio.epoch(1);
     assert_eq!(trio.join(1, 1, End::Clean, true), Ok(first), "the same life keeps its epoch");
@@ -373,7 +373,7 @@ fn a_late_request_to_register_ends_no_registration() {
 }
 
 #[test]
-fn a_broker_is_let_in_once_it_has_applied_its_registration() {
+pub(crate) fn a_broker_is_let_in_once_it_has_applied_its_registration() {
     let mut trio = Trio::with_topic();
     trio.join(1, 2, End::Clean, false).expect("nobody holds the id");
     let epoch = trio.epoch(1);
@@ -395,7 +395,7 @@ fn a_broker_without_a_finalized_feature_does_not_register() {
 }
 
 #[test]
-fn isr_changes_are_compare_and_set() {
+pub(crate) fn isr_changes_are_compare_and_set() {
     let mut trio = Trio::with_topic();
     let late = trio.item(&[1, 2, 3]);
     let small = trio.item(&[1, 2]);
@@ -583,6 +583,24 @@ fn a_reassignment_goes_over_both_sets_and_can_be_cancelled() {
 }
 
 #[test]
+pub(crate) fn a_reassignment_waits_until_those_who_stay_are_enough() {
+    let mut trio = Trio::with_topic();
+    trio.alter(1, trio.item(&[1, 2])).expect("it is as it should be");
+    assert_eq!(trio.reassign(Some(&[3, 4])), ErrorCode::None);
+    trio.alter(1, trio.item(&[1, 2, 4])).expect("it is as it should be");
+    assert_eq!(trio.told(), "1 412 -", "without 1 and 2, only broker 4 would have the records");
+    trio.alter(1, trio.item(&[1, 2, 3, 4])).expect("it is as it should be");
+    assert_eq!(trio.told(), "3 34 -");
+}
+
+#[test]
+pub(crate) fn a_fenced_broker_joins_no_isr() {
+    let mut trio = Trio::with_topic();
+    trio.fence(&[3]);
+    assert_eq!(trio.alter(1, trio.item(&[1, 2, 3])), Err(AlterPartitionRefusal::IneligibleReplica));
+}
+
+#[test]
 fn a_topic_is_made_while_a_broker_is_away() {
     let mut trio = Trio::new(3, &[]);
     trio.fence(&[2]);
@@ -668,6 +686,7 @@ fn check(trio: &Trio, before: &MetadataImage) -> Result<(), TestCaseError> {
     Ok(())
 }
 
+#[cfg(not(sim))]
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]

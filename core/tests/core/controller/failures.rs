@@ -33,6 +33,16 @@ fn the_last_complete_replica_stays_eligible_and_leads_in_its_next_life_only() {
 }
 
 #[test]
+pub(crate) fn an_emptied_replica_is_not_elected_as_the_last_complete_one() {
+    story(&[
+        ("isr 1, silent 23", "1 1 23"),
+        ("crashed 2, crashed 3", "1 1 -"),
+        ("fails 1, mends 1", "0 - 1"),
+        ("silent 1, beats 1", "0 - 1"),
+    ]);
+}
+
+#[test]
 fn where_anyone_may_lead_nobody_waits_for_a_failed_log() {
     let mut trio = Trio::with_topic();
     trio.solo.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
@@ -55,7 +65,7 @@ fn where_anyone_may_lead_nobody_waits_for_a_failed_log() {
 
 /// Otherwise what the leader knew of the failed log's progress would let the empty one in its place join the ISR.
 #[test]
-fn whoever_leads_after_a_failure_does_so_in_a_new_epoch() {
+pub(crate) fn whoever_leads_after_a_failure_does_so_in_a_new_epoch() {
     let mut trio = Trio::with_topic();
     let (before, late) = (trio.state().leader_epoch, trio.item(&[1, 2, 3]));
     trio.health(3, true).expect("it is registered");

@@ -12,12 +12,18 @@ use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
 use proptest::prelude::*;
 
+// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+#[cfg(not(sim))]
 mod answers;
-mod cluster;
-mod failures;
+pub(crate) mod cluster;
+pub(crate) mod failures;
+#[cfg(not(sim))]
 mod features;
+#[cfg(not(sim))]
 mod lifecycle;
+#[cfg(not(sim))]
 mod settings;
+#[cfg(not(sim))]
 mod topics;
 
 /// A controller whose appends are committed at once, with its node's settings.

@@ -203,7 +203,7 @@ fn a_new_coordinator_never_describes_members_without_their_partitions() {
 }
 
 #[test]
-fn a_partition_waits_for_its_old_owner_also_after_a_fail_over() {
+pub(crate) fn a_partition_waits_for_its_old_owner_also_after_a_fail_over() {
     let (mut stage, a, b) = in_a_move();
     stage.fail_over();
     let b = stage.beat("b", b, &[], &[]);

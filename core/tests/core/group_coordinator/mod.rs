@@ -1,9 +1,12 @@
 //! The group coordinator from outside: stories as scripts, and properties of random mixes.
 
-mod assigned;
+// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+pub(crate) mod assigned;
 mod cell;
+#[cfg(not(sim))]
 mod properties;
-mod script;
+pub(crate) mod script;
 mod share_text;
+#[cfg(not(sim))]
 mod streams;
 mod text;

@@ -134,10 +134,12 @@ fn run(script: &str) -> String {
 }
 
 fn check(name: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/core/group_coordinator/scripts").join(name);
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts").join(name);
     let script = std::fs::read_to_string(&path).expect("the script is beside the test");
     let told = run(&script);
-    if std::env::var_os("REWRITE").is_some() {
+    // The simulation build runs the scripts with guards off.
+    if std::env::var_os("REWRITE").is_some() && cfg!(not(sim)) {
         std::fs::write(&path, told).expect("the sources can be written");
     } else {
         assert_eq!(told, script, "{name} went differently; REWRITE=1 shows how");
@@ -147,13 +149,13 @@ fn check(name: &str) {
 macro_rules! stories {
     ($($name:ident,)*) => {
         $(#[test]
-        fn $name() {
+        pub(crate) fn $name() {
             check(concat!(stringify!($name), ".txt"));
         })*
 
         #[test]
         fn every_script_is_told() {
-            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/core/group_coordinator/scripts");
+            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts");
             let mut found: Vec<String> = std::fs::read_dir(directory)
                 .expect("the scripts are beside the test")
                 .map(|entry| entry.expect("readable").file_name().into_string().expect("ASCII"))

@@ -74,7 +74,7 @@ fn a_leader_that_stops_hands_over() {
 }
 
 #[test]
-fn a_restarted_leader_does_not_lead_on_in_its_epoch() {
+pub(crate) fn a_restarted_leader_does_not_lead_on_in_its_epoch() {
     let (mut cluster, leader) = led(3);
     let epoch = cluster.machine(leader).epoch();
     cluster.crash(BrokerId(leader), true);
@@ -115,7 +115,7 @@ fn a_leader_without_a_majority_stands_down() {
 }
 
 #[test]
-fn a_leader_that_is_not_followed_vouches_for_nobody_long_before_it_stands_down() {
+pub(crate) fn a_leader_that_is_not_followed_vouches_for_nobody_long_before_it_stands_down() {
     let (mut cluster, leader) = led(3);
     for _ in 0..50 {
         cluster.run(Duration::from_millis(100));
@@ -132,7 +132,7 @@ fn a_leader_that_is_not_followed_vouches_for_nobody_long_before_it_stands_down()
 }
 
 #[test]
-fn nothing_is_said_of_a_vote_before_it_is_stored() {
+pub(crate) fn nothing_is_said_of_a_vote_before_it_is_stored() {
     let mut cluster = Cluster::new(3, 0, 3);
     while cluster.nodes.values().all(|node| node.voting.is_none()) {
         let ids: Vec<BrokerId> = cluster.nodes.keys().copied().collect();
@@ -166,7 +166,7 @@ fn without_known_disks_everybody_must_agree_and_the_first_leader_writes_the_disk
 }
 
 #[test]
-fn a_wiped_majority_founds_no_second_history() {
+pub(crate) fn a_wiped_majority_founds_no_second_history() {
     let mut cluster = Cluster::with(voters_by_id([1, 2, 3]), 3, 5);
     cluster.run(SECOND * 10);
     let leader = cluster.leader().expect("somebody leads");

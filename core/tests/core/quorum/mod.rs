@@ -1,8 +1,10 @@
-//! The metadata quorum: stories of elections, replication, snapshots and voters, and arbitrary interleavings.
-
+// The proofs of guards (sim/tests/guards/) compile this module, too, and need no more than they name.
+#[cfg(not(sim))]
 pub(crate) mod acts;
 pub(crate) mod cluster;
-mod elections;
+pub(crate) mod elections;
+pub(crate) mod fencing;
+#[cfg(not(sim))]
 mod interleavings;
-mod replication;
-mod voters;
+pub(crate) mod replication;
+pub(crate) mod voters;

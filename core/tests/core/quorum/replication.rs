@@ -58,7 +58,7 @@ fn a_leader_counts_itself_only_up_to_what_it_flushed() {
 /// A leader answers a fetch that it has kept, or the network brings the answer late, and meanwhile the node has started again:
 /// its first fetch must not be the one that is answered. Such an answer has cut a log below what was committed (O39).
 #[test]
-fn an_answer_to_the_life_before_is_none_to_this_one() {
+pub(crate) fn an_answer_to_the_life_before_is_none_to_this_one() {
     let (mut cluster, leader) = led(3, 0);
     let follower = BrokerId(leader % 3 + 1);
     let mut lives = Vec::new();
@@ -102,7 +102,7 @@ fn what_only_a_deposed_leader_has_is_cut() {
 }
 
 #[test]
-fn records_of_an_older_epoch_are_committed_with_one_of_the_leaders_own_only() {
+pub(crate) fn records_of_an_older_epoch_are_committed_with_one_of_the_leaders_own_only() {
     // Raft's figure 8: the record of epoch 1 reaches a majority in epoch 2 and is not committed by that.
     let (mut cluster, old) = led(3, 0);
     let before = cluster.node(old).committed;
@@ -161,7 +161,7 @@ fn a_follower_that_is_too_far_behind_loads_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_holds_committed_records_only() {
+pub(crate) fn a_snapshot_holds_committed_records_only() {
     let (mut cluster, leader) = led(3, 0);
     isolate(&mut cluster, leader);
     cluster.propose(BrokerId(leader), 1);

@@ -134,7 +134,7 @@ fn who_waits_for_a_new_voter_hears_that_its_leader_stood_down() {
 }
 
 #[test]
-fn no_change_before_a_commit_of_the_leaders_own_epoch() {
+pub(crate) fn no_change_before_a_commit_of_the_leaders_own_epoch() {
     let (mut cluster, old) = led(3, 0);
     cluster.crash(BrokerId(old), false);
     while cluster.leader().is_none() {

@@ -1,0 +1,30 @@
+//! Which nodes a node lets connect.
+
+use highwater_core::ids::BrokerId;
+use highwater_core::transport::{Class, HandshakeRefusal, LocalPeer, PeerIdentity};
+
+fn node(id: i32, directory: u8, cluster: &str) -> LocalPeer {
+    let identity = PeerIdentity { id: BrokerId(id), incarnation: [9; 16], directory_id: [directory; 16] };
+    LocalPeer { identity, cluster_id: Some(cluster.to_owned()), address: None }
+}
+
+/// Why node 1 of the cluster "ours" refuses the caller, while `connected` has the caller's id.
+fn refusal(caller: &LocalPeer, connected: Option<&LocalPeer>) -> Option<HandshakeRefusal> {
+    let hello = caller.hello(BrokerId(1), Class::Bulk);
+    node(1, 1, "ours").accept(&hello, connected.map(|peer| &peer.identity)).err()
+}
+
+#[test]
+pub(crate) fn a_node_of_another_cluster_is_refused() {
+    assert_eq!(refusal(&node(2, 2, "ours"), None), None);
+    let foreign = HandshakeRefusal::ForeignCluster { ours: "ours".to_owned() };
+    assert_eq!(refusal(&node(2, 2, "theirs"), None), Some(foreign));
+}
+
+#[test]
+pub(crate) fn a_second_directory_with_a_connected_id_is_refused() {
+    let connected = node(2, 2, "ours");
+    assert_eq!(refusal(&node(2, 2, "ours"), Some(&connected)), None);
+    let in_use = HandshakeRefusal::IdInUse { id: BrokerId(2), directory_id: [2; 16] };
+    assert_eq!(refusal(&node(2, 7, "ours"), Some(&connected)), Some(in_use));
+}

@@ -1,0 +1,238 @@
+//! Messages that a replica must refuse, handed to it one by one. Several of them come only from a broken peer.
+
+use super::cluster::{Cluster, Packet, key, voters};
+use bytes::Bytes;
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
+use highwater_core::machine::{Machine, Outbox};
+use highwater_core::quorum::{
+    BeginEpoch, Effect, FetchOutcome, FetchReply, FetchRequest, Input, Message, Role, VoteReply, VoteRequest,
+    VoterHistory,
+};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Three voters that agree on a leader and on their logs.
+struct Led {
+    cluster: Cluster,
+    leader: i32,
+    follower: i32,
+    /// The other follower.
+    third: i32,
+    epoch: LeaderEpoch,
+    end: Offset,
+}
+
+impl Led {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(3, 0, 17);
+        cluster.run(SECOND * 5);
+        let leader = cluster.leader().expect("somebody leads");
+        let follower = leader % 3 + 1;
+        let epoch = cluster.machine(leader).epoch();
+        let end = cluster.machine(leader).log_end();
+        Self { cluster, leader, follower, third: follower % 3 + 1, epoch, end }
+    }
+
+    fn epoch_before(&self) -> LeaderEpoch {
+        LeaderEpoch(self.epoch.0 - 1)
+    }
+
+    fn send(&mut self, from: i32, to: i32, message: Message) {
+        self.cluster.input(BrokerId(to), Input::Received { from: key(from), message, payload: Bytes::new() });
+    }
+
+    /// A request for the follower's vote in the next epoch, with a log like its own.
+    fn candidacy(&self) -> VoteRequest {
+        let to = key(self.follower).directory_id;
+        VoteRequest {
+            epoch: self.epoch.next(),
+            is_pre_vote: false,
+            to,
+            end: self.end,
+            last_epoch: self.epoch,
+        }
+    }
+
+    fn is_granted(&mut self, candidate: i32, request: VoteRequest) -> bool {
+        self.cluster.network.clear();
+        self.send(candidate, self.follower, Message::Vote(request));
+        self.cluster.finish_vote(BrokerId(self.follower));
+        let verdict = |packet: &Packet| match &packet.message {
+            Message::VoteReply(reply) => Some(reply.is_granted),
+            _ => None,
+        };
+        self.cluster.network.iter().find_map(verdict).expect("every request is answered")
+    }
+
+    /// The leader appends a record. This is its answer to the follower's fetch, which has not arrived yet.
+    fn next_answer(&mut self) -> (FetchReply, Bytes) {
+        assert!(self.cluster.propose(BrokerId(self.leader), 1));
+        let answer = |packet: &Packet| match &packet.message {
+            Message::FetchReply(reply) if packet.to.0 == self.follower => {
+                Some((reply.clone(), packet.payload.clone()))
+            }
+            _ => None,
+        };
+        self.cluster.network.iter().find_map(answer).expect("the follower's fetch was waiting")
+    }
+
+    /// What the follower wants done after a message of the leader. Nothing of it is carried out.
+    fn effects_of(&mut self, message: Message, payload: Bytes) -> Vec<Effect> {
+        let now = self.cluster.now();
+        let node = self.cluster.nodes.get_mut(&BrokerId(self.follower)).expect("it exists");
+        let input = Input::Received { from: key(self.leader), message, payload };
+        let mut out = Outbox::new();
+        node.machine.as_mut().expect("it runs").handle(now, input, &mut out);
+        out.drain().collect()
+    }
+
+    fn appends(&mut self, reply: FetchReply, payload: Bytes) -> bool {
+        self.effects_of(Message::FetchReply(reply), payload).iter().any(|it| matches!(it, Effect::Append(_)))
+    }
+}
+
+#[test]
+pub(crate) fn a_voter_votes_for_one_candidate_in_an_epoch() {
+    let mut led = Led::new();
+    assert!(led.is_granted(led.third, led.candidacy()));
+    assert!(!led.is_granted(led.leader, led.candidacy()));
+    assert!(led.is_granted(led.third, led.candidacy()), "the first answer may have been lost");
+}
+
+#[test]
+pub(crate) fn a_candidate_that_lacks_records_gets_no_vote() {
+    let mut led = Led::new();
+    let shorter = VoteRequest { end: led.end.plus(-1), ..led.candidacy() };
+    assert!(!led.is_granted(led.third, shorter));
+    let longer_but_older =
+        VoteRequest { end: led.end.plus(9), last_epoch: led.epoch_before(), ..led.candidacy() };
+    assert!(!led.is_granted(led.third, longer_but_older));
+    assert!(led.is_granted(led.third, led.candidacy()));
+}
+
+#[test]
+pub(crate) fn a_pre_vote_is_granted_only_once_the_leader_is_gone() {
+    let mut led = Led::new();
+    let request = VoteRequest { epoch: led.epoch, is_pre_vote: true, ..led.candidacy() };
+    assert!(!led.is_granted(led.third, request.clone()), "KIP-996");
+    led.cluster.input(BrokerId(led.follower), Input::LinkDown(BrokerId(led.leader)));
+    assert!(led.is_granted(led.third, request));
+}
+
+#[test]
+pub(crate) fn a_granted_vote_counts_only_in_the_poll_that_asked_for_it() {
+    let mut led = Led::new();
+    while !matches!(led.cluster.machine(led.follower).role(), Role::Prospective(_)) {
+        led.cluster.time_out(BrokerId(led.follower));
+    }
+    let pre_vote = |epoch| {
+        let reply =
+            VoteReply { epoch, leader: None, asked_epoch: epoch, is_pre_vote: true, is_granted: true };
+        Message::VoteReply(reply)
+    };
+    led.send(led.third, led.follower, pre_vote(led.epoch_before()));
+    assert!(matches!(led.cluster.machine(led.follower).role(), Role::Prospective(_)));
+    led.send(led.third, led.follower, pre_vote(led.epoch));
+    led.cluster.finish_vote(BrokerId(led.follower));
+    assert!(matches!(led.cluster.machine(led.follower).role(), Role::Candidate(_)));
+    led.send(led.third, led.follower, pre_vote(led.epoch.next()));
+    assert!(
+        matches!(led.cluster.machine(led.follower).role(), Role::Candidate(_)),
+        "a pre-vote elects nobody"
+    );
+}
+
+#[test]
+pub(crate) fn a_leader_of_an_older_epoch_is_not_followed() {
+    let mut led = Led::new();
+    let begin = BeginEpoch { epoch: led.epoch_before(), to: key(led.follower).directory_id };
+    led.send(led.third, led.follower, Message::BeginEpoch(begin));
+    assert_eq!(led.cluster.machine(led.follower).leader(), Some(key(led.leader)));
+    let (reply, records) = led.next_answer();
+    assert!(!led.appends(FetchReply { epoch: led.epoch_before(), ..reply }, records));
+}
+
+#[test]
+pub(crate) fn a_leader_that_hears_no_fetch_resigns_at_its_next_deadline() {
+    let mut led = Led::new();
+    led.cluster.now = led.cluster.now + SECOND * 10;
+    led.cluster.time_out(BrokerId(led.leader));
+    assert!(!led.cluster.machine(led.leader).is_active(), "KAFKA-15489");
+}
+
+#[test]
+pub(crate) fn a_fetch_of_an_older_epoch_commits_nothing() {
+    let mut led = Led::new();
+    assert!(led.cluster.propose(BrokerId(led.leader), 1));
+    led.cluster.finish_flush(BrokerId(led.leader));
+    let fetch = FetchRequest {
+        epoch: led.epoch_before(),
+        correlation: 1,
+        offset: led.end.plus(1),
+        last_epoch: led.epoch,
+        high_watermark: led.end,
+    };
+    led.send(led.follower, led.leader, Message::Fetch(fetch));
+    assert_eq!(led.cluster.node(led.leader).committed, led.end, "PR-03");
+}
+
+#[test]
+pub(crate) fn only_the_answer_to_the_fetch_in_flight_is_appended() {
+    let mut led = Led::new();
+    let (reply, records) = led.next_answer();
+    let late = FetchReply { correlation: reply.correlation - 1, ..reply.clone() };
+    assert!(!led.appends(late, records.clone()), "PR-11");
+    assert!(led.appends(reply, records));
+}
+
+#[test]
+pub(crate) fn a_batch_that_leaves_a_gap_is_not_appended() {
+    let mut led = Led::new();
+    let (reply, _) = led.next_answer();
+    assert!(led.cluster.propose(BrokerId(led.leader), 2));
+    let second = led.cluster.node(led.leader).disk.log.last().expect("it has two more").batch.bytes.clone();
+    assert!(!led.appends(reply, second));
+}
+
+#[test]
+pub(crate) fn a_follower_halts_rather_than_cut_what_is_committed() {
+    let mut led = Led::new();
+    let (reply, _) = led.next_answer();
+    let outcome = FetchOutcome::Diverging { epoch: led.epoch, end: Offset::ZERO };
+    let effects = led.effects_of(Message::FetchReply(FetchReply { outcome, ..reply }), Bytes::new());
+    assert!(matches!(effects[..], [Effect::Halt(_)]), "CQ-06: {effects:?}");
+}
+
+#[test]
+pub(crate) fn a_piece_of_a_snapshot_for_another_position_is_not_written() {
+    let mut led = Led::new();
+    let follower = BrokerId(led.follower);
+    led.cluster.crash(follower, true);
+    assert!(led.cluster.propose(BrokerId(led.leader), 1));
+    led.cluster.settle();
+    led.cluster.take_snapshot(BrokerId(led.leader));
+    led.cluster.restart(follower);
+    let (mut chunk, piece) = loop {
+        match led.cluster.network.first() {
+            Some(Packet { message: Message::SnapshotChunk(chunk), payload, .. }) => {
+                break (chunk.clone(), payload.clone());
+            }
+            Some(_) => led.cluster.deliver(0),
+            None => led.cluster.time_out(follower),
+        }
+    };
+    chunk.position += 1;
+    let effects = led.effects_of(Message::SnapshotChunk(chunk), piece);
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::WriteSnapshot { .. })), "{effects:?}");
+}
+
+#[test]
+pub(crate) fn a_truncation_takes_back_every_change_of_voters_that_it_cuts() {
+    let mut history = VoterHistory::new(voters([1, 2, 3]));
+    history.push(Offset(4), voters([1, 2, 3, 4]));
+    history.push(Offset(6), voters([1, 2, 4]));
+    history.push(Offset(8), voters([1, 4]));
+    history.truncate(Offset(6));
+    assert_eq!(history.changed_at(), Some(Offset(4)), "CQ-05");
+}

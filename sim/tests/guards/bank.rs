@@ -1,0 +1,50 @@
+//! Reads from their files which guards the bug bank and the scenarios switch off. Other binaries run them.
+
+use highwater_core::guard::Guard;
+use highwater_sim::scenario::{Scenario, Tier};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+pub(crate) fn switched_off() -> Vec<Guard> {
+    let sim = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut guards = Vec::new();
+    for file in files(&sim.join("tests/sim"), "rs") {
+        guards.extend(searched_for(&fs::read_to_string(file).expect("a source file is readable")));
+    }
+    for file in files(&sim.join("../scenarios"), "toml") {
+        let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        // A cluster of whole nodes runs a scenario only with all guards in place.
+        if scenario.tier.iter().any(|tier| *tier != Tier::Cluster) {
+            guards.extend(scenario.removed_guard().expect("it was checked when the file was read"));
+        }
+    }
+    guards
+}
+
+/// The guards that are the first argument of a call of `found_by`, as `"Name"` or as `Guard::Name`.
+fn searched_for(source: &str) -> Vec<Guard> {
+    let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
+    let arguments = code.split("found_by(").skip(1).filter_map(|call| call.split(',').next());
+    let names = arguments.map(|argument| argument.trim().trim_matches('"').trim_start_matches("Guard::"));
+    names.filter_map(|name| Guard::ALL.iter().copied().find(|guard| guard.name() == name)).collect()
+}
+
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).expect("the folder is there") {
+        let path = entry.expect("the folder is readable").path();
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|has| has == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+#[test]
+fn only_a_search_counts_and_not_a_mention() {
+    let source = "found_by(\n  \"AckMinIsr\",\n  &plan);\n// found_by(\"IndexSpan\", &plan);\n\
+                  counts(Guard::MarkerOnce, 1); found_by(Guard::MemberEpoch, 3);";
+    assert_eq!(searched_for(source), [Guard::AckMinIsr, Guard::MemberEpoch]);
+}

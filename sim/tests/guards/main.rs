@@ -1,0 +1,60 @@
+//! Every guard has a run that fails without it, or a reason why there can be none.
+//!
+//! The bug bank and the scenarios show that for the guards whose loss an oracle notices within a few seeds. For each
+//! other guard, this binary names a short test, and runs it with the guard and without.
+#![cfg(madsim)]
+
+mod bank;
+mod machines;
+mod storage;
+
+use highwater_core::guard::{Guard, run as guards};
+use std::panic::catch_unwind;
+
+/// A test, and the guards without any one of which it fails.
+type Proof = (fn(), &'static [Guard]);
+
+/// Guards that no input can make reject, and why.
+const REASONS: &[(Guard, &str)] = &[(
+    Guard::AckMinIsr,
+    "An append with acks=all is answered in the step in which the high watermark passes it. Below `min.insync.replicas`, \
+     `HighWatermarkMinIsr` holds the high watermark back, and `AppendMinIsr` refuses a duplicate before it is answered.",
+)];
+
+fn proofs() -> impl Iterator<Item = &'static Proof> {
+    machines::PROOFS.iter().chain(storage::PROOFS)
+}
+
+#[test]
+fn each_proof_passes_with_its_guards_and_fails_without_any_one() {
+    let mut unnoticed = Vec::new();
+    for (test, needed) in proofs() {
+        guards::begin([]);
+        test();
+        for guard in *needed {
+            guards::begin([*guard]);
+            if catch_unwind(test).is_ok() {
+                unnoticed.push(guard);
+            }
+        }
+    }
+    assert!(unnoticed.is_empty(), "the tests of these guards pass without them: {unnoticed:?}");
+}
+
+#[test]
+fn every_guard_has_a_proof_or_a_reason() {
+    let mut switched_off = bank::switched_off();
+    switched_off.extend(proofs().flat_map(|(_, needed)| *needed));
+    switched_off.push(storage::SEARCHED);
+    let has_reason = |guard: &Guard| REASONS.iter().any(|(excused, _)| excused == guard);
+    let (proved, unproved): (Vec<Guard>, Vec<Guard>) =
+        Guard::ALL.iter().partition(|guard| switched_off.contains(guard));
+
+    let lacking: Vec<_> = unproved.into_iter().filter(|guard| !has_reason(guard)).collect();
+    assert!(
+        lacking.is_empty(),
+        "nothing fails without {lacking:?}; docs/blind-spots.md says how to add a proof"
+    );
+    let outdated: Vec<_> = proved.into_iter().filter(has_reason).collect();
+    assert!(outdated.is_empty(), "{outdated:?} have a proof now: remove their reasons");
+}

@@ -1,0 +1,115 @@
+//! Proofs for the guards of the broker's files, on a simulated disk.
+
+use crate::Proof;
+use highwater_broker::storage::disk::{Disk, Submitted};
+use highwater_broker::storage::log::{
+    DataDir, DataDirConfig, Log, LogConfig, LogContext, LogError, METADATA_FILE,
+};
+use highwater_core::batch::{Builder, Codec, stamp};
+use highwater_core::guard::Guard;
+use highwater_core::ids::{
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+};
+use highwater_core::time::Timestamp;
+use highwater_sim::cluster::{ClusterPlan, run};
+use highwater_sim::direct::{Fault, PlannedFault, Profile};
+use highwater_sim::disk::SimDisk;
+use std::path::Path;
+use std::sync::Arc;
+
+pub(crate) const PROOFS: &[Proof] = &[
+    (a_segment_of_another_topic_is_refused, &[Guard::IndexSpan]),
+    (records_without_a_topic_id_go_to_no_new_topic, &[Guard::UnnamedRecordsRemoved]),
+];
+
+/// Only a whole node reports a clean stop to the controller, so this guard has a search.
+pub(crate) const SEARCHED: Guard = Guard::LostTailEndsLife;
+
+const NOW: Timestamp = Timestamp(1_000_000);
+
+fn open_dir(disk: &SimDisk) -> DataDir {
+    let config = DataDirConfig {
+        path: "/data".into(),
+        node_id: BrokerId(1),
+        cluster_id: None,
+        cluster_id_if_new: Some("c".to_owned()),
+        directory_id_if_new: DirectoryId([7; 16]),
+        initial_controllers_if_new: None,
+        available_bytes_min: 0,
+        spare_bytes: Default::default(),
+    };
+    DataDir::open(LogContext::new(Arc::new(disk.clone()), 4), &config).expect("the disk has no faults")
+}
+
+fn open_log(dir: &DataDir, topic: &str, id: u8) -> Result<Log, LogError> {
+    let partition = TopicPartition { topic_id: TopicId([id; 16]), partition: PartitionIndex(0) };
+    let config = LogConfig { index_interval_bytes: 200, ..LogConfig::default() };
+    dir.open_log(topic, partition, config, NOW).map(|(log, _)| log)
+}
+
+/// A disk after a clean stop, with the topics "a" and "b". Their batches differ only in what the records hold.
+fn two_topics() -> SimDisk {
+    let disk = SimDisk::new(0);
+    let dir = open_dir(&disk);
+    for (topic, id) in [("a", 1), ("b", 2)] {
+        let mut log = open_log(&dir, topic, id).expect("the name is free");
+        for offset in 0..20 {
+            let mut builder = Builder::new(Codec::None);
+            builder.push(NOW, None, Some(topic.as_bytes()), &[]);
+            let batch = stamp(&builder.build(), Offset(offset), LeaderEpoch(0), None);
+            assert!(matches!(
+                log.append(&batch.header, batch.head(), batch.rest(), NOW),
+                Submitted::Done(Ok(_))
+            ));
+        }
+        log.close().expect("the disk has no faults");
+    }
+    dir.close().expect("the disk has no faults");
+    disk.kill()
+}
+
+/// O41: the checksums and offsets of its batches are right, so only the index can tell.
+fn a_segment_of_another_topic_is_refused() {
+    let disk = two_topics();
+    let segment = |topic: &str| Path::new("/data").join(topic).join("00000000000000000000.log");
+    disk.rename(&segment("b-0"), &segment("a-0")).expect("the segment is there");
+    assert!(matches!(open_log(&open_dir(&disk), "a", 1), Err(LogError::Corrupt(_))));
+}
+
+/// ST-07: a power cut has undone half of the deletion of a topic, and a new one has its name.
+fn records_without_a_topic_id_go_to_no_new_topic() {
+    let disk = two_topics();
+    disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file is there");
+    let log = open_log(&open_dir(&disk), "a", 3).expect("the name is free");
+    assert_eq!(log.end(), Offset(0));
+}
+
+/// PR-06 (KIP-966): all nodes go down, and node 1 loses power. It is back before node 3, and must not pass for complete.
+#[test]
+fn a_node_that_hides_its_power_cut_is_noticed() {
+    const SEEDS_MAX: u64 = 30;
+    let faults = [
+        (1500, Fault::Kill { node: 2 }),
+        (1500, Fault::Kill { node: 3 }),
+        (1500, Fault::PowerCut { node: 1 }),
+        (1510, Fault::Start { node: 1 }),
+        (1510, Fault::Start { node: 2 }),
+        (4500, Fault::Start { node: 3 }),
+    ];
+    let plan = |seed| ClusterPlan {
+        seed,
+        nodes: Some(3),
+        durable: Some(false),
+        trouble_ms: Some(5000),
+        profile: Profile::None,
+        reshape: Some(Vec::new()),
+        faults: Some(faults.clone().map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into()),
+        ..ClusterPlan::default()
+    };
+    let loses_records = |seed: &u64| {
+        let complaint = run(&ClusterPlan { off: vec![SEARCHED], ..plan(*seed) }).complaint;
+        complaint.is_some_and(|complaint| ["O1", "O7", "O20"].contains(&complaint.oracle))
+    };
+    let seed = (0..SEEDS_MAX).find(loses_records).expect("some seed loses acknowledged records");
+    assert_eq!(run(&plan(seed)).complaint, None, "seed {seed} is sound as the code is");
+}
