@@ -135,3 +135,24 @@ fn the_log_of_a_deleted_partition_is_left_alone() {
     assert_eq!(host.log.appends, 1, "its name may be another's");
     assert_eq!(answered.iter().map(|(who, _)| *who).collect::<Vec<_>>(), [1, 2], "but all are answered");
 }
+
+/// Each change makes the fetcher name the partition to its leader again.
+#[test]
+fn a_follower_tells_its_fetcher_where_it_stands_only_when_that_has_changed() {
+    let mut host = Host::new();
+    let mut follow = |leader, epoch| {
+        let leader = Some(BrokerId(leader));
+        let input = Input::Follow {
+            leader,
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: PartitionEpoch(epoch),
+        };
+        host.cell.input(NOW, input);
+        let mut deliveries = Deliveries::default();
+        host.cell.run(NOW, &mut host.log, &mut deliveries);
+        deliveries.following.map(|change| (change.left, change.at.map(|(leader, _)| leader)))
+    };
+    assert_eq!(follow(2, 2), Some((None, Some(BrokerId(2)))));
+    assert_eq!(follow(2, 2), None);
+    assert_eq!(follow(3, 3), Some((Some(BrokerId(2)), Some(BrokerId(3)))));
+}

@@ -1,6 +1,6 @@
 //! Properties of what a replica derives from its log: the same from a full scan, and from any snapshot on (O15, O11).
 
-use highwater_core::batch::{BatchHeader, Builder, Codec, Content};
+use highwater_core::batch::{BatchHeader, Builder, Codec, Content, Marker};
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence, Token, TopicPartition,
 };
@@ -256,4 +256,15 @@ fn an_older_epoch_behind_a_newer_is_corruption() {
     recovery.observe(&header(0, 3), Content::Records).unwrap();
     recovery.observe(&header(5, 3), Content::Records).expect("compaction leaves gaps");
     assert!(recovery.observe(&header(6, 2), Content::Records).is_err());
+}
+
+/// Without them, a marker that comes again after a restart would end the producer's next transaction (TX-01).
+#[test]
+fn a_snapshot_keeps_the_last_markers() {
+    let mut builder = Builder::new(Codec::None).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(3));
+    builder.push(Timestamp(1), None, None, &[]);
+    let mut producers = Producers::new();
+    producers.observe(builder.build().header(), Content::Marker(Marker::Commit, LeaderEpoch(2)));
+    assert!(producers.has_ended_transactions());
+    assert_eq!(Producers::from_snapshot(&producers.snapshot(Offset(1))), Ok((producers, Offset(1))));
 }

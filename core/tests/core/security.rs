@@ -261,3 +261,70 @@ fn jaas_is_read_as_java_reads_it_and_errors_keep_passwords() {
         assert!(!jaas::options(wrong).unwrap_err().contains("hunter2"));
     }
 }
+
+#[test]
+fn each_placeholder_of_a_jaas_word_is_replaced() {
+    let properties = ConfigMap::from([("a".to_owned(), "${b}".to_owned()), ("b".to_owned(), "2".to_owned())]);
+    let expanded = jaas::expand("a.B required user_x=\"<${a}-${b}>\";", &properties).unwrap();
+    assert_eq!(jaas::options(&expanded).unwrap()["user_x"], "<${b}-2>");
+}
+
+/// Takes each token as the name of its user.
+#[derive(Debug)]
+struct Trusting;
+
+impl sasl::BearerValidator for Trusting {
+    fn has_keys(&self) -> bool {
+        true
+    }
+
+    fn validate(&self, token: &str, _: Timestamp) -> Result<(String, Timestamp), String> {
+        Ok((token.to_owned(), Timestamp(9)))
+    }
+}
+
+#[test]
+fn a_bearer_token_logs_in_its_own_user_and_no_other() {
+    let controller = controller(FORMAT_SECURITY);
+    let log_in = |acts_as: &str| {
+        let message = format!("n,{acts_as},\x01auth=Bearer ada\x01\x01");
+        let realm = Realm { bearers: Some(&Trusting), ..realm(&controller) };
+        Exchange::new(Mechanism::OAuthBearer).step(realm, message.as_bytes())
+    };
+    for acts_as in ["", "a=ada"] {
+        let Ok(Step::Proven(proven)) = log_in(acts_as) else { panic!("{acts_as:?} is refused") };
+        assert_eq!((proven.principal.as_str(), proven.expires), ("User:ada", Some(Timestamp(9))));
+    }
+    assert!(!matches!(log_in("a=bob"), Ok(Step::Proven(_))));
+}
+
+/// KIP-684.
+#[test]
+fn a_sasl_listener_asks_for_certificates_only_by_its_own_setting() {
+    let client_auth = |protocol: &str, setting: &str| {
+        let map = ("listener.security.protocol.map".to_owned(), format!("OUT:{protocol}"));
+        let fixed = ConfigMap::from([map, (setting.to_owned(), "required".to_owned())]);
+        ListenerSettings::fixed(&fixed, "OUT").client_auth()
+    };
+    assert_eq!(client_auth("SSL", "ssl.client.auth"), ClientAuth::Required);
+    assert_eq!(client_auth("SASL_SSL", "ssl.client.auth"), ClientAuth::None);
+    assert_eq!(client_auth("SASL_SSL", "listener.name.out.ssl.client.auth"), ClientAuth::Required);
+}
+
+#[test]
+fn a_cluster_keeps_at_most_ten_thousand_tokens_that_have_not_expired() {
+    let fixed = ConfigMap::from([("delegation.token.secret.key".to_owned(), "key".to_owned())]);
+    let settings = &TokenSettings::of(ListenerSettings::fixed(&fixed, "")).unwrap();
+    let create = |controller: &Controller, ms| {
+        let context = TokenContext { settings, requester: "User:a", now: Timestamp(ms) };
+        controller.plan_create_token(context, "last", "User:a".into(), Vec::new(), 1000)
+    };
+    let mut controller = controller(FORMAT_SECURITY);
+    let token = create(&controller, 0).response.unwrap();
+    let record = |id: u32| Record::Security(SecurityRecord::Token(format!("{id:05}"), Some(token.clone())));
+    controller.appended((1..10_000).map(record).collect());
+    assert!(create(&controller, 0).response.is_ok());
+    controller.appended(vec![record(10_000)]);
+    assert_eq!(create(&controller, 0).response.err(), Some(ErrorCode::PolicyViolation));
+    assert!(create(&controller, 1000).response.is_ok());
+}

@@ -395,6 +395,30 @@ fn a_group_that_gives_up_too_much_pauses() {
 }
 
 #[test]
+fn nobody_is_woken_during_a_pause() {
+    let mut world = World::new(ShareSettings { has_dead_letters: true, deaths_max: 1, ..settings() });
+    world.log_end = 10;
+    world.acquire(A);
+    world.acknowledge(A, 0, 0, &[Kind::Reject]);
+    world.store();
+    let wakes = world.wakes;
+    world.acknowledge(A, 1, 1, &[Kind::Release]);
+    world.store();
+    assert_eq!((world.pauses, world.wakes), (1, wakes));
+}
+
+#[test]
+fn a_lower_limit_of_deliveries_takes_no_record_from_the_member_that_has_it() {
+    let mut world = World::new(settings());
+    world.log_end = 10;
+    world.acquire(A);
+    world.input(Input::Configure(ShareSettings { deliveries_max: 1, ..settings() }));
+    let token = world.acknowledge(A, 0, 9, &[Kind::Accept]);
+    world.store();
+    assert_eq!(world.answer(token), Some(Ok(())));
+}
+
+#[test]
 fn a_record_that_came_back_pauses_and_others_flow_past_it() {
     let retries =
         Retries { first: Duration::from_secs(1), factor_percent: 300, longest: Duration::from_secs(5) };

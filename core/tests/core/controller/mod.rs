@@ -16,6 +16,8 @@ use proptest::prelude::*;
 #[cfg(not(sim))]
 mod answers;
 pub(crate) mod cluster;
+#[cfg(not(sim))]
+mod details;
 pub(crate) mod failures;
 #[cfg(not(sim))]
 mod features;

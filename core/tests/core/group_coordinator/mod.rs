@@ -4,6 +4,8 @@
 pub(crate) mod assigned;
 mod cell;
 #[cfg(not(sim))]
+mod heartbeats;
+#[cfg(not(sim))]
 mod properties;
 pub(crate) mod script;
 mod share_text;

@@ -186,4 +186,5 @@ stories! {
     fail_over,
     failed_appends,
     commits_wait,
+    odd_requests,
 }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::quorum::{
-    BeginEpoch, Effect, FetchOutcome, FetchReply, FetchRequest, Input, Message, Role, VoteReply, VoteRequest,
-    VoterHistory,
+    BeginEpoch, Effect, Event, FetchOutcome, FetchReply, FetchRequest, Input, Message, Role, VoteReply,
+    VoteRequest, VoterHistory,
 };
 use std::time::Duration;
 
@@ -192,7 +192,8 @@ pub(crate) fn a_batch_that_leaves_a_gap_is_not_appended() {
     let (reply, _) = led.next_answer();
     assert!(led.cluster.propose(BrokerId(led.leader), 2));
     let second = led.cluster.node(led.leader).disk.log.last().expect("it has two more").batch.bytes.clone();
-    assert!(!led.appends(reply, second));
+    let effects = led.effects_of(Message::FetchReply(reply), second);
+    assert_eq!(effects, [Effect::Log(Event::BadRecords(key(led.leader)))], "an operator is told");
 }
 
 #[test]
@@ -235,4 +236,55 @@ pub(crate) fn a_truncation_takes_back_every_change_of_voters_that_it_cuts() {
     history.push(Offset(8), voters([1, 4]));
     history.truncate(Offset(6));
     assert_eq!(history.changed_at(), Some(Offset(4)), "CQ-05");
+}
+
+#[test]
+fn a_voter_that_knows_no_leader_asks_for_one_before_it_campaigns() {
+    let mut led = Led::new();
+    assert!(led.is_granted(led.third, led.candidacy()));
+    led.cluster.network.clear();
+    led.cluster.time_out(BrokerId(led.follower));
+    assert!(matches!(led.cluster.network[..], [Packet { message: Message::Fetch(_), .. }]));
+}
+
+#[test]
+fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch() {
+    let mut led = Led::new();
+    let (old, new) = (BrokerId(led.third), led.leader);
+    // Node `third` leads an epoch in which nothing is committed.
+    led.cluster.input(BrokerId(led.follower), Input::LinkDown(BrokerId(new)));
+    led.cluster.crash(BrokerId(new), false);
+    while led.cluster.leader() != Some(old.0) {
+        if led.cluster.network.is_empty() {
+            led.cluster.time_out(old);
+        } else {
+            led.cluster.deliver(0);
+        }
+        led.cluster.finish_vote(old);
+        led.cluster.finish_vote(BrokerId(led.follower));
+    }
+    led.cluster.finish_flush(old);
+    led.cluster.network.clear();
+    let epoch = led.cluster.machine(old.0).epoch().next();
+    led.send(new, old.0, Message::BeginEpoch(BeginEpoch { epoch, to: key(old.0).directory_id }));
+    let next_fetch = |led: &mut Led| {
+        led.cluster.finish_vote(old);
+        led.cluster.finish_flush(old);
+        let fetch =
+            |packet: Packet| if let Message::Fetch(fetch) = packet.message { Some(fetch) } else { None };
+        led.cluster.network.drain(..).find_map(fetch).expect("it fetches")
+    };
+    let correlation = next_fetch(&mut led).correlation;
+    let outcome = FetchOutcome::Diverging { epoch: led.epoch, end: led.end };
+    led.send(
+        new,
+        old.0,
+        Message::FetchReply(FetchReply { epoch, leader: Some(key(new)), correlation, outcome }),
+    );
+    let fetch = next_fetch(&mut led);
+    assert_eq!((fetch.offset, fetch.last_epoch), (led.end, led.epoch));
+
+    let candidate = std::mem::replace(&mut led.follower, old.0);
+    let request = VoteRequest { epoch: epoch.next(), ..led.candidacy() };
+    assert!(led.is_granted(candidate, request), "its log is no newer than the candidate's any more");
 }

@@ -75,6 +75,16 @@ fn a_directory_of_the_release_before_quorums_opens_and_goes_on() {
 }
 
 #[test]
+fn an_election_is_told_once() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = data_dir(root.path());
+    let mut starting = open(&dir);
+    starting.commit(&dir, NOW).unwrap();
+    assert!(starting.state.cell.quorum().is_active());
+    assert!(!starting.state.step(NOW, Input::LinkUp(BrokerId(2))).is_elected);
+}
+
+#[test]
 fn each_start_leads_in_a_new_epoch_and_keeps_everything() {
     let root = tempfile::tempdir().unwrap();
     for n in 1..5u8 {
