@@ -1,8 +1,8 @@
-//! What the controller counts, refuses and passes on beside leaders and ISRs. No oracle of the simulators looks at it.
+//! What the controller refuses and passes on beside leaders and ISRs. No oracle of the simulators looks at it.
 
 use super::cluster::{End, Trio};
 use super::*;
-use highwater_core::metadata::{Changes, SessionLimits, Sessions, leader_imbalance};
+use highwater_core::metadata::{Changes, SessionLimits, Sessions};
 use highwater_core::time::Instant;
 use std::time::Duration;
 
@@ -20,16 +20,6 @@ fn a_reassignment_changes_the_replication_factor_only_if_it_may() {
         assert_eq!(trio.solo.commit(plan).responses[0].partitions[0].error_code, expected);
     }
     assert_eq!(trio.told(), "1 12 -");
-}
-
-#[test]
-fn the_imbalance_counts_what_a_broker_should_lead_and_what_it_does_not() {
-    let mut trio = Trio::with_topic();
-    trio.solo.create_one(assigned("u", &[(0, &[1, 2]), (1, &[2, 1])]));
-    trio.fence(&[1]);
-    let imbalance = leader_imbalance(trio.solo.image());
-    let counts: Vec<_> = imbalance.iter().map(|(id, of)| (id.0, of.preferred, of.elsewhere)).collect();
-    assert_eq!(counts, [(1, 2, 2), (2, 1, 0)]);
 }
 
 #[test]
