@@ -82,9 +82,10 @@ impl Broker {
     /// The orderly end: others lead what this broker led, clients get the answers they wait for, everything is flushed, the directory is marked clean.
     pub async fn shutdown(self) -> Result<(), LogError> {
         if self.node.broker_config().controlled_shutdown {
-            let began = self.node.clock().mono();
+            // Hand-over and wait together stay below the 10 seconds after which Docker kills a container.
+            let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
             self.node.membership().leave(HAND_OVER_TIME_MAX).await;
-            linger(&self.node, began).await;
+            linger(self.node.view(), self.node.presence(), self.node.clock(), deadline).await;
         }
         self.following_settings.abort();
         self.server.shutdown(DRAIN_TIME_MAX).await;

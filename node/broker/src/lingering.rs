@@ -4,7 +4,9 @@
 //! can deadlock the consumer for good (librdkafka#5476). A rolling restart causes both at once: the leaders move, and the broker that
 //! stops has the client's last connection.
 
-use crate::node::{HAND_OVER_TIME_MAX, Node};
+use crate::requests::presence::Presence;
+use crate::runtime::clock::Clock;
+use crate::view::View;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
@@ -14,14 +16,13 @@ const CONNECTING: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits after the hand-over, which has begun at `began`.
-pub(crate) async fn linger(node: &Node, began: Instant) {
-    let clock = node.clock();
+/// Waits after the hand-over, but not beyond `deadline`.
+pub(crate) async fn linger(view: &View, presence: &Presence, clock: &Clock, deadline: Instant) {
     let is_needed = || {
-        let has_other_broker = node.image().brokers().any(|(id, it)| id != node.id() && it.is_active());
-        node.presence().has_librdkafka_readers() && has_other_broker
+        let has_other_broker = view.image().brokers().any(|(id, it)| id != view.id() && it.is_active());
+        presence.has_librdkafka_readers() && has_other_broker
     };
-    let (now, end) = (clock.mono(), end(began, clock.mono(), node.presence().latest_return()));
+    let (now, end) = (clock.mono(), end(clock.mono(), presence.latest_return()).min(deadline));
     if now >= end || !is_needed() {
         return;
     }
@@ -34,10 +35,10 @@ pub(crate) async fn linger(node: &Node, began: Instant) {
     }
 }
 
-/// Hand-over and wait together stay below the 10 seconds after which Docker kills a container.
-fn end(began: Instant, now: Instant, latest_return: Option<Instant>) -> Instant {
+/// When a consumer has surely reached another broker.
+fn end(now: Instant, latest_return: Option<Instant>) -> Instant {
     let is_reachable_at = latest_return.map_or(now, |returned| now.max(returned + BACKOFF_MAX));
-    (is_reachable_at + CONNECTING).min(began + HAND_OVER_TIME_MAX)
+    is_reachable_at + CONNECTING
 }
 
 #[cfg(test)]
@@ -47,7 +48,7 @@ mod tests {
     #[test]
     fn the_wait_is_longer_soon_after_another_broker_has_returned() {
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
-        let after = |returned: Option<u64>| end(at(100), at(101), returned.map(at));
-        assert_eq!([None, Some(10), Some(94), Some(99)].map(after), [103, 103, 106, 108].map(at));
+        let after = |returned: Option<u64>| end(at(101), returned.map(at));
+        assert_eq!([None, Some(10), Some(94), Some(99)].map(after), [103, 103, 106, 111].map(at));
     }
 }
