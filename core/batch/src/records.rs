@@ -69,11 +69,20 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     let source = if codec == Codec::None {
         Source::Plain(bytes)
     } else {
+        let window = vec![0; window_bytes(bytes.len())];
         let decoder =
             Decoder::new(codec, bytes).map_err(|_| BatchError::Decompression { codec: codec.name() })?;
-        Source::Stream(Box::new(Stream::new(decoder, vec![0; WINDOW_BYTES], DECOMPRESSED_BYTES_MAX)))
+        Source::Stream(Box::new(Stream::new(decoder, window, DECOMPRESSED_BYTES_MAX)))
     };
     Ok(Records { header, codec, source, index: 0 })
+}
+
+/// The size of the window for so many compressed bytes. Zeroing a whole window takes longer than decompressing a small batch.
+/// A window that is too small only has to be filled more often.
+fn window_bytes(compressed_bytes: usize) -> usize {
+    const USUAL_RATIO: usize = 8;
+    const WINDOW_BYTES_MIN: usize = 512;
+    compressed_bytes.saturating_mul(USUAL_RATIO).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES)
 }
 
 impl Records {
