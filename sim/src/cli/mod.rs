@@ -59,7 +59,7 @@ struct RunArgs {
     /// Make the first failing run smaller, and write it as a scenario
     #[arg(long, value_name = "FILE")]
     shrink: Option<PathBuf>,
-    /// Let no oracle look, to see what they cost
+    /// Let no oracle look, to see what they cost; a run then ends with its faults
     #[arg(long)]
     no_oracles: bool,
     /// Go on after a failing seed (with --seeds)

@@ -120,7 +120,8 @@ pub fn run(scenario: &Scenario, options: Options) -> Result<RunResult, ScenarioE
     let ended = catch_unwind(AssertUnwindSafe(|| {
         world.begin();
         let faults_end = scenario.seconds * SECOND;
-        if world.run(faults_end) {
+        // Only oracles can tell when all is well again. Without them the run would idle up to its limit, and seem faster than it is.
+        if world.run(faults_end) && options.is_checking {
             world.heal();
             liveness::run(&mut world, faults_end);
         }
