@@ -321,6 +321,25 @@ guards! {
     AnswerCommitted,
     /// Committed metadata are queued before the controller unlocks, so that no later commit overtakes them (O37).
     CommitsQueuedUnderLock,
+    /// A request that deletes a setting may leave its value out (KIP-339).
+    DeletionNeedsNoValue,
+    /// Nobody logs in with a delegation token that has expired (KIP-48).
+    TokenNotExpired,
+    // -- the code around the machines
+    /// A reader is sent to the first record behind damage, and to no later one (O62).
+    ReadableBehindDamage,
+    /// A coordinator loads the records behind damage, too (O62).
+    LoadBehindDamage,
+    /// An election that may lose records is counted (O62).
+    UncleanElectionCounted,
+    /// A log whose start has moved still knows its aborted transactions after a restart (O26).
+    AbortedKeptAfterDeletion,
+    /// Open replicas follow a change of the brokers' defaults (O46).
+    ReplicasFollowDefaults,
+    /// A share partition gets the lock duration of its group's settings (O32).
+    ShareLockAsConfigured,
+    /// A replica gets `producer.id.expiration.ms` in its own unit (O64).
+    ProducerExpiryAsConfigured,
     // -- registration
     /// A reply of the controller answers this process, not one before it (CQ-10).
     ControllerReplyOfThisLife,

@@ -2,6 +2,7 @@
 
 use super::scram::{ClientFirst, Hash, split_header};
 use super::{ListenerSettings, Security, TokenSettings, is_placeholder, jaas};
+use crate::guard;
 use crate::time::Timestamp;
 
 /// What a client hears for a wrong password and for an unknown name.
@@ -177,7 +178,8 @@ impl Exchange {
         let (credential, proven) = if first.is_token {
             let settings = TokenSettings::of(realm.settings)
                 .ok_or_else(|| Failure::open("this broker has no delegation tokens"))?;
-            let token = realm.security.tokens.get(&first.user).filter(|token| realm.now < token.expires);
+            let token = realm.security.tokens.get(&first.user);
+            let token = token.filter(|token| guard!(TokenNotExpired, realm.now < token.expires));
             let proven = token.map(|token| Proven {
                 principal: token.owner.clone(),
                 is_token: true,

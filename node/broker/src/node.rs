@@ -41,6 +41,7 @@ use highwater_core::config::{BrokerConfig, ConfigMap};
 use highwater_core::fetch::SessionsLimits;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{Asker, Changes, Committed, MetadataImage, PlanContext, Record};
+use highwater_core::planted;
 use highwater_core::random;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
@@ -575,7 +576,8 @@ impl Host for Node {
             self.replication.registered();
         }
         if changes.are_settings {
-            changes.configured.extend(image.topics().map(|topic| topic.id));
+            let topic_ids = image.topics().map(|topic| topic.id);
+            planted!(ReplicasFollowDefaults, (), changes.configured.extend(topic_ids));
             self.replication.configure(&self.broker_config());
         }
         for id in changes.configured {

@@ -9,6 +9,7 @@ use crate::config::{
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
+use crate::planted;
 use crate::security::sasl::Mechanism;
 use crate::security::{is_for_listeners, jaas};
 use crate::sorted::SortedSet;
@@ -251,7 +252,8 @@ fn incremented(
 ) -> Result<ConfigMap, ApiError> {
     const DELETE: i8 = 1;
     check_names(wanted.configs.iter().map(|config| &config.name))?;
-    let null = wanted.configs.iter().filter(|c| c.value.is_none() && c.config_operation != DELETE);
+    let needs_value = |operation: i8| planted!(DeletionNeedsNoValue, true, operation != DELETE);
+    let null = wanted.configs.iter().filter(|c| c.value.is_none() && needs_value(c.config_operation));
     check_nulls(null.map(|c| c.name.as_str()))?;
     let mut after = before.set.clone();
     for config in &wanted.configs {

@@ -8,6 +8,7 @@
 use super::{LOAD_PIECE_BYTES, OFFLINE, Partition};
 use crate::storage::log::{Corruption, Damage, Log, LogError, ReadPlan};
 use highwater_core::ids::Offset;
+use highwater_core::planted;
 use highwater_core::replica::{Input, LostRange};
 use highwater_protocol::ErrorCode;
 use std::sync::atomic::Ordering::Relaxed;
@@ -99,7 +100,7 @@ impl Partition {
     /// The next offset that can be read, if the records at this one are lost.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
         let lost = self.with_machines(|replica, _| replica.lost().range_with(offset)).ok()?;
-        lost.map(|lost| lost.next)
+        lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next))
     }
 
     /// Why the log was given up.
@@ -139,7 +140,7 @@ impl Partition {
             "committed offsets or other states of groups in these records are lost: the disk has damaged them, and no other \
              replica in sync has them"
         );
-        *at = lost.next;
+        *at = planted!(LoadBehindDamage, end, lost.next);
         Ok(None)
     }
 }

@@ -263,7 +263,9 @@ fn begin(snapshot: Option<&Snapshot>, log: &mut Log) -> (Recovery, Offset) {
         && end == snapshot.end
         && let Some(aborted) = log.load_aborted(&snapshot.aborted)
     {
-        *producers.aborted_mut() = aborted;
+        if planted!(AbortedKeptAfterDeletion, log_start == Offset::ZERO, true) {
+            *producers.aborted_mut() = aborted;
+        }
         let epochs = snapshot.epochs.clone();
         let recovery = Recovery::from_checkpoint(log_start, end, epochs, (producers, end));
         return (recovery, end);

@@ -11,6 +11,7 @@ use highwater_core::coordinator::group::GroupConfig;
 use highwater_core::coordinator::transaction::TransactionConfig;
 use highwater_core::ids::ProducerEpoch;
 use highwater_core::ids::TopicPartition;
+use highwater_core::planted;
 use highwater_core::quorum::QuorumConfig;
 use highwater_core::replica;
 use highwater_core::time::Timestamp;
@@ -88,7 +89,8 @@ pub(crate) fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> re
         flush_messages: topic.flush_messages.unwrap_or(i64::MAX),
         flush_interval: topic.flush_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
         timestamp_type: topic.timestamp_type,
-        producer_expiration_ms: i64::from(broker.producer_id_expiration_ms),
+        producer_expiration_ms: i64::from(broker.producer_id_expiration_ms)
+            * planted!(ProducerExpiryAsConfigured, 1000, 1),
         producer_check_interval: Duration::from_millis(
             broker.producer_id_check_interval_ms.unsigned_abs().into(),
         ),

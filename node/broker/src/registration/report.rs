@@ -3,6 +3,7 @@
 use crate::runtime::counters::Counters;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{Committed, MetadataImage, PartitionState, Record};
+use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -26,7 +27,7 @@ pub(super) fn elections(before: &MetadataImage, committed: &Committed, counters:
         let topic = topic.as_deref().unwrap_or("a deleted topic");
         let index = partition.partition.0;
         if after.is_unclean_election(was) {
-            counters.unclean_elections.fetch_add(1, Relaxed);
+            counters.unclean_elections.fetch_add(planted!(UncleanElectionCounted, 0, 1), Relaxed);
             tracing::error!(
                 topic,
                 partition = index,

@@ -23,6 +23,7 @@ use crate::view::View;
 use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::ids::TopicPartition;
+use highwater_core::planted;
 use highwater_core::share::{EndedShareSession, ShareSessionKey, ShareSessions, ShareTurn};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -174,7 +175,9 @@ impl Shares {
             return Ok(cell);
         }
         let led = self.view.registry().find(topic, partition.partition.0)?;
-        let config = Arc::new(self.view.share_group_config(group_id));
+        let config = self.view.share_group_config(group_id);
+        let lock_duration = planted!(ShareLockAsConfigured, config.lock_duration / 2, config.lock_duration);
+        let config = Arc::new(ShareGroupConfig { lock_duration, ..config });
         let cell = ShareCell::new(key.clone(), state.leader_epoch, led, self, config);
         let before = self.inner.lock().cells.insert(key, cell.clone());
         if let Some(before) = before {
