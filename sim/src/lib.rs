@@ -45,3 +45,8 @@ pub mod sweep;
 pub mod trace;
 #[cfg(madsim)]
 pub mod workload;
+
+/// Whole nodes spend a fifth of their time in the system's allocator. Nothing in a run depends on addresses.
+#[cfg(madsim)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -4,7 +4,8 @@
 //! Kills and power cuts happen here, and right behind each start, before any client is let in again, what the crash
 //! left is held against what was there before it.
 
-use crate::check::log::{self, Cut, LogDump};
+use crate::check::dump::{LogDump, LogReader};
+use crate::check::log::{self, Cut};
 use crate::check::{coordinator, records};
 use crate::client::{BROKER_PORT, World, node_host};
 use crate::disk::{DiskFaults, SimDisk};
@@ -21,7 +22,7 @@ use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
 use highwater_broker::runtime::clock::WallError;
-use highwater_broker::storage::log::LogError;
+use highwater_broker::storage::log::{Log, LogError};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
@@ -91,6 +92,30 @@ pub struct Machine {
     /// Where it listens for other nodes. Their configurations name the first place for ever.
     peer_port: u16,
     wall_error: WallError,
+    logs: Arc<Logs>,
+}
+
+/// How the oracles read the logs of one process.
+#[derive(Debug)]
+pub struct Logs {
+    disk: SimDisk,
+    partitions: Mutex<SortedMap<PartitionKey, LogReader>>,
+    metadata: Mutex<LogReader>,
+}
+
+impl Logs {
+    fn on(disk: &SimDisk) -> Arc<Self> {
+        Arc::new(Self { disk: disk.clone(), partitions: Mutex::default(), metadata: Mutex::default() })
+    }
+
+    fn dump(&self, partition: &Partition) -> Result<LogDump, String> {
+        self.partitions.lock().entry(key(partition)).or_default().dump(partition, &self.disk)
+    }
+
+    /// Reads the metadata log.
+    pub fn dump_metadata(&self, log: &Log) -> Result<LogDump, String> {
+        self.metadata.lock().dump_metadata(log, &self.disk)
+    }
 }
 
 /// What the last incarnation left behind, as far as it was seen.
@@ -131,6 +156,7 @@ impl Machine {
             world: world.clone(),
             rng,
             config,
+            logs: Logs::on(&disk),
             disk,
             meta: Arc::default(),
             machine,
@@ -203,6 +229,11 @@ impl Machine {
         &self.disk
     }
 
+    /// The logs of the present incarnation.
+    pub fn logs(&self) -> &Logs {
+        &self.logs
+    }
+
     /// Sets what goes wrong with the disk.
     pub fn inject(&self, faults: DiskFaults) {
         if faults == DiskFaults::default() {
@@ -223,6 +254,8 @@ impl Machine {
         self.note("start");
         let disk = self.disk.clone();
         let config = self.node_config();
+        self.logs = Logs::on(&disk);
+        let logs = self.logs.clone();
         let (meta, wall_error) = (self.meta.clone(), self.wall_error.clone());
         let (is_alone, peer_port) = (self.controllers.is_empty(), self.peer_port);
         let (ip, world, slot, left) = (self.ip, self.world.clone(), self.slot.clone(), self.left.clone());
@@ -249,7 +282,7 @@ impl Machine {
             let runtime = Runtime { workers: Workers::Tasks, clock: wall_error.on(world.forward.clock()) };
             let started = match Broker::start_on(runtime, config, platform, clients) {
                 Ok(broker) => {
-                    after_start(&world, broker.node(), &left);
+                    after_start(&world, broker.node(), &logs, &left);
                     Started::Up(broker)
                 }
                 Err(error) => Started::Failed(error.to_string()),
@@ -410,7 +443,7 @@ impl Machine {
         let Some(node) = &self.node else { return };
         self.left.logs.clear();
         for partition in node.registry().all() {
-            match LogDump::of(&partition) {
+            match self.logs.dump(&partition) {
                 Ok(dump) => {
                     self.left.logs.insert(key(&partition), (partition.topic().to_string(), dump));
                 }
@@ -431,7 +464,7 @@ impl Machine {
     /// Holds the running node against everything known (O1, O2, O3, O4, O13, O15, O17, O24).
     pub fn check(&self) {
         if let Some(node) = &self.node {
-            check_node(&self.world, node);
+            check_node(&self.world, node, &self.logs);
         }
     }
 
@@ -482,7 +515,7 @@ async fn listen(ip: IpAddr, port: u16, world: &World, disk: &SimDisk) -> SimList
 }
 
 /// Runs in the node's first task, before any client can be answered.
-fn after_start(world: &World, node: &Node, left: &Left) {
+fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
     for (key, (topic, before)) in &left.logs {
         let id = highwater_core::ids::TopicPartition {
             topic_id: highwater_core::ids::TopicId(key.0.0),
@@ -502,7 +535,7 @@ fn after_start(world: &World, node: &Node, left: &Left) {
             world.history().complain("O40", format_args!("{topic} {} does not open: {entry:?}", key.1));
             continue;
         };
-        let after = match LogDump::of(&partition) {
+        let after = match logs.dump(&partition) {
             Ok(after) => after,
             Err(what) => {
                 world.history().complain("O40", what);
@@ -529,18 +562,18 @@ fn after_start(world: &World, node: &Node, left: &Left) {
         // Requests that left while the node was down still expect what is gone now.
         history.losses += 1;
     }
-    check_node(world, node);
+    check_node(world, node, logs);
 }
 
-/// What a node holds by itself. Whether everything acknowledged is there can be asked of one that is alone only.
-pub fn check_node(world: &World, node: &Node) {
-    let is_alone = world.hosts.len() == 1;
+/// Checks what a node holds by itself, and returns the logs that it has read. Damaged logs are left out.
+pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition>, Result<LogDump, String>)> {
+    let mut dumps = Vec::new();
     for partition in node.registry().all() {
         if world.history().damaged.contains(&(node.id().0, key(&partition))) {
             continue;
         }
         let topic = partition.topic();
-        let dump = LogDump::of(&partition);
+        let dump = logs.dump(&partition);
         let is_compacted = COMPACTED.contains(&&**topic);
         let last_sent = |id| world.history().sequences.get(&(key(&partition), id)).copied();
         let producers = partition.inspect(|replica, log| match is_compacted {
@@ -548,33 +581,36 @@ pub fn check_node(world: &World, node: &Node) {
             false => log::producers_match_scan(topic, replica, log),
         });
         let groups = coordinator::state_is_the_logs_replay(&partition);
-        let mut history = world.history();
-        history.judge("O24", groups);
+        world.history().judge("O24", groups);
         match producers {
-            Ok(verdict) => history.judge("O15", verdict),
-            Err(broken) => history.complain("panic", format_args!("{topic}: {broken}")),
+            Ok(verdict) => world.history().judge("O15", verdict),
+            Err(broken) => world.history().complain("panic", format_args!("{topic}: {broken}")),
         }
-        if is_compacted {
-            continue;
+        match &dump {
+            _ if is_compacted => {}
+            // Payments have oracles of their own.
+            Ok(_) if &**topic == crate::transactions::PAYMENTS => {}
+            Ok(dump) => check_records(world, &partition, logs, dump),
+            Err(what) => world.history().complain("O41", what),
         }
-        match dump {
-            Ok(dump) => {
-                let known = history.partitions.remove(&key(&partition));
-                // Payments have oracles of their own.
-                let Some(known) = known.filter(|_| &**topic != crate::transactions::PAYMENTS) else {
-                    continue;
-                };
-                if is_alone {
-                    history.judge("O1", records::acked_records_stay(&known, &dump));
-                    history.judge("O2", records::seen_records_stay(&known, &dump));
-                    history.judge("O13", records::deleted_records_stay_away(&known, &dump));
-                }
-                history.judge("O17", records::only_sent_records(&known, &dump));
-                history.judge("O3", records::no_duplicates(topic, &dump));
-                history.judge("O4", records::sends_are_in_order(topic, &dump));
-                history.partitions.insert(key(&partition), known);
-            }
-            Err(what) => history.complain("O41", what),
-        }
+        dumps.push((partition, dump));
     }
+    dumps
+}
+
+/// Compares a log with what clients wrote. Only a node that is alone must have everything that was acknowledged.
+fn check_records(world: &World, partition: &Partition, logs: &Logs, dump: &LogDump) {
+    let mut history = world.history();
+    let Some(known) = history.partitions.remove(&key(partition)) else { return };
+    if world.hosts.len() == 1 {
+        history.judge("O1", records::acked_records_stay(&known, dump));
+        history.judge("O2", records::seen_records_stay(&known, dump));
+        history.judge("O13", records::deleted_records_stay_away(&known, dump));
+    }
+    let mut readers = logs.partitions.lock();
+    let (batches, order) = readers.get_mut(&key(partition)).expect("it has made the dump").unjudged(dump);
+    history.judge("O17", records::only_sent_records(&known, batches));
+    history.judge("O3", order.no_duplicates(partition.topic(), batches));
+    history.judge("O4", order.sends_are_in_order(partition.topic(), batches));
+    history.partitions.insert(key(partition), known);
 }

@@ -40,7 +40,7 @@ impl Trace {
     /// Notes an event at the present simulated time.
     pub fn note(&mut self, event: impl Display) {
         self.last = self.begun.elapsed();
-        let line = format!("{:>12.6} {event}", self.last.as_secs_f64());
+        let line = timed(self.last, event);
         for byte in line.bytes() {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
@@ -56,7 +56,7 @@ impl Trace {
     /// Notes what a node said of what happens; `is_grave` if it may explain a later complaint. The hash is that of a run in
     /// which nobody listens.
     pub fn hear(&mut self, message: impl Display, is_grave: bool) {
-        let line = format!("{:>12.6} {message}", self.elapsed().as_secs_f64());
+        let line = timed(self.elapsed(), message);
         self.show(line);
         if is_grave {
             self.remember();
@@ -105,4 +105,9 @@ impl Trace {
     pub fn tail(&self) -> Vec<String> {
         self.kept.iter().cloned().collect()
     }
+}
+
+/// A line of the trace. Formatting the time as a float would take longer than all the rest.
+fn timed(at: Duration, text: impl Display) -> String {
+    format!("{:>5}.{:06} {text}", at.as_secs(), at.subsec_micros())
 }

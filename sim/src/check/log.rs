@@ -1,85 +1,13 @@
 //! Oracles over a partition's log: what a crash left of it, and what the replica derived from it.
 
-use bytes::Bytes;
+use super::dump::LogDump;
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
-use highwater_core::batch::{self, BatchHeader, HEADER_BYTES};
+use highwater_core::batch::{BatchHeader, HEADER_BYTES};
 use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
-
-/// One batch as it lies in a log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DumpedBatch {
-    /// Its header.
-    pub header: BatchHeader,
-    /// The records' offsets and values.
-    pub records: Vec<(i64, Bytes)>,
-}
-
-/// A log at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct LogDump {
-    /// The log start.
-    pub start: i64,
-    /// The log end.
-    pub end: i64,
-    /// What the log says is flushed.
-    pub flushed: i64,
-    /// Whether a write or sync has failed, or the outcome of an append is owed: what lies behind the end is unknown.
-    pub is_tail_unknown: bool,
-    /// The batches that reach into the log, in order.
-    pub batches: Vec<DumpedBatch>,
-}
-
-impl LogDump {
-    /// Reads a partition's log.
-    pub fn of(partition: &Partition) -> Result<Self, String> {
-        let dump = partition.inspect(|_, log| Self::read(log)).map_err(|broken| broken.to_string())?;
-        dump.map_err(|error| format!("{}: the log does not read: {error}", partition.topic()))
-    }
-
-    /// Reads the log of metadata.
-    pub fn of_log(log: &Log) -> Result<Self, String> {
-        Self::read(log).map_err(|error| format!("the metadata log does not read: {error}"))
-    }
-
-    fn read(log: &Log) -> Result<Self, Box<dyn std::error::Error>> {
-        let mut dump = Self {
-            start: log.log_start().0,
-            end: log.settled_end().0,
-            flushed: log.flushed_through().0,
-            is_tail_unknown: log.poisoned().is_some() || log.pending().is_some(),
-            batches: Vec::new(),
-        };
-        for located in log.batches_from(log.log_start()) {
-            let header = located?.header;
-            if header.base_offset.0 >= dump.end {
-                break;
-            }
-            let bytes = log.read_batch(header.base_offset)?.ok_or("a batch that was listed is gone")?;
-            if !batch::crc_holds(&bytes) {
-                return Err(
-                    format!("O41: the batch at offset {} has a bad checksum", header.base_offset).into()
-                );
-            }
-            let mut records = Vec::new();
-            for record in batch::records(&bytes.into())? {
-                let record = record?;
-                records.push((record.offset.0, record.value.unwrap_or_default()));
-            }
-            dump.batches.push(DumpedBatch { header, records });
-        }
-        Ok(dump)
-    }
-
-    /// The values by offset, from the log start on.
-    pub fn values(&self) -> SortedMap<i64, Bytes> {
-        let records = self.batches.iter().flat_map(|batch| &batch.records);
-        records.filter(|(offset, _)| *offset >= self.start).cloned().collect()
-    }
-}
 
 /// What a crash may have taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,12 +38,8 @@ pub fn log_is_a_prefix(
         return Err(format!("{topic}: the log ended at {} and now ends at {}", before.end, after.end));
     }
     let (from, to) = (before.start.max(after.start), before.end.min(after.end));
-    let within = |dump: &LogDump| -> Vec<DumpedBatch> {
-        let inside = |b: &&DumpedBatch| b.header.base_offset.0 >= from && b.header.base_offset.0 < to;
-        dump.batches.iter().filter(inside).cloned().collect()
-    };
-    let (old, new) = (within(before), within(after));
-    if let Some((old, new)) = old.iter().zip(&new).find(|(old, new)| old != new) {
+    let (old, new) = (before.batches_within(from..to), after.batches_within(from..to));
+    if let Some((old, new)) = old.iter().zip(new).find(|(old, new)| old != new) {
         return Err(format!("{topic}: the crash changed {:?} to {:?}", old.header, new.header));
     }
     if old.len() != new.len() {
@@ -266,6 +190,7 @@ fn scan(log: &Log) -> Result<Producers, LogError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::dump::DumpedBatch;
     use highwater_core::batch::{Builder, Codec};
     use highwater_core::time::Timestamp;
 
@@ -275,7 +200,8 @@ mod tests {
             let mut builder = Builder::new(Codec::None);
             (0..3).for_each(|_| builder.push(Timestamp(1), None, Some(b"v"), &[]));
             let header = BatchHeader::parse(builder.build().bytes()).expect("a batch");
-            DumpedBatch { header: BatchHeader { base_offset: Offset(base), ..header }, records: Vec::new() }
+            let header = BatchHeader { base_offset: Offset(base), ..header };
+            std::sync::Arc::new(DumpedBatch { header, bytes: bytes::Bytes::new(), records: Vec::new() })
         };
         let dump = LogDump { end: 9, batches: vec![batch(0), batch(3), batch(6)], ..LogDump::default() };
         let judge = |read: fn(i64) -> i64| {

@@ -4,6 +4,8 @@
 pub mod compaction;
 #[cfg(madsim)]
 pub mod coordinator;
+#[cfg(madsim)]
+pub mod dump;
 pub mod lease;
 pub mod liveness;
 #[cfg(madsim)]

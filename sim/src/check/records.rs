@@ -1,10 +1,11 @@
 //! Oracles over records: what was acknowledged, what was read, what lies in the log.
 
-use super::log::LogDump;
+use super::dump::{DumpedBatch, LogDump};
 use crate::history::PartitionHistory;
 use bytes::Bytes;
-use highwater_core::ids::Sequence;
+use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use std::sync::Arc;
 
 fn text(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
@@ -19,30 +20,38 @@ pub fn acked_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(
             history.topic, history.removable_before
         ));
     }
-    let found = log.values();
-    for (offset, value) in history.acked.range(kept_from..) {
-        match found.get(offset) {
-            Some(there) if there == value => {}
-            Some(there) => {
-                return Err(format!(
-                    "{}: offset {offset} was acknowledged as {} and holds {}",
-                    history.topic,
-                    text(value),
-                    text(there)
-                ));
-            }
-            None => {
-                return Err(format!(
-                    "{}: acknowledged record {} is not at offset {offset}; the log is {} to {}",
-                    history.topic,
-                    text(value),
-                    log.start,
-                    log.end
-                ));
-            }
+    match first_difference(&history.acked, log) {
+        Some((offset, value, Some(there))) => Err(format!(
+            "{}: offset {offset} was acknowledged as {} and holds {}",
+            history.topic,
+            text(value),
+            text(there)
+        )),
+        Some((offset, value, None)) => Err(format!(
+            "{}: acknowledged record {} is not at offset {offset}; the log is {} to {}",
+            history.topic,
+            text(value),
+            log.start,
+            log.end
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The first offset from the log start on at which the log lacks the expected value, that value, and what the log has instead.
+fn first_difference<'a>(
+    expected: &'a SortedMap<i64, Bytes>,
+    log: &'a LogDump,
+) -> Option<(i64, &'a Bytes, Option<&'a Bytes>)> {
+    let mut found = log.records().peekable();
+    for (offset, value) in expected.range(log.start..) {
+        while found.next_if(|(at, _)| at < offset).is_some() {}
+        let there = found.next_if(|(at, _)| at == offset).map(|(_, there)| there);
+        if there != Some(value) {
+            return Some((*offset, value, there));
         }
     }
-    Ok(())
+    None
 }
 
 /// O13: what a request deleted, and was answered for, stays deleted: a log that is long enough starts there or later.
@@ -68,67 +77,68 @@ pub fn readers_agree(history: &PartitionHistory, offset: i64, value: &Bytes) -> 
 
 /// O2 on the log itself, at rest: it holds what readers saw.
 pub fn seen_records_stay(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
-    let found = log.values();
-    for (offset, value) in history.seen.range(log.start..) {
-        if found.get(offset) != Some(value) {
-            let there = found.get(offset).map_or_else(|| "nothing".to_owned(), text);
-            return Err(format!(
-                "{}: a reader saw {} at offset {offset}, where the log now has {there}",
-                history.topic,
-                text(value)
-            ));
-        }
-    }
-    Ok(())
+    let Some((offset, value, there)) = first_difference(&history.seen, log) else { return Ok(()) };
+    let there = there.map_or_else(|| "nothing".to_owned(), text);
+    Err(format!(
+        "{}: a reader saw {} at offset {offset}, where the log now has {there}",
+        history.topic,
+        text(value)
+    ))
 }
 
-/// O3: a sequence occurs once per producer and epoch, and an idempotent producer's value once.
-pub fn no_duplicates(topic: &str, log: &LogDump) -> Result<(), String> {
-    let mut sequences = SortedSet::new();
-    let mut values = SortedSet::new();
-    for batch in &log.batches {
-        let header = &batch.header;
-        if !header.has_producer_id() {
-            continue;
-        }
-        for delta in 0..=header.last_offset_delta {
-            let Sequence(sequence) = header.base_sequence.plus(delta);
-            if !sequences.insert((header.producer_id, header.producer_epoch, sequence)) {
-                return Err(format!(
-                    "{topic}: sequence {sequence} of producer {} occurs again at offset {}",
-                    header.producer_id, header.base_offset
-                ));
-            }
-        }
-        for (offset, value) in &batch.records {
-            if !values.insert(value.clone()) {
-                return Err(format!("{topic}: {} occurs again at offset {offset}", text(value)));
-            }
-        }
-    }
-    Ok(())
+/// What idempotent producers have written to one log, up to some batch.
+#[derive(Debug, Default)]
+pub struct ProducerOrder {
+    sequences: SortedSet<(ProducerId, ProducerEpoch, i32)>,
+    values: SortedSet<Bytes>,
+    /// The number of each producer's last record, by the producer's name.
+    numbers: SortedMap<String, u64>,
 }
 
-/// O4: an idempotent producer's records lie in the order sent. Values are `producer-number.padding`.
-pub fn sends_are_in_order(topic: &str, log: &LogDump) -> Result<(), String> {
-    let mut last: SortedMap<String, u64> = SortedMap::new();
-    for batch in log.batches.iter().filter(|batch| batch.header.has_producer_id()) {
-        for (offset, value) in &batch.records {
-            let name = text(value);
-            let Some((producer, number)) = name.split_once('-') else { continue };
-            let number: u64 = number.parse().map_err(|_| format!("{topic}: nobody sent {name}"))?;
-            if let Some(before) = last.insert(producer.to_owned(), number).filter(|before| *before >= number)
-            {
-                return Err(format!("{topic}: {name} at offset {offset} lies behind number {before}"));
+impl ProducerOrder {
+    /// O3 for the next batches: a sequence occurs once per producer and epoch, and an idempotent producer's value once.
+    pub fn no_duplicates(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+        for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
+            let header = &batch.header;
+            for delta in 0..=header.last_offset_delta {
+                let Sequence(sequence) = header.base_sequence.plus(delta);
+                if !self.sequences.insert((header.producer_id, header.producer_epoch, sequence)) {
+                    return Err(format!(
+                        "{topic}: sequence {sequence} of producer {} occurs again at offset {}",
+                        header.producer_id, header.base_offset
+                    ));
+                }
+            }
+            for (offset, value) in &batch.records {
+                if !self.values.insert(value.clone()) {
+                    return Err(format!("{topic}: {} occurs again at offset {offset}", text(value)));
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// O4 for the next batches: an idempotent producer's records lie in the order sent. Values are `producer-number.padding`.
+    pub fn sends_are_in_order(&mut self, topic: &str, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+        for batch in batches.iter().filter(|batch| batch.header.has_producer_id()) {
+            for (offset, value) in &batch.records {
+                let name = text(value);
+                let Some((producer, number)) = name.split_once('-') else { continue };
+                let number: u64 = number.parse().map_err(|_| format!("{topic}: nobody sent {name}"))?;
+                let before = self.numbers.insert(producer.to_owned(), number);
+                if let Some(before) = before.filter(|before| *before >= number) {
+                    return Err(format!("{topic}: {name} at offset {offset} lies behind number {before}"));
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 /// O17: only bytes that somebody sent are there.
-pub fn only_sent_records(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
-    match log.values().iter().find(|(_, value)| !history.sent.contains(*value)) {
+pub fn only_sent_records(history: &PartitionHistory, batches: &[Arc<DumpedBatch>]) -> Result<(), String> {
+    let mut records = batches.iter().flat_map(|batch| &batch.records);
+    match records.find(|(_, value)| !history.sent.contains(value)) {
         Some((offset, value)) => {
             Err(format!("{}: nobody sent {} at offset {offset}", history.topic, text(value)))
         }

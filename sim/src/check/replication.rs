@@ -1,6 +1,6 @@
 //! Oracles over the replicas of one partition, seen side by side.
 
-use super::log::LogDump;
+use super::dump::{DumpedBatch, LogDump};
 use crate::history::PartitionKey;
 use highwater_broker::partition::Partition;
 use highwater_core::ids::{BrokerId, PartitionEpoch};
@@ -160,16 +160,12 @@ pub fn logs_match(
 ) -> Result<(), String> {
     let from = one.1.start.max(other.1.start);
     let committed = one.0.high_watermark.min(other.0.high_watermark);
-    let within = |dump: &LogDump| -> Vec<_> {
-        dump.batches.iter().filter(|batch| batch.header.base_offset.0 >= from).cloned().collect()
-    };
-    let (left, right) = (within(one.1), within(other.1));
-    let pairs: Vec<_> = left.iter().zip(&right).collect();
-    let same_name = |(a, b): &(&super::log::DumpedBatch, &super::log::DumpedBatch)| {
+    let pairs = || one.1.batches_within(from..i64::MAX).iter().zip(other.1.batches_within(from..i64::MAX));
+    let same_name = |a: &DumpedBatch, b: &DumpedBatch| {
         a.header.base_offset == b.header.base_offset && a.header.leader_epoch == b.header.leader_epoch
     };
-    let proven = pairs.iter().rposition(same_name).map_or(0, |last| last + 1);
-    for (at, (a, b)) in pairs.iter().enumerate() {
+    let proven = pairs().rposition(|(a, b)| same_name(a, b)).map_or(0, |last| last + 1);
+    for (at, (a, b)) in pairs().enumerate() {
         let must_match =
             at < proven || a.header.base_offset.0 < committed || b.header.base_offset.0 < committed;
         if must_match && a != b {

@@ -5,12 +5,12 @@
 //! for a replica's word, and no other node may lose anything.
 
 use super::{Cluster, truth};
+use crate::check::dump::segment_path;
 use crate::disk::Damage;
 use crate::history::PartitionKey;
 use crate::machine::COMPACTED;
 use crate::rng::Rng;
 use highwater_broker::storage::log::Log;
-use highwater_core::ids::Offset;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::Replica;
 use highwater_protocol::Uuid;
@@ -70,8 +70,9 @@ impl Cluster {
             let finished = partition.inspect(|replica: &Replica, log: &Log| {
                 let safe = log.flushed_through().min(replica.high_watermark());
                 let segments = log.segments().filter(|s| !s.is_active && s.bytes > 0 && s.end <= safe);
-                let path = |base: Offset| log.dir().join(format!("{:020}.log", base.0));
-                segments.map(|s| Finished { key, path: path(s.base), bytes: s.bytes }).collect::<Vec<_>>()
+                segments
+                    .map(|s| Finished { key, path: segment_path(log, s.base), bytes: s.bytes })
+                    .collect::<Vec<_>>()
             });
             found.extend(finished.unwrap_or_default());
         }

@@ -1,6 +1,7 @@
 //! What is true of a cluster, as the harness saw it: what was committed, who led when. The nodes know nothing of it.
 
-use crate::check::log::{self, LogDump};
+use crate::check::dump::LogDump;
+use crate::check::log;
 use crate::check::metadata::KnownTopics;
 use crate::check::quorum::{self, QuorumLedger, QuorumView};
 use crate::check::replication::{self, ReplicaView};
@@ -281,24 +282,26 @@ impl Truth {
         let mut dumps: SortedMap<PartitionKey, Vec<(ReplicaView, LogDump)>> = SortedMap::new();
         let mut metadata_logs: Vec<(ReplicaView, LogDump)> = Vec::new();
         for (machine, node) in sound(machines) {
-            machine::check_node(world, node);
+            let logs = machine::check_node(world, node, machine.logs());
             if machine.has_failed_log() && !machine.disk().excuses_failed_logs() {
                 let what = format_args!("a log of node {} has failed, and its disk has not", machine.id());
                 world.history().complain("O45", what);
             }
             self.compare_changes_of_voters(world, node);
-            match node.controller().inspect(|quorum, log| (quorum.high_watermark(), LogDump::of_log(log))) {
+            match node
+                .controller()
+                .inspect(|quorum, log| (quorum.high_watermark(), machine.logs().dump_metadata(log)))
+            {
                 Some((committed, Ok(dump))) => {
                     metadata_logs.push((ReplicaView::of_log(machine.id(), committed.0, &dump), dump));
                 }
                 Some((_, Err(what))) => world.history().complain("O41", what),
                 None => {}
             }
-            for partition in node.registry().all() {
-                let is_damaged = world.history().damaged.contains(&(machine.id(), key(&partition)));
+            for (partition, dump) in logs {
                 let view = ReplicaView::of(machine.id(), &partition);
-                let Some(view) = view.filter(|view| view.is_online && !is_damaged) else { continue };
-                match LogDump::of(&partition) {
+                let Some(view) = view.filter(|view| view.is_online) else { continue };
+                match dump {
                     Ok(dump) => {
                         let verdict = partition.inspect(|replica, _| {
                             replication::epochs_match_scan(partition.topic(), machine.id(), replica, &dump)

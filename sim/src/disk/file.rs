@@ -28,6 +28,11 @@ impl Inode {
         self.cache.len()
     }
 
+    /// What reads see.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.cache
+    }
+
     /// How much room it takes.
     pub(super) fn allocated(&self) -> usize {
         self.cache.len().max(self.reserved)

@@ -250,6 +250,13 @@ impl SimDisk {
         })
     }
 
+    /// Copies what reads see of a file into `into`, without any fault. A missing file is empty.
+    pub fn peek(&self, path: &Path, into: &mut Vec<u8>) {
+        let contents = &self.state().contents;
+        into.clear();
+        into.extend_from_slice(contents.file(path).map_or(&[], |inode| contents.inodes[&inode].bytes()));
+    }
+
     /// Rots one bit of a file, on the device and in memory.
     pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> io::Result<()> {
         let mut state = self.state();
