@@ -1,4 +1,5 @@
-//! Counts the forms in which simulated clients send requests: versions, fields with a value of their own, lists of several.
+//! Counts the forms in which simulated clients send requests: versions, fields with a value of their own, optional fields
+//! that are left out, lists of several.
 //!
 //! It reads the frames on the wire by the protocol's declarations, so a new request or field needs no line here.
 
@@ -25,6 +26,8 @@ struct Values {
     own: u64,
     /// How often a list had more than one element.
     several: u64,
+    /// How often it was null, or a tagged field that the request left out.
+    left_out: u64,
     /// Those of a struct, or of a list's structs, in their order.
     fields: Vec<Values>,
 }
@@ -65,8 +68,8 @@ impl Census {
         }
     }
 
-    /// What the broker serves and nobody sent: `all` of an API, a version as `v3`, a field by its path, or `path[2]` for a list that
-    /// never had two elements.
+    /// What the broker serves and nobody sent: `all` of an API, a version as `v3`, a field by its path, `path[2]` for a list that
+    /// never had two elements, or `no path` for an optional field that was never left out.
     pub fn unsent(&self) -> Vec<(ApiKey, Vec<String>)> {
         let of_api = |api: &Api| {
             let Some(sent) = self.0.get(&api.key.code()) else { return (api.key, vec!["all".to_owned()]) };
@@ -86,8 +89,10 @@ impl Census {
 
 impl Values {
     fn read(&mut self, r: &mut Reader<'_>, ty: Type, format: Format) -> Result<(), DecodeError> {
-        let length = |r: &mut Reader<'_>, old| {
-            r.length(if format.flexible { Length::Compact } else { old }).map(Option::unwrap_or_default)
+        let mut length = |r: &mut Reader<'_>, old| {
+            let length = r.length(if format.flexible { Length::Compact } else { old })?;
+            self.left_out += u64::from(length.is_none());
+            Ok::<_, DecodeError>(length.unwrap_or_default())
         };
         let size = match ty {
             Type::Bool | Type::Int8 => 1,
@@ -126,13 +131,19 @@ impl Values {
             let has_marker = matches!(field.ty, Type::Struct(_)) && field.nullable.contains(format.version);
             if is_there && (!has_marker || r.i8()? >= 0) {
                 values.read(r, field.ty, format)?;
+            } else if is_there || tag(field).is_some() {
+                // A tagged field counts as left out until its tag is found.
+                values.left_out += 1;
             }
         }
         if !format.flexible {
             return Ok(());
         }
         r.tagged_fields(|found, r| match fields.iter().position(|field| tag(field) == Some(found)) {
-            Some(at) => self.fields[at].read(r, fields[at].ty, format),
+            Some(at) => {
+                self.fields[at].left_out -= 1;
+                self.fields[at].read(r, fields[at].ty, format)
+            }
             None => Ok(()),
         })
     }
@@ -140,6 +151,7 @@ impl Values {
     fn add(&mut self, other: &Self) {
         self.own += other.own;
         self.several += other.several;
+        self.left_out += other.left_out;
         self.fields.resize_with(self.fields.len().max(other.fields.len()), Self::default);
         self.fields.iter_mut().zip(&other.fields).for_each(|(values, more)| values.add(more));
     }
@@ -153,7 +165,13 @@ impl Values {
             }
             Type::Struct(schema) => {
                 for (field, values) in schema.fields.iter().zip(&self.fields) {
-                    values.unsent(field.ty, format!("{path}.{}", field.name).trim_start_matches('.'), forms);
+                    let path = format!("{path}.{}", field.name);
+                    let path = path.trim_start_matches('.');
+                    let is_optional = field.tag.is_some() || field.nullable.min <= field.nullable.max;
+                    if is_optional && values.own > 0 && values.left_out == 0 {
+                        forms.push(format!("no {path}"));
+                    }
+                    values.unsent(field.ty, path, forms);
                 }
             }
             _ => {}

@@ -6,7 +6,7 @@ use crate::network::{NetFaults, SimDial};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
-use highwater_client::{ClientOptions, Connection, Login};
+use highwater_client::{ClientError, ClientOptions, Connection, Login};
 use highwater_core::coordinator::registry::key_type;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -241,16 +241,8 @@ impl Client {
         if let Some(connection) = self.connections.get(host).filter(|c| !c.is_closed()) {
             return Some(connection.clone());
         }
-        let here = CLIENTS_HOST.parse().expect("an address");
-        let dial = SimDial { faults: self.world.net.clone(), here, disk: None };
-        let options = ClientOptions {
-            client_id: self.name.clone(),
-            connect_max: Duration::from_secs(1),
-            request_max: Duration::from_secs(3),
-            ..ClientOptions::default()
-        };
         let port = if self.login.is_some() { crate::workload::guarded::LISTENER.1 } else { BROKER_PORT };
-        let mut connected = Connection::connect(&dial, host, port, options).await;
+        let mut connected = self.connect(host, port).await;
         if let (Ok(connection), Some(login)) = (&connected, &self.login) {
             connected = connection.log_in(login).await.map(|()| connection.clone());
         }
@@ -261,6 +253,29 @@ impl Client {
         self.reroute();
         self.pause().await;
         None
+    }
+
+    /// A new connection, which the client does not keep.
+    pub async fn connect(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
+        let here = CLIENTS_HOST.parse().expect("an address");
+        let dial = SimDial { faults: self.world.net.clone(), here, disk: None };
+        let options = ClientOptions {
+            client_id: self.name.clone(),
+            connect_max: Duration::from_secs(1),
+            request_max: Duration::from_secs(3),
+            ..ClientOptions::default()
+        };
+        Connection::connect(&dial, host, port, options).await
+    }
+
+    /// Logs in on a new connection. Returns that, or why the broker refuses the login; nothing if no answer comes.
+    pub async fn try_login(&self, host: &str, login: &Login) -> Option<Result<Connection, String>> {
+        let connection = boxed(self.connect(host, crate::workload::guarded::LISTENER.1)).await.ok()?;
+        match connection.log_in(login).await {
+            Ok(()) => Some(Ok(connection)),
+            Err(ClientError::Security(why)) => Some(Err(why)),
+            Err(_) => None,
+        }
     }
 
     async fn host(&mut self, to: To<'_>) -> Option<String> {
@@ -345,6 +360,12 @@ impl Client {
         if code.is_error() {
             self.reroute();
         }
+    }
+
+    /// As [`Client::heed`]; nothing if the code is an error.
+    pub fn succeeded(&mut self, code: ErrorCode) -> Option<()> {
+        self.heed(code);
+        (!code.is_error()).then_some(())
     }
 
     /// Gives all connections up: answers under way are lost.

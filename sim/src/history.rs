@@ -59,6 +59,8 @@ pub struct Totals {
     pub shared: u64,
     /// Acknowledged records of compacted topics that are gone, as newer ones of their keys are there.
     pub compacted: u64,
+    /// Disasters that a cluster has come through.
+    pub disasters: u64,
 }
 
 impl Totals {
@@ -91,6 +93,7 @@ impl Totals {
         self.stale_commits += stale_commits;
         self.shared += shared;
         self.compacted += compacted;
+        self.disasters += more.disasters;
     }
 }
 
@@ -179,6 +182,26 @@ pub struct FreshCommit {
     pub epoch_then: i32,
 }
 
+/// Which wall clocks are wrong.
+#[derive(Debug, Default)]
+pub struct Clocks {
+    wrong: SortedSet<i32>,
+    changes: u64,
+}
+
+impl Clocks {
+    /// A node's clock is set.
+    pub fn set(&mut self, node: i32, is_wrong: bool) {
+        let has_changed = if is_wrong { self.wrong.insert(node) } else { self.wrong.remove(&node) };
+        self.changes += u64::from(has_changed);
+    }
+
+    /// How often a clock has gone wrong or come right, if all are right now.
+    pub fn changes_if_right(&self) -> Option<u64> {
+        self.wrong.is_empty().then_some(self.changes)
+    }
+}
+
 /// Everything that clients did and saw.
 #[derive(Debug, Default)]
 pub struct History {
@@ -220,6 +243,16 @@ pub struct History {
     pub shares: Ledger,
     /// The last offsets of batches that acks=all acknowledged since somebody last looked (O14).
     pub fresh_acks: Vec<(PartitionKey, i64)>,
+    /// What became of the records of the topic that the features share.
+    pub commons: crate::workload::commons::Ledger,
+    /// The steward wants this node restarted.
+    pub restart_wanted: Option<i32>,
+    /// Which wall clocks are wrong.
+    pub clocks: Clocks,
+    /// How many nodes stand still.
+    pub still_nodes: usize,
+    /// A disaster may have taken acknowledged records of any partition.
+    pub is_over_budget: bool,
     /// Oracles are not heard, so that it can be told what they cost.
     pub is_deaf: bool,
     /// The first thing that is wrong.

@@ -178,6 +178,11 @@ impl Machine {
         self
     }
 
+    /// Tells the node which rack it is in.
+    pub fn use_rack(&mut self) {
+        self.config.insert("broker.rack".to_owned(), rack(self.id));
+    }
+
     /// The node's id.
     pub const fn id(&self) -> i32 {
         self.id
@@ -247,6 +252,7 @@ impl Machine {
     /// Sets the wall clock ahead by so much, or right again.
     pub fn set_clock(&self, ahead_ms: i64) {
         self.wall_error.set(ahead_ms);
+        self.world.history().clocks.set(self.id, ahead_ms != 0);
     }
 
     /// Starts the node and checks what it finds. Whether it runs.
@@ -471,7 +477,9 @@ impl Machine {
     /// The process stands still.
     pub fn stand_still(&mut self) {
         self.note("stands still");
-        self.is_still = true;
+        if !std::mem::replace(&mut self.is_still, true) {
+            self.world.history().still_nodes += 1;
+        }
         Handle::current().pause(self.machine.id());
     }
 
@@ -479,6 +487,7 @@ impl Machine {
     pub fn go_on(&mut self) {
         if std::mem::take(&mut self.is_still) {
             self.note("goes on");
+            self.world.history().still_nodes -= 1;
             Handle::current().resume(self.machine.id());
         }
     }
@@ -502,6 +511,11 @@ impl Machine {
         self.set_clock(0);
         self.left = Left::default();
     }
+}
+
+/// The rack of a node, in a cluster that has racks.
+pub(crate) fn rack(id: i32) -> String {
+    format!("rack-{}", id % 2)
 }
 
 /// A controller that a cluster begins with.

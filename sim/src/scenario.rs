@@ -64,6 +64,14 @@ pub struct Scenario {
     pub migrates: bool,
     /// Whether wall clocks jump and nodes stay away for long, beside the faults of the profile. Clusters only.
     pub ages: bool,
+    /// Whether a client sends the requests of tools. Whole nodes only.
+    pub has_tools: bool,
+    /// Whether the features share a topic, and an operator changes all topics and restarts their leaders. Whole nodes only.
+    pub mixes: bool,
+    /// Whether producers and consumers die or stall, and deadlines are audited. Whole nodes only.
+    pub has_stragglers: bool,
+    /// Whether the run may end with a fault beyond the budget. Whole nodes only.
+    pub has_disasters: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -151,6 +159,10 @@ impl Default for Scenario {
             has_acls: false,
             migrates: false,
             ages: false,
+            has_tools: false,
+            mixes: false,
+            has_stragglers: false,
+            has_disasters: false,
             removed: None,
             expect: Vec::new(),
             durable: None,

@@ -7,7 +7,7 @@
 //! what that file of `scenarios/` says, and `HIGHWATER_CLUSTER_BLIND=1` leaves out the oracles, to see what they cost.
 #![cfg(madsim)]
 
-use highwater_sim::cluster::{ClusterPlan, RunPart, run, shrink};
+use highwater_sim::cluster::{ClusterPlan, Disaster, RunPart, run, shrink};
 use highwater_sim::direct::Profile;
 use highwater_sim::scenario::Scenario;
 use highwater_sim::sweep::Sweep;
@@ -53,6 +53,10 @@ fn told() -> ClusterPlan {
         migrates: true,
         damages: true,
         ages: true,
+        has_tools: true,
+        mixes: true,
+        has_stragglers: true,
+        disasters: Disaster::ALL.into(),
         ..ClusterPlan::default()
     }
 }

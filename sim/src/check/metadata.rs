@@ -18,6 +18,26 @@ pub fn images_are_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)
     Ok(())
 }
 
+/// O37: a snapshot gives the same metadata again. So does an older snapshot with the difference between the two.
+pub fn snapshot_and_difference_are_whole(
+    before: &MetadataImage,
+    image: &MetadataImage,
+) -> Result<(), String> {
+    image.assert_invariants();
+    let offset = image.offset();
+    if MetadataImage::restore(&image.snapshot(), offset) != *image {
+        return Err(format!("a snapshot at offset {offset} gives other metadata than the log"));
+    }
+    let changes = image.changes_since(before);
+    if MetadataImage::restore(before.snapshot().iter().chain(&changes), offset) != *image {
+        return Err(format!(
+            "{changes:?} do not lead from the metadata of offset {} to those of {offset}",
+            before.offset()
+        ));
+    }
+    Ok(())
+}
+
 /// O38: along the metadata log a broker's epoch never goes back, and a fenced broker leads nothing. `known` holds for each
 /// broker the largest offset at which its epoch was seen; nodes that are behind may have older ones.
 pub fn brokers_are_sound(

@@ -3,8 +3,8 @@
 use super::dump::{DumpedBatch, LogDump};
 use crate::history::PartitionKey;
 use highwater_broker::partition::Partition;
-use highwater_core::ids::{BrokerId, PartitionEpoch};
-use highwater_core::metadata::PartitionState;
+use highwater_core::ids::{BrokerId, PartitionEpoch, TopicPartition};
+use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
 use highwater_core::replica::{Replica, Role};
 use highwater_core::sorted::SortedMap;
 
@@ -29,6 +29,8 @@ pub struct ReplicaView {
     pub maximal_isr: Vec<BrokerId>,
     /// The registration that these follow from.
     pub partition_epoch: PartitionEpoch,
+    /// Up to where it tells its leader that it has the records, if it follows one.
+    pub vouches_for: Option<i64>,
 }
 
 impl ReplicaView {
@@ -42,6 +44,7 @@ impl ReplicaView {
             // A log that begins inside of a batch which the disk still owes is behind its start: nothing between is left.
             end: log.settled_end().max(replica.log_start()).0,
             flushed: log.flushed_through().0,
+            vouches_for: replica.fetch_position().map(|(_, position)| position.safe_end.0),
             is_online: !matches!(replica.role(), Role::Offline(_)),
             maximal_isr: match replica.role() {
                 Role::Leader(leader) => leader.maximal_isr().to_vec(),
@@ -68,6 +71,7 @@ impl ReplicaView {
             is_online: true,
             maximal_isr: Vec::new(),
             partition_epoch: PartitionEpoch(-1),
+            vouches_for: None,
         }
     }
 }
@@ -115,6 +119,35 @@ pub fn isr_is_sound(topic: &str, state: &PartitionState, min_isr: usize) -> Resu
     }
     match leader {
         Some(leader) if !isr.contains(leader) => wrong("the leader is not in sync"),
+        _ => Ok(()),
+    }
+}
+
+/// O9: no log in the ISR has failed, and no broker in it is fenced.
+pub fn isr_can_serve(
+    topic: &str,
+    image: &MetadataImage,
+    id: TopicPartition,
+    state: &PartitionState,
+) -> Result<(), String> {
+    let is_fenced =
+        |broker: BrokerId| image.broker(broker).is_none_or(|known| known.state == BrokerState::Fenced);
+    // The only node of a cluster stays in its ISRs while it registers again.
+    let is_alone = state.isr.len() == 1;
+    match state.isr.iter().find(|broker| image.is_failed(id, **broker) || (is_fenced(**broker) && !is_alone))
+    {
+        Some(broker) => Err(format!("{topic}: broker {broker} is fenced or its log has failed: {state:?}")),
+        None => Ok(()),
+    }
+}
+
+/// O44: a follower's log holds what the follower tells its leader, on the device if acks wait for that.
+pub fn follower_holds_what_it_tells(topic: &str, view: &ReplicaView, is_durable: bool) -> Result<(), String> {
+    let held = if is_durable { view.flushed.max(view.start) } else { view.end };
+    match view.vouches_for {
+        Some(told) if told > held => {
+            Err(format!("{topic}: node {} vouches for {told}, and holds {held}", view.node))
+        }
         _ => Ok(()),
     }
 }
@@ -218,6 +251,7 @@ mod tests {
             is_online,
             maximal_isr: Vec::new(),
             partition_epoch: PartitionEpoch(0),
+            vouches_for: None,
         }
     }
 

@@ -14,7 +14,7 @@ use highwater_broker::storage::log::Log;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::Replica;
 use highwater_protocol::Uuid;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A log that was damaged, of a node.
@@ -48,11 +48,23 @@ impl Cluster {
         }
         let Finished { key, path, bytes } = rng.pick(&segments);
         let (byte, bit) = (rng.below(*bytes), rng.below(8) as u32);
-        let Ok(place) = machine.disk().rot(path, byte, bit) else { return false };
+        self.rot(at, *key, path, (byte, bit)).is_some()
+    }
+
+    /// Flips a bit of a segment file on a machine's device.
+    pub(super) fn rot(
+        &mut self,
+        at: usize,
+        key: PartitionKey,
+        path: &Path,
+        (byte, bit): (u64, u32),
+    ) -> Option<()> {
+        let id = self.machines[at].id();
+        let place = self.machines[at].disk().rot(path, byte, bit).ok()?;
         self.world.note(format_args!("node {id}: byte {byte} of {} is damaged", path.display()));
-        self.damaged.push(DamagedLog { node: id, key: *key, place });
+        self.damaged.push(DamagedLog { node: id, key, place });
         self.budget.failed_disk(id);
-        true
+        Some(())
     }
 
     /// Those of a node. A log that was damaged before stays as it is: its node keeps the first damaged one for the operator,

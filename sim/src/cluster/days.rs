@@ -6,7 +6,7 @@ use super::Cluster;
 use crate::client::{Client, TopicInfo};
 use crate::machine::End;
 use crate::rng::Rng;
-use crate::workload::{ageing, mortal};
+use crate::workload::{ageing, deadlines, mortal};
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ impl Cluster {
         self.watch(clients.spawn(ageing::commit(world.clone(), rng.fork(), topic.clone()))).await??;
         let mut client = || Client::new(&world, rng.fork(), "ageing");
         self.skip(5 * 24).await;
+        self.watch(clients.spawn(deadlines::audit_producers(client(), topic.clone()))).await?;
         self.watch(clients.spawn(mortal::await_removal(client(), ageing::GROUP))).await?;
         self.expect_offset(clients, (client(), topic), ageing::OFFSET, 0).await?;
         self.skip(3 * 24).await;

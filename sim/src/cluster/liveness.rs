@@ -83,12 +83,15 @@ impl Cluster {
     /// L2, L5, L6, L7: with nobody writing any more, replicas and metadata become equal, all replicas stay in sync, and
     /// nothing is being moved.
     pub(crate) async fn await_equality(&mut self) {
-        let mut unequal = String::new();
+        let mut complaint = ("L6", String::new());
         for _ in 0..STEPS_MAX {
             tokio::time::sleep(std::time::Duration::from_millis(STEP_MS)).await;
             self.observe();
-            unequal = self.inequality().unwrap_or_default();
-            if unequal.is_empty() {
+            if let Some(unequal) = self.inequality() {
+                complaint = ("L6", unequal);
+            } else if let Err(behind) = self.replicas_follow_metadata() {
+                complaint = ("O46", behind);
+            } else {
                 if let Some(image) = self.newest_image() {
                     let mut history = self.world.history();
                     let verdict = metadata::acknowledged_changes_hold(&history, &image);
@@ -97,7 +100,7 @@ impl Cluster {
                 return;
             }
         }
-        self.world.history().complain("L6", unequal);
+        self.world.history().complain(complaint.0, complaint.1);
     }
 
     /// O43: waiting lists and timers are empty again once all clients are gone.

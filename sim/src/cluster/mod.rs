@@ -6,17 +6,22 @@
 mod budget;
 mod damage;
 mod days;
+mod disaster;
 mod liveness;
+mod outcome;
 mod replicas;
 mod run;
 mod shrink;
+mod takeover;
 mod trouble;
 mod truth;
 
+pub use disaster::Disaster;
 pub use run::{ClusterPlan, RunPart, run};
 pub use shrink::shrink;
 pub use trouble::Kind;
 
+use crate::check::quorum::QuorumView;
 use crate::client::World;
 use crate::machine::{End, Machine};
 use crate::rng::Rng;
@@ -74,6 +79,11 @@ impl Cluster {
     /// From now on nodes may listen elsewhere when they come back.
     pub fn let_roam(&mut self, rng: Rng) {
         self.roaming = Some(rng);
+    }
+
+    /// Puts each node into one of two racks.
+    pub fn use_racks(&mut self) {
+        self.machines.iter_mut().for_each(Machine::use_rack);
     }
 
     /// How many there are.
@@ -163,6 +173,14 @@ impl Cluster {
         let node = self.machines[at].id();
         let has_others = |image: Arc<MetadataImage>| truth::has_others(&self.machines, &image, node);
         self.budget.may_lose_disk() && self.newest_image().is_some_and(has_others)
+    }
+
+    /// Whether the quorum goes on without any one node: there are three or more, and each votes with its present disk.
+    fn can_lose_a_node(&self) -> bool {
+        let views: Vec<_> =
+            self.machines.iter().filter_map(|machine| QuorumView::of(machine.node()?)).collect();
+        views.len() >= 3
+            && views.iter().all(|view| view.voters.iter().all(|voters| voters.contains(view.key)))
     }
 
     /// Whether a machine's node may die.

@@ -1,9 +1,9 @@
 //! One run of a cluster: a seed decides its size, its settings, its faults and what clients do.
 
 use super::trouble::{KINDS, Kind, Trouble};
-use super::{Cluster, liveness};
+use super::{Cluster, Disaster, liveness};
 use crate::ageing;
-use crate::client::{CLIENTS_HOST, Client, World};
+use crate::client::{CLIENTS_HOST, Client, TopicInfo, World};
 use crate::direct::{PlannedFault, Profile};
 use crate::machine::End;
 use crate::migrants;
@@ -13,7 +13,8 @@ use crate::run::{self, RunResult, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
 use crate::workload::farewell::Leaver;
 use crate::workload::sharing::{SHARERS, Sharer};
-use crate::workload::{self, guarded, mortal, told};
+use crate::workload::tools::{self, Tool};
+use crate::workload::{self, commons, deadlines, guarded, mortal, told};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
 use madsim::runtime::{Handle, NodeHandle};
@@ -26,6 +27,12 @@ const CLIENTS_END_MAX: Duration = Duration::from_secs(60);
 /// Of a thousand runs, so many end with days that pass.
 const DAYS_PERMILLE: u32 = 200;
 
+/// Of a thousand other runs that may end with a disaster, so many do.
+const DISASTER_PERMILLE: u32 = 400;
+
+/// Of a thousand runs whose deadlines are audited, in so many a leader is killed for it.
+const TAKEOVER_PERMILLE: u32 = 300;
+
 /// Tells the draws of what was added later from those of everything else, which stay as they were.
 const SHAPE: u64 = 0x5348_4150_4500_0000;
 const ROAMING: u64 = 0x524f_414d_0000_0000;
@@ -33,6 +40,10 @@ const SHARING: u64 = 0x5348_4152_4500_0000;
 const KEEPING: u64 = 0x4b45_4550_0000_0000;
 const ACLS: u64 = 0x4143_4c53_0000_0000;
 const DAMAGE: u64 = 0x4441_4d41_4745_0000;
+const TOOLS: u64 = 0x544f_4f4c_5300_0000;
+const MIXING: u64 = 0x4d49_5849_4e47_0000;
+const STRAGGLERS: u64 = 0x5354_5241_4700_0000;
+const AUDITS: u64 = 0x4155_4449_5453_0000;
 
 /// Records that a member forgets come back soon, and dead members go soon.
 const SHARE_CONFIG: [(&str, &str); 8] = [
@@ -89,6 +100,14 @@ pub struct ClusterPlan {
     pub migrates: bool,
     /// Whether wall clocks jump, nodes stay away for long, and keys of the compacted topic are deleted for good.
     pub ages: bool,
+    /// Whether a client sends the requests of tools, and the nodes have racks.
+    pub has_tools: bool,
+    /// Whether the features share a topic, and an operator changes the topics of all of them and restarts their leaders.
+    pub mixes: bool,
+    /// Whether producers and consumers die or stall, and deadlines are audited at the end.
+    pub has_stragglers: bool,
+    /// The run may end with one of these faults beyond the budget.
+    pub disasters: Vec<Disaster>,
     /// What is left out, to see whether it matters.
     pub without: Vec<RunPart>,
     /// Faults end after so many milliseconds at the latest.
@@ -118,7 +137,7 @@ impl ClusterPlan {
                 has_acls,
                 migrates,
                 ages: scenario.ages,
-                ..Self::of(scenario.seed)
+                ..Self::with_extras_of(scenario)
             };
         }
         Self {
@@ -134,8 +153,15 @@ impl ClusterPlan {
             migrates: scenario.migrates,
             ages: scenario.ages,
             clients: scenario.workload.clone().map(|told| (scenario.partitions, told)),
-            ..Self::of(scenario.seed)
+            ..Self::with_extras_of(scenario)
         }
+    }
+
+    /// The parts that a scenario switches on whether the rest of it is drawn or told.
+    fn with_extras_of(scenario: &Scenario) -> Self {
+        let Scenario { has_tools, mixes, has_stragglers, .. } = *scenario;
+        let disasters = if scenario.has_disasters { Disaster::ALL.into() } else { Vec::new() };
+        Self { has_tools, mixes, has_stragglers, disasters, ..Self::of(scenario.seed) }
     }
 }
 
@@ -160,6 +186,14 @@ pub enum RunPart {
     Migration,
     /// Clocks that jump, and long absences.
     Ageing,
+    /// The requests of tools.
+    Tools,
+    /// The topic that the features share, and its operator.
+    Mixing,
+    /// Clients that die or stall, and the audit of deadlines.
+    Stragglers,
+    /// Faults beyond the budget.
+    Disasters,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -177,6 +211,10 @@ impl RunPart {
             Self::Acls,
             Self::Migration,
             Self::Ageing,
+            Self::Tools,
+            Self::Mixing,
+            Self::Stragglers,
+            Self::Disasters,
         ];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
@@ -228,6 +266,11 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     plan.roams &= plan.has(RunPart::Roaming);
     plan.damages &= plan.has(RunPart::Damage);
     plan.ages &= plan.has(RunPart::Ageing);
+    plan.has_tools &= plan.has(RunPart::Tools);
+    plan.has_stragglers &= plan.has(RunPart::Stragglers);
+    if !plan.has(RunPart::Disasters) {
+        plan.disasters.clear();
+    }
     if !plan.has(RunPart::Reshape) {
         plan.reshape = Some(Vec::new());
     }
@@ -244,11 +287,14 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     // A power cut may take acknowledged records from a node that is alone, and with them half a transaction.
     plan.transacts &= plan.has(RunPart::Transactions) && (nodes >= 3 || is_durable);
     plan.migrates &= plan.has(RunPart::Migration) && (nodes >= 3 || is_durable);
+    plan.mixes &= plan.has(RunPart::Mixing) && (nodes >= 3 || is_durable);
     plan.has_acls &= plan.has(RunPart::Acls);
     let parts = [
-        (plan.transacts, &TRANSACTION_CONFIG[..]),
-        (plan.shares, &SHARE_CONFIG),
+        (plan.transacts || plan.mixes, &TRANSACTION_CONFIG[..]),
+        (plan.shares || plan.mixes || plan.has_stragglers, &SHARE_CONFIG),
         (plan.has_acls, &guarded::CONFIG),
+        (plan.has_acls && plan.has_tools, &tools::SECURITY_CONFIG),
+        (plan.has_stragglers, &deadlines::CONFIG),
         (plan.migrates, &migrants::CONFIG),
     ];
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
@@ -264,6 +310,9 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         plan.seed
     ));
     let mut cluster = Cluster::new(&world, &mut rng, nodes, &config);
+    if plan.has_tools {
+        cluster.use_racks();
+    }
     if plan.is_blind {
         cluster.look_away();
     }
@@ -320,6 +369,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     if plan.has_acls {
         guarded::begin(&world, &clients, &mut Rng::new(plan.seed ^ ACLS), &mut workload);
     }
+    begin_extras(&plan, &world, &clients, &mut workload).await;
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));
     let mut trouble = trouble_of(&plan, rng.fork(), &reshape);
@@ -337,6 +387,27 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         cluster.end(at, End::Kill);
     }
     tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
+/// Starts the tool, the clients of the common topic and the stragglers, as far as the plan has them.
+async fn begin_extras(
+    plan: &ClusterPlan,
+    world: &Arc<World>,
+    clients: &NodeHandle,
+    workload: &mut workload::Workload,
+) {
+    if plan.mixes {
+        commons::begin(world, clients, &mut Rng::new(plan.seed ^ MIXING), workload).await;
+    }
+    if plan.has_tools
+        && let Some(topic) = workload.topics.first()
+    {
+        let tool = Tool::new(Client::new(world, Rng::new(plan.seed ^ TOOLS), "tool"), topic.clone());
+        workload.tasks.push(clients.spawn(tool.run(plan.has_acls)));
+    }
+    if plan.has_stragglers {
+        deadlines::begin(world, clients, &mut Rng::new(plan.seed ^ STRAGGLERS), workload);
+    }
 }
 
 /// The faults that a plan lists or has drawn.
@@ -396,9 +467,44 @@ async fn finish(
         cluster.watch(leaving).await?;
         cluster.watch(clients.spawn(mortal::await_removal(client("describer"), SHARERS))).await?;
     }
-    cluster.watch(clients.spawn(liveness::read_everything(client("fresh"), workload.topics))).await?;
+    let topics = workload.topics.iter().map(|topic| cluster.topic_now(&topic.name)).collect::<Option<_>>()?;
+    cluster.watch(clients.spawn(liveness::read_everything(client("fresh"), topics))).await?;
+    let mut audits_rng = Rng::new(plan.seed ^ AUDITS);
+    audit(plan, cluster, clients, &mut audits_rng, &orders).await?;
     if rng.happens(DAYS_PERMILLE) {
         cluster.let_days_pass(clients, rng, &orders).await?;
+    } else if !plan.disasters.is_empty() && audits_rng.happens(DISASTER_PERMILLE) {
+        cluster.strike(*audits_rng.pick(&plan.disasters), clients, audits_rng).await?;
+    }
+    Some(())
+}
+
+/// The checks that need a healthy cluster in which nobody else works.
+async fn audit(
+    plan: &ClusterPlan,
+    cluster: &mut Cluster,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    orders: &TopicInfo,
+) -> Option<()> {
+    let (world, kills_leader) = (cluster.world.clone(), rng.happens(TAKEOVER_PERMILLE));
+    let mut client = |name| Client::new(&world, rng.fork(), name);
+    if plan.mixes {
+        let topic = cluster.topic_now(commons::COMMONS)?;
+        cluster.watch(clients.spawn(commons::read_to_the_end(client("commons-reader"), topic))).await?;
+    }
+    if plan.has_stragglers {
+        cluster.watch(clients.spawn(deadlines::audit_fetch(client("auditor"), orders.clone()))).await?;
+        let (operator, members) = (client("auditor"), [client("silent-sharer"), client("next-sharer")]);
+        cluster.watch(clients.spawn(deadlines::audit_lock(operator, members, orders.clone()))).await?;
+        if kills_leader {
+            cluster.audit_takeover(clients, client("auditor"), orders).await?;
+        }
+    }
+    if plan.has_tools {
+        cluster
+            .watch(clients.spawn(tools::maintenance::run(Tool::new(client("tool"), orders.clone()))))
+            .await?;
     }
     Some(())
 }

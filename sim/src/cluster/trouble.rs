@@ -102,6 +102,8 @@ pub(crate) struct Trouble {
     ageing: Vec<Episode>,
     /// Clocks that are wrong now.
     wrong_clocks: Vec<Episode>,
+    /// No operator restarts a node before this time.
+    next_restart_ms: u64,
 }
 
 impl Trouble {
@@ -142,6 +144,7 @@ impl Trouble {
             damage: None,
             ageing: Vec::new(),
             wrong_clocks: Vec::new(),
+            next_restart_ms: 0,
         }
     }
 
@@ -159,6 +162,7 @@ impl Trouble {
             }
             self.damage_if_due(cluster);
             self.age_if_due(cluster);
+            self.restart_if_wanted(cluster).await;
             if self.now_ms >= next_at && !self.kinds.is_empty() {
                 if self.ongoing.len() < 3 {
                     let kind = *self.rng.pick(&self.kinds);
@@ -208,6 +212,23 @@ impl Trouble {
                 self.ongoing.push((ends_at, Undo::Thaw(at, End::Kill)));
             }
         }
+    }
+
+    /// Restarts the node that the steward has named, if all others run. Pauses between restarts leave room for the other faults.
+    async fn restart_if_wanted(&mut self, cluster: &mut Cluster) {
+        let Some(node) = cluster.world.history().restart_wanted.take() else { return };
+        let at = node as usize - 1;
+        let is_quiet = cluster.awake().len() == cluster.len() && !cluster.machines[at].disk().is_frozen();
+        if self.now_ms < self.next_restart_ms || !is_quiet || !cluster.may_die(at) {
+            return;
+        }
+        self.next_restart_ms = self.now_ms + 2500;
+        if self.rng.happens(500) {
+            cluster.stop(at).await;
+        } else {
+            cluster.end(at, End::Kill);
+        }
+        self.later(0, 100, Undo::Start(at));
     }
 
     /// Begins and ends wrong clocks and long absences.

@@ -15,7 +15,9 @@ use highwater_broker::partition::Partition;
 use highwater_core::coordinator::registry::SHARE_STATE_TOPIC;
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{BrokerState, METADATA_TOPIC, MetadataImage, PartitionState};
+use highwater_core::metadata::{
+    BrokerState, ConfigResource, METADATA_TOPIC, MetadataImage, PartitionState, is_internal,
+};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
 use std::sync::Arc;
@@ -25,6 +27,9 @@ const COMPACTED: &str = "__consumer_offsets";
 
 /// Nobody's id: in this epoch nobody may lead.
 const NOBODY: i32 = -1;
+
+/// After so many records, the metadata are compared with their snapshot.
+const RECORDS_BETWEEN_SNAPSHOTS: i64 = 25;
 
 /// The ledger of a run.
 #[derive(Debug, Default)]
@@ -47,6 +52,8 @@ pub(crate) struct Truth {
     audited: SortedMap<(PartitionKey, i32), i64>,
     /// The newest metadata that any node had applied so far. Those who had may be down, and those who run behind.
     newest: Option<Arc<MetadataImage>>,
+    /// The metadata that were last compared with their snapshot.
+    snapshotted: Arc<MetadataImage>,
     /// Whose process ran when it last looked, by node.
     incarnations: SortedMap<i32, [u8; 8]>,
     /// The logs that were damaged when it last looked, and those that have not been in sync since they were.
@@ -102,11 +109,15 @@ impl Truth {
     /// every few milliseconds of a run.
     pub(crate) fn look(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let seen = see(world, machines);
+        // What was committed there may be lost.
+        self.committed.retain(|key, _| seen.get(key).is_none_or(|seen| !seen.is_expendable));
         for (key, Seen { topic, views, is_expendable }) in &seen {
             let mut history = world.history();
             for view in views {
                 history.judge("O13", replication::bounds_are_in_order(topic, view));
                 history.judge("O8", replication::one_leader_per_epoch(topic, *key, view, &mut self.leaders));
+                history
+                    .judge("O44", replication::follower_holds_what_it_tells(topic, view, world.is_durable));
                 if view.leads_in.is_some() && !is_expendable {
                     let committed = self.committed.entry(*key).or_default();
                     *committed = (*committed).max(view.high_watermark);
@@ -119,11 +130,16 @@ impl Truth {
             newest_image(machines).into_iter().chain(self.newest.take()).max_by_key(|image| image.offset());
         self.look_at_coordinators(world, machines);
         self.look_at_claims(world, machines);
+        self.audit_other_coordinators(world, machines, &seen);
         if let Some(image) = self.newest.clone() {
             world.history().coordinator_count =
                 image.topic(COMPACTED).map_or(0, |topic| topic.partition_count());
             self.look_at_members(world, machines, &image, &seen, min_isr);
             note_leaders(world, machines, &image);
+            if image.offset() >= self.snapshotted.offset().plus(RECORDS_BETWEEN_SNAPSHOTS) {
+                let before = std::mem::replace(&mut self.snapshotted, image.clone());
+                world.history().judge("O37", metadata::snapshot_and_difference_are_whole(&before, &image));
+            }
             look_at_leases(world, machines, &image);
         }
         let incarnations = machines.iter().map(|machine| (machine.id(), machine.incarnation())).collect();
@@ -148,7 +164,10 @@ impl Truth {
             history.judge("O38", metadata::brokers_are_sound(*node, image, &mut self.broker_epochs));
             history.judge("O12", metadata::topic_ids_are_used_once(image, &mut self.topics));
             for topic in image.topics() {
-                for state in topic.partitions.iter().map(|(_, state)| state) {
+                let min_isr = min_isr_of(image, topic.id, min_isr);
+                for (index, state) in topic.partitions.iter() {
+                    let id = TopicPartition { topic_id: topic.id, partition: *index };
+                    history.judge("O9", replication::isr_can_serve(&topic.name, image, id, state));
                     let min_isr = min_isr.min(state.replicas.len());
                     history.judge("O9", replication::isr_is_sound(&topic.name, state, min_isr));
                 }
@@ -215,6 +234,29 @@ impl Truth {
         }
     }
 
+    /// O24 for the coordinators of transactions and share groups, whenever their logs have changed.
+    fn audit_other_coordinators(
+        &mut self,
+        world: &World,
+        machines: &[Machine],
+        seen: &SortedMap<PartitionKey, Seen>,
+    ) {
+        for (key, Seen { views, .. }) in seen.iter().filter(|(_, seen)| is_internal(&seen.topic)) {
+            for view in views {
+                let Some(epoch) = view.leads_in else { continue };
+                if self.audited.insert((*key, epoch), view.end) == Some(view.end) {
+                    continue;
+                }
+                let node = machines.iter().find(|machine| machine.id() == view.node).and_then(Machine::node);
+                let Some(partition) = node.and_then(|node| node.registry().get(id_of(*key))) else {
+                    continue;
+                };
+                let verdict = partition.inspect_coordinators(|coordinators, _| coordinators.audit());
+                world.history().judge("O24", verdict.unwrap_or(Ok(())));
+            }
+        }
+    }
+
     /// O8: the state of a share partition never goes back to an earlier leader (SH-03).
     fn look_at_claims(&mut self, world: &World, machines: &[Machine]) {
         let Some(topic) = self.newest.as_ref().and_then(|image| image.topic(SHARE_STATE_TOPIC)) else {
@@ -261,6 +303,7 @@ impl Truth {
         let mut history = world.history();
         for (key, Seen { topic, views, .. }) in seen {
             let Some(state) = state_of(image, *key) else { continue };
+            let min_isr = min_isr_of(image, TopicId(key.0.0), min_isr);
             for view in views.iter().filter(|view| view.is_online) {
                 let verdict = replication::leader_waits_for_all(topic, view, state, min_isr);
                 history.judge("O10", verdict);
@@ -343,11 +386,12 @@ impl Truth {
     fn compare_replicas(&self, world: &World, key: PartitionKey, replicas: &[(ReplicaView, LogDump)]) {
         let mut history = world.history();
         let Some(known) = history.partitions.remove(&key) else { return };
+        let is_over_budget = history.is_over_budget;
         for (at, (view, dump)) in replicas.iter().enumerate() {
             for (other, other_dump) in &replicas[..at] {
                 // Where replicas are elected that lack records, committed ones may be gone; equal names still
                 // mean equal batches.
-                let seen = |view: &ReplicaView| match known.is_expendable {
+                let seen = |view: &ReplicaView| match is_over_budget || known.is_expendable {
                     true => ReplicaView { high_watermark: 0, ..view.clone() },
                     false => view.clone(),
                 };
@@ -358,7 +402,10 @@ impl Truth {
         // Whoever was deposed and does not know it yet may hold what nobody else has; its successor's log is the one that
         // counts, and while nobody has taken that leadership up, nobody's does.
         let epoch = self.newest.as_ref().and_then(|image| Some(state_of(image, key)?.leader_epoch.0));
-        if let Some((_, dump)) = replicas.iter().find(|(view, _)| view.leads_in == epoch && epoch.is_some()) {
+        let leader = replicas.iter().find(|(view, _)| view.leads_in == epoch && epoch.is_some());
+        if let Some((_, dump)) = leader
+            && !is_over_budget
+        {
             history.judge("O1", records::acked_records_stay(&known, dump));
             history.judge("O2", records::seen_records_stay(&known, dump));
             history.judge("O13", records::deleted_records_stay_away(&known, dump));
@@ -369,7 +416,8 @@ impl Truth {
 
 fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
     let history = world.history();
-    let is_expendable = |key| history.partitions.get(&key).is_some_and(|known| known.is_expendable);
+    let is_expendable =
+        |key| history.is_over_budget || history.partitions.get(&key).is_some_and(|known| known.is_expendable);
     let mut seen: SortedMap<PartitionKey, Seen> = SortedMap::new();
     for (machine, node) in sound(machines) {
         for partition in node.registry().all().iter().filter(|partition| &**partition.topic() != COMPACTED) {
@@ -409,9 +457,19 @@ fn note_leaders(world: &World, machines: &[Machine], image: &MetadataImage) {
     history.reigns = history.partitions.keys().filter_map(reign).collect();
 }
 
+/// `min.insync.replicas` of a topic, whose brokers have `default`.
+fn min_isr_of(image: &MetadataImage, topic: TopicId, default: usize) -> usize {
+    let set = image.config(&ConfigResource::Topic(topic)).get("min.insync.replicas");
+    set.map_or(default, |text| text.parse().expect("the controller has checked it"))
+}
+
 /// The controller's word about a partition.
 pub(crate) fn state_of(image: &MetadataImage, key: PartitionKey) -> Option<&PartitionState> {
-    image.partition(TopicPartition { topic_id: TopicId(key.0.0), partition: PartitionIndex(key.1) })
+    image.partition(id_of(key))
+}
+
+const fn id_of(key: PartitionKey) -> TopicPartition {
+    TopicPartition { topic_id: TopicId(key.0.0), partition: PartitionIndex(key.1) }
 }
 
 /// O14: when a record is acknowledged, enough replicas hold it, and durably so if that is the policy. A machine that is

@@ -61,7 +61,7 @@ async fn change_rules(mut client: Client, topic: String) {
         if client
             .ask(To::Any, &DescribeUserScramCredentialsRequest { users: None })
             .await
-            .is_some_and(|users| users.results.is_empty())
+            .is_some_and(|users| users.results.iter().all(|known| known.user != bob.name))
         {
             client
                 .ask(

@@ -31,6 +31,16 @@ pub async fn live(world: Arc<World>, mut rng: Rng, work: impl Future<Output = ()
     }
 }
 
+/// Lets a client work to its end, and stops it for seconds at drawn moments, as a long garbage collection does.
+pub async fn dawdle(world: Arc<World>, mut rng: Rng, work: impl Future<Output = ()>) {
+    let mut work = Box::pin(work);
+    while tokio::time::timeout(Duration::from_millis(rng.within(1, 300)), &mut work).await.is_err() {
+        if !world.is_calm() {
+            tokio::time::sleep(Duration::from_millis(rng.within(500, 5000))).await;
+        }
+    }
+}
+
 /// Waits until a group has no dead member.
 pub async fn await_removal(mut client: Client, group: &str) {
     for _ in 0..LOOKS_MAX {

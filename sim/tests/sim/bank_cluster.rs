@@ -6,7 +6,7 @@
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
-use highwater_sim::cluster::{ClusterPlan, run};
+use highwater_sim::cluster::{ClusterPlan, Disaster, run};
 use highwater_sim::direct::{Fault, PlannedFault, Profile};
 use highwater_sim::scenario::Workload;
 use highwater_sim::sweep::Sweep;
@@ -246,4 +246,67 @@ fn an_offset_that_outlives_its_topic_is_noticed() {
 #[test]
 fn a_decision_that_outlives_its_rule_is_noticed() {
     found_by("DecisionOfPresentRules", &ClusterPlan { has_acls: true, ..plan(Profile::None, 3) }, &["O51"]);
+}
+
+fn struck_by(disaster: Disaster) -> ClusterPlan {
+    ClusterPlan { disasters: vec![disaster], ..plan(Profile::None, 0) }
+}
+
+#[test]
+fn a_reader_that_is_sent_too_far_behind_damage_is_noticed() {
+    found_by("ReadableBehindDamage", &struck_by(Disaster::DamagedRecords), &["O62"]);
+}
+
+#[test]
+fn a_coordinator_that_loads_nothing_behind_damage_is_noticed() {
+    found_by("LoadBehindDamage", &struck_by(Disaster::DamagedOffsets), &["O62"]);
+}
+
+#[test]
+fn an_unclean_election_that_nobody_counts_is_noticed() {
+    found_by("UncleanElectionCounted", &struck_by(Disaster::LostLeader), &["O62"]);
+}
+
+/// It takes transactions, a deletion of records and a restart on one topic.
+#[test]
+fn aborted_records_that_return_after_a_deletion_and_a_restart_are_noticed() {
+    let base = ClusterPlan { mixes: true, nodes: Some(1), durable: Some(true), ..plan(Profile::None, 5) };
+    found_by("AbortedKeptAfterDeletion", &base, &["O26"]);
+}
+
+fn with_tools() -> ClusterPlan {
+    ClusterPlan { has_tools: true, has_acls: true, nodes: Some(1), ..plan(Profile::None, 4) }
+}
+
+/// The replicas still have the settings of the start.
+#[test]
+fn replicas_that_miss_a_new_default_are_noticed() {
+    found_by("ReplicasFollowDefaults", &with_tools(), &["O46"]);
+}
+
+#[test]
+fn a_request_that_is_refused_for_a_field_left_out_is_noticed() {
+    found_by("DeletionNeedsNoValue", &with_tools(), &["O63"]);
+}
+
+#[test]
+fn a_token_that_outlives_its_end_is_noticed() {
+    found_by("TokenNotExpired", &with_tools(), &["O64"]);
+}
+
+/// The direct driver has the same oracle, but gives the machine its lock duration without any setting.
+#[test]
+fn a_lock_that_is_shorter_than_its_setting_is_noticed() {
+    let base = ClusterPlan { has_stragglers: true, nodes: Some(1), ..plan(Profile::None, 0) };
+    found_by("ShareLockAsConfigured", &base, &["O32"]);
+    found_by("ShareRenewalFromNow", &base, &["O32"]);
+}
+
+#[test]
+fn a_dead_producer_that_is_never_forgotten_is_noticed() {
+    found_by(
+        "ProducerExpiryAsConfigured",
+        &ClusterPlan { nodes: Some(1), ..plan(Profile::None, 1) },
+        &["O64"],
+    );
 }

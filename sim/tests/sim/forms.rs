@@ -40,6 +40,9 @@ fn plan(seed: u64) -> ClusterPlan {
         transacts: true,
         has_acls: true,
         migrates: true,
+        has_tools: true,
+        mixes: true,
+        has_stragglers: true,
         ..ClusterPlan::of(seed)
     }
 }

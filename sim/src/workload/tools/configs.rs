@@ -1,0 +1,264 @@
+//! Changes the settings of topics, groups, brokers and subscriptions to metrics, and reads them back.
+
+use super::{NO_TOPIC, OK, Tool, split};
+use highwater_core::metadata::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
+use highwater_protocol::ErrorCode::{
+    self, BrokerIdNotRegistered, InvalidConfig, InvalidRequest, InvalidTopicException,
+    UnknownTopicOrPartition, UnsupportedVersion,
+};
+use highwater_protocol::messages as wire;
+
+const BROKER_LOGGER: i8 = 8;
+
+/// The operations of IncrementalAlterConfigs.
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// Kafka's numbers for where a value comes from.
+const FROM_TOPIC: i8 = 1;
+const FROM_BROKER: i8 = 2;
+const FROM_ALL_BROKERS: i8 = 3;
+const FROM_SUBSCRIPTION: i8 = 7;
+const FROM_GROUP: i8 = 8;
+
+/// The type and the name of what has settings.
+type Resource<'a> = (i8, &'a str);
+
+/// An operation, the name of a setting and a value.
+type Change<'a> = (i8, &'a str, Option<&'a str>);
+
+fn changed(
+    (resource_type, name): Resource<'_>,
+    changes: &[Change<'_>],
+) -> wire::IncrementalAlterConfigsRequestResource {
+    let configs =
+        changes.iter().map(|(operation, name, value)| wire::IncrementalAlterConfigsRequestAlterableConfig {
+            name: (*name).into(),
+            config_operation: *operation,
+            value: value.map(str::to_owned),
+        });
+    wire::IncrementalAlterConfigsRequestResource {
+        resource_type,
+        resource_name: name.into(),
+        configs: configs.collect(),
+    }
+}
+
+fn replaced(
+    (resource_type, name): Resource<'_>,
+    settings: &[(&str, Option<&str>)],
+) -> wire::AlterConfigsResource {
+    let configs = settings
+        .iter()
+        .map(|(name, value)| wire::AlterableConfig { name: (*name).into(), value: value.map(str::to_owned) });
+    wire::AlterConfigsResource { resource_type, resource_name: name.into(), configs: configs.collect() }
+}
+
+/// Changes single settings of one resource.
+pub(super) async fn change(tool: &mut Tool, resource: Resource<'_>, changes: &[Change<'_>]) -> Option<()> {
+    let request = wire::IncrementalAlterConfigsRequest {
+        resources: vec![changed(resource, changes)],
+        validate_only: false,
+    };
+    let answer = tool.ask(&request).await?;
+    tool.expect_codes(&format!("{changes:?}"), answer.responses.iter().map(|of| of.error_code), &[OK])
+}
+
+/// Compares those settings of a resource that come from `source`, in the order of their names.
+async fn expect_settings(
+    tool: &mut Tool,
+    resource: Resource<'_>,
+    source: i8,
+    expected: &[(&str, &str)],
+) -> Option<()> {
+    let keys = expected.iter().map(|(name, _)| (*name).to_owned());
+    let asked = wire::DescribeConfigsResource {
+        resource_type: resource.0,
+        resource_name: resource.1.into(),
+        configuration_keys: tool.client.rng.happens(700).then(|| keys.collect()),
+    };
+    let request = wire::DescribeConfigsRequest {
+        resources: vec![asked],
+        include_synonyms: tool.client.rng.happens(500),
+        include_documentation: tool.client.rng.happens(200),
+    };
+    let answer = tool.ask(&request).await?;
+    tool.expect_codes("a description of settings", answer.results.iter().map(|of| of.error_code), &[OK])?;
+    let own = || answer.results[0].configs.iter().filter(|config| config.config_source == source);
+    for config in own().filter(|_| request.include_synonyms) {
+        let first = config.synonyms.first().map(|synonym| (&synonym.value, synonym.source));
+        tool.expect("the first synonym", first, Some((&config.value, source)))?;
+    }
+    let mut found: Vec<_> =
+        own().map(|config| (&*config.name, config.value.as_deref().unwrap_or_default())).collect();
+    found.sort_unstable();
+    tool.expect(&format!("the settings of {resource:?}"), found, expected)
+}
+
+/// Changes the settings of a topic that has none.
+pub(super) async fn of_topic(tool: &mut Tool, name: &str) -> Option<()> {
+    let topic = (TOPIC, name);
+    change(
+        tool,
+        topic,
+        &[(APPEND, "cleanup.policy", Some("compact,delete")), (SET, "segment.ms", Some("9000"))],
+    )
+    .await?;
+    expect_settings(tool, topic, FROM_TOPIC, &[("cleanup.policy", "delete,compact"), ("segment.ms", "9000")])
+        .await?;
+    change(tool, topic, &[(SUBTRACT, "cleanup.policy", Some("compact")), (DELETE, "segment.ms", None)])
+        .await?;
+    expect_settings(tool, topic, FROM_TOPIC, &[("cleanup.policy", "delete")]).await?;
+
+    // AlterConfigs removes what it does not name. The topic is empty, so an unclean election would lose nothing.
+    let settings = [("flush.ms", Some("500")), ("unclean.leader.election.enable", Some("false"))];
+    let validate_only = tool.client.rng.happens(300);
+    let resources =
+        vec![replaced(topic, &settings), replaced((GROUP, name), &[("share.isolation.level", None)])];
+    let answer = tool.ask(&wire::AlterConfigsRequest { resources, validate_only }).await?;
+    tool.expect_codes(
+        "AlterConfigs",
+        answer.responses.iter().map(|of| of.error_code),
+        &[OK, InvalidRequest],
+    )?;
+    let expected: &[_] = match validate_only {
+        true => &[("cleanup.policy", "delete")],
+        false => &[("flush.ms", "500"), ("unclean.leader.election.enable", "false")],
+    };
+    expect_settings(tool, topic, FROM_TOPIC, expected).await
+}
+
+/// A group and a subscription have the same name, and keep their settings apart.
+pub(super) async fn of_group_and_subscription(tool: &mut Tool) -> Option<()> {
+    let name = tool.name.clone();
+    let (group, subscription) = ((GROUP, &*name), (CLIENT_METRICS, &*name));
+    let resources = vec![changed(group, &[(SET, "share.delivery.count.limit", Some("4"))])];
+    let answer = tool.ask(&wire::IncrementalAlterConfigsRequest { resources, validate_only: true }).await?;
+    tool.expect_codes("a dry run", answer.responses.iter().map(|of| of.error_code), &[OK])?;
+    expect_listed(tool, &[]).await?;
+
+    change(tool, group, &[(SET, "streams.num.standby.replicas", Some("1"))]).await?;
+    change(tool, subscription, &[(APPEND, "metrics", Some("a,b")), (SET, "interval.ms", Some("1000"))])
+        .await?;
+    expect_settings(tool, group, FROM_GROUP, &[("streams.num.standby.replicas", "1")]).await?;
+    expect_settings(tool, subscription, FROM_SUBSCRIPTION, &[("interval.ms", "1000"), ("metrics", "a,b")])
+        .await?;
+    expect_listed(tool, &[CLIENT_METRICS, GROUP]).await?;
+
+    let resources = vec![replaced(group, &[]), replaced(subscription, &[])];
+    let answer = tool.ask(&wire::AlterConfigsRequest { resources, validate_only: false }).await?;
+    tool.expect_codes("no settings", answer.responses.iter().map(|of| of.error_code), &[OK, OK])?;
+    expect_listed(tool, &[]).await
+}
+
+/// Compares the types under which ListConfigResources has the name of this round.
+async fn expect_listed(tool: &mut Tool, types: &[i8]) -> Option<()> {
+    let resource_types = tool.client.rng.pick(&[Vec::new(), vec![GROUP, CLIENT_METRICS]]).clone();
+    let version = tool.client.rng.within(0, 1) as i16;
+    let answer = tool.ask_in(&wire::ListConfigResourcesRequest { resource_types }, version, version).await?;
+    let named = answer.config_resources.iter().filter(|resource| resource.resource_name == tool.name);
+    let mut found: Vec<i8> = named.map(|resource| resource.resource_type).collect();
+    found.sort_unstable();
+    // Version 0 lists only subscriptions.
+    let expected = types.iter().copied().filter(|kind| version > 0 || *kind == CLIENT_METRICS);
+    tool.expect("the listed types", found, expected.collect::<Vec<i8>>())
+}
+
+/// Changes a default of all topics, for all brokers and for one. At the end of the run every replica must follow it.
+pub(super) async fn of_brokers(tool: &mut Tool) -> Option<()> {
+    const SETTING: &str = "log.index.interval.bytes";
+    let broker = tool.broker.to_string();
+    let (resource, source) =
+        *tool.client.rng.pick(&[((BROKER, ""), FROM_ALL_BROKERS), ((BROKER, &*broker), FROM_BROKER)]);
+    let value = tool.client.rng.within(1, 4000).to_string();
+    let was_open = std::mem::replace(&mut tool.has_open_change, true);
+    change(tool, resource, &[(SET, SETTING, Some(&value))]).await?;
+    tool.has_open_change = was_open;
+    if was_open {
+        return None;
+    }
+    expect_settings(tool, resource, source, &[(SETTING, &value)]).await
+}
+
+fn bad_changes(tool: &Tool) -> Vec<(wire::IncrementalAlterConfigsRequestResource, ErrorCode)> {
+    let set = |resource, name, value| changed(resource, &[(SET, name, Some(value))]);
+    let (topic, group, metrics) =
+        ((TOPIC, &*tool.topic.name), (GROUP, &*tool.name), (CLIENT_METRICS, &*tool.name));
+    let (letters, jaas) =
+        ("errors.deadletterqueue.topic.name", "listener.name.sasl_plaintext.plain.sasl.jaas.config");
+    vec![
+        (set((TOPIC, ""), "flush.ms", "1"), InvalidRequest),
+        (set((TOPIC, NO_TOPIC), "flush.ms", "1"), UnknownTopicOrPartition),
+        (set(topic, "flush.ms", "soon"), InvalidConfig),
+        (changed(topic, &[(SET, "flush.ms", None)]), InvalidRequest),
+        (changed(topic, &[(SET, "flush.ms", Some("1")), (DELETE, "flush.ms", None)]), InvalidRequest),
+        (changed(topic, &[(4, "flush.ms", Some("1"))]), InvalidRequest),
+        (changed(topic, &[(APPEND, "flush.ms", Some("1"))]), InvalidConfig),
+        (changed(topic, &[(SUBTRACT, "cleanup.policy", Some(""))]), InvalidConfig),
+        (set((BROKER, "one"), "log.retention.ms", "1"), InvalidRequest),
+        (set((BROKER, "-1"), "log.retention.ms", "1"), InvalidRequest),
+        (set((BROKER, "99"), "log.retention.ms", "1"), BrokerIdNotRegistered),
+        (set((BROKER, ""), "colour", "red"), InvalidConfig),
+        (set((BROKER, ""), "log.retention.ms", "long"), InvalidRequest),
+        (set((BROKER, "1"), "num.partitions", "2"), InvalidRequest),
+        (set((BROKER, ""), "highwater.broker.drained", "true"), InvalidRequest),
+        (set((BROKER, "1"), "sasl.enabled.mechanisms", "GSSAPI"), InvalidRequest),
+        (set((BROKER, "1"), jaas, "Module required user_ada=\"open"), InvalidRequest),
+        (set((BROKER_LOGGER, "1"), "root", "DEBUG"), InvalidRequest),
+        (set((3, "1"), "colour", "red"), InvalidRequest),
+        (set((GROUP, ""), "share.isolation.level", "read_committed"), InvalidRequest),
+        (set(group, "colour", "red"), InvalidConfig),
+        (set(group, "consumer.session.timeout.ms", "1"), InvalidConfig),
+        (set(group, "streams.num.warmup.replicas", "1000000"), InvalidConfig),
+        (set(group, letters, "__letters"), InvalidConfig),
+        (set(group, letters, "dlq letters"), InvalidConfig),
+        (set(group, letters, "letters"), InvalidConfig),
+        (set((CLIENT_METRICS, ""), "interval.ms", "1000"), InvalidRequest),
+        (set(metrics, "colour", "red"), InvalidRequest),
+        (set(metrics, "interval.ms", "1"), InvalidRequest),
+        (set(metrics, "interval.ms", "often"), InvalidConfig),
+    ]
+}
+
+/// The controller refuses each of these changes for its own reason, and so does the broker with these questions.
+pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
+    // A request may name each resource once.
+    let twice = changed((GROUP, "twice"), &[]);
+    let table = bad_changes(tool);
+    for _ in 0..10 {
+        let (resource, code) = tool.client.rng.pick(&table).clone();
+        let what = format!("{resource:?}");
+        let resources = vec![resource, twice.clone(), twice.clone()];
+        let answer =
+            tool.ask(&wire::IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
+        tool.expect_codes(
+            &what,
+            answer.responses.iter().map(|of| of.error_code),
+            &[code, InvalidRequest, InvalidRequest],
+        )?;
+    }
+    let broker = tool.broker.to_string();
+    let asked = |resource_type, name: &str| wire::DescribeConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configuration_keys: None,
+    };
+    let (resources, expected) = split([
+        (asked(TOPIC, NO_TOPIC), UnknownTopicOrPartition),
+        (asked(TOPIC, "no spaces"), InvalidTopicException),
+        (asked(GROUP, ""), InvalidRequest),
+        (asked(CLIENT_METRICS, ""), InvalidRequest),
+        (asked(BROKER, "one"), InvalidRequest),
+        (asked(BROKER, "99"), InvalidRequest),
+        (asked(BROKER_LOGGER, ""), InvalidRequest),
+        (asked(BROKER_LOGGER, &broker), OK),
+        (asked(3, "1"), InvalidRequest),
+    ]);
+    let answer = tool.ask(&wire::DescribeConfigsRequest { resources, ..Default::default() }).await?;
+    tool.expect_codes("bad questions", answer.results.iter().map(|of| of.error_code), &expected)?;
+    let answer =
+        tool.ask_in(&wire::ListConfigResourcesRequest { resource_types: vec![3] }, 1, i16::MAX).await?;
+    tool.expect_codes("a list of an unknown type", [answer.error_code], &[UnsupportedVersion])
+}

@@ -1,0 +1,72 @@
+//! Changes that would disturb other clients. A tool makes them once those have ended, and the cluster is healthy.
+
+use super::cluster::{SAFE_DOWNGRADE, UPGRADE, feature};
+use super::configs::{self, DELETE, SET};
+use super::{OK, Tool};
+use highwater_core::metadata::resource_type::BROKER;
+use highwater_protocol::ErrorCode::InvalidReplicationFactor;
+use highwater_protocol::messages as wire;
+
+const DRAINED: &str = "highwater.broker.drained";
+
+/// Switches a feature off and on, and drains a broker.
+pub async fn run(mut tool: Tool) -> Option<()> {
+    tool.broker = tool.client.rng.within(1, tool.nodes() as u64) as i32;
+    change_feature(&mut tool).await?;
+    drain(&mut tool).await
+}
+
+async fn change_feature(tool: &mut Tool) -> Option<()> {
+    const FEATURE: &str = "streams.version";
+    for (update, validate_only, level) in [
+        (feature(FEATURE, 0, SAFE_DOWNGRADE), true, 1),
+        (feature(FEATURE, 0, SAFE_DOWNGRADE), false, 0),
+        (feature(FEATURE, 1, UPGRADE), false, 1),
+    ] {
+        let request =
+            wire::UpdateFeaturesRequest { timeout_ms: 2000, feature_updates: vec![update], validate_only };
+        // Version 0 has no dry runs.
+        let answer = tool.ask_in(&request, validate_only.into(), i16::MAX).await?;
+        tool.expect_codes("a new level", [answer.error_code], &[OK])?;
+        let request = wire::ApiVersionsRequest {
+            client_software_name: "tool".into(),
+            client_software_version: "1".into(),
+        };
+        let features = tool.ask_in(&request, 3, i16::MAX).await?.finalized_features;
+        let found =
+            features.iter().find(|found| found.name == FEATURE).map_or(0, |found| found.max_version_level);
+        tool.expect("the level of a feature", found, level)?;
+    }
+    Some(())
+}
+
+/// A drained broker leads nothing that another replica can lead, and gets no new replicas.
+async fn drain(tool: &mut Tool) -> Option<()> {
+    let (drained, name) = (tool.broker, tool.broker.to_string());
+    configs::change(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;
+    let request =
+        wire::MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    for topic in tool.ask_in(&request, 1, i16::MAX).await?.topics {
+        for partition in topic.partitions.iter().filter(|partition| partition.leader_id == drained) {
+            tool.expect(
+                &format!("the ISR of a drained leader of {:?}", topic.name),
+                &partition.isr_nodes[..],
+                [drained],
+            )?;
+        }
+    }
+    let everywhere = wire::CreatableTopic {
+        name: tool.name.clone(),
+        num_partitions: 1,
+        replication_factor: tool.nodes() as i16,
+        ..Default::default()
+    };
+    let answer =
+        tool.ask(&wire::CreateTopicsRequest { topics: vec![everywhere], ..Default::default() }).await?;
+    tool.expect_codes(
+        "a topic on all brokers",
+        answer.topics.iter().map(|of| of.error_code),
+        &[InvalidReplicationFactor],
+    )?;
+    configs::change(tool, (BROKER, &name), &[(DELETE, DRAINED, None)]).await
+}
