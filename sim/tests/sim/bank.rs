@@ -145,7 +145,15 @@ fn failing_logs() -> Scenario {
 /// A log that failed leads nothing and is in no ISR.
 #[test]
 fn a_failed_log_that_is_counted_on_is_noticed() {
-    found_by("FailedReplicaLeadsNothing", &failing_logs(), &["O1", "O7", "O9"], 400);
+    // The only replica fails. Its broker is fenced and let in again, so the controller looks for a leader.
+    let faults = [
+        (2000, Fault::LogError { node: 1 }),
+        (2500, Fault::Pause { node: 1 }),
+        (5500, Fault::Resume { node: 1 }),
+    ];
+    let faults = Some(faults.map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into());
+    let base = Scenario { faults, seconds: 7, replication_factor: 1, min_isr: 1, ..scenario(Profile::None) };
+    found_by("FailedReplicaLeadsNothing", &base, &["O1", "O7", "O9"], 10);
 }
 
 /// O41: a log is damaged behind the back of its process, which serves and copies what it finds there.
@@ -158,7 +166,10 @@ fn damaged_records_that_are_served_unchecked_are_noticed() {
         (5000, Fault::Resume { node: 2 }),
     ];
     let faults = Some(faults.map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into());
-    found_by("RecordsChecked", &Scenario { faults, seconds: 7, ..scenario(Profile::None) }, &["O41"], 400);
+    // With one partition and no deletions, the damaged batch is one that node 2 lacks.
+    let workload = Some(Workload { churn_permille: 0, ..Workload::default() });
+    let base = Scenario { faults, workload, seconds: 7, partitions: 1, ..scenario(Profile::None) };
+    found_by("RecordsChecked", &base, &["O41"], 40);
 }
 
 /// SH-01: a record that a member has is finished by another one.
