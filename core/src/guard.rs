@@ -69,6 +69,8 @@ guards! {
     AppendLeaderEpoch,
     /// acks=all is taken only while enough replicas are in sync (`min.insync.replicas`).
     AppendMinIsr,
+    /// A replica gets `min.insync.replicas` as it is set (O14).
+    MinIsrAsSet,
     /// acks=all is answered only while enough replicas are in sync (KAFKA-1555).
     AckMinIsr,
     /// The high watermark moves only while enough replicas are in sync (KIP-966).
@@ -216,6 +218,10 @@ guards! {
     StableBeforeOpen,
     /// A batch of a transaction that has ended is no duplicate of a new one (ID-03).
     DuplicateOfThisTransaction,
+    /// A new coordinator goes on with the time-out of each open transaction (O24).
+    InheritedTransactionTimed,
+    /// A reader is told of each aborted transaction in its answer, also of one that ends behind another one (O26).
+    AbortedListWhole,
     /// A connection forgets its decisions when the ACLs change.
     DecisionOfPresentRules,
     /// A reader of stable offsets waits while a transaction holds newer ones (KIP-447).
@@ -360,6 +366,20 @@ PartitionReleased,
 OneTargetPerEpoch,
 /// A commit with an older epoch is for partitions that the member has had since then (KIP-1251).
 AssignmentEpoch,
+    /// What a heartbeat leaves out stays as the member said it before (O54).
+    LeftOutStays,
+    /// A member that leaves out its list of partitions has not let go of any (O52).
+    SilenceReleasesNothing,
+    /// A cooperative classic member has not let go of what its subscription lists (O52, KIP-429).
+    CooperativeMemberOwns,
+    /// Only one thread of a process has a task, in any role (O52, KIP-1071).
+    OneCopyPerProcess,
+    /// A member that has let go in time is not removed for it later (O53).
+    ReleaseEndsDeadline,
+    /// A group with members does not give its id to a group of another type (O53).
+    GroupIdOfOneType,
+    /// A group gets a new target when one of its topics has grown (L4).
+    NewPartitionsAssigned,
     /// A member acknowledges what it has, and nothing else (SH-01).
     ShareRecordsHeld,
     /// An acknowledgement is answered once it is stored (SH-02).

@@ -60,8 +60,10 @@ pub struct Scenario {
     pub transacts: bool,
     /// Whether whole nodes have users and ACLs.
     pub has_acls: bool,
-    /// Whether a group changes between the classic protocol and that of KIP-848.
+    /// Whether members of consumer, streams and share groups come and go, and groups change their type.
     pub migrates: bool,
+    /// Whether the settings of nodes are drawn, some transactions are slow, and producers and consumers may die for good. The direct driver only.
+    pub varies: bool,
     /// Whether wall clocks jump and nodes stay away for long, beside the faults of the profile. Clusters only.
     pub ages: bool,
     /// Whether a client sends the requests of tools. Whole nodes only.
@@ -158,6 +160,7 @@ impl Default for Scenario {
             transacts: false,
             has_acls: false,
             migrates: false,
+            varies: false,
             ages: false,
             has_tools: false,
             mixes: false,
@@ -221,9 +224,9 @@ impl Scenario {
         }
     }
 
-    /// What a sweep of the direct driver runs: the mixed workload, with clocks that jump and nodes that stay away.
+    /// What a sweep of the direct driver runs: the mixed workload, with drawn settings, clocks that jump and nodes that stay away.
     pub fn swept() -> Self {
-        Self { ages: true, ..Self::mixed() }
+        Self { ages: true, varies: true, ..Self::mixed() }
     }
 
     /// Reads a scenario's text.
@@ -291,6 +294,9 @@ impl Scenario {
         if self.tier.contains(&Tier::Madsim) && self.workload.is_some() {
             return wrong("workload: that of a node that is alone is drawn");
         }
+        if self.varies && is_whole {
+            return wrong("varies: the direct driver only");
+        }
         if (self.drawn || self.roams) && self.tier != [Tier::Cluster] {
             return wrong("drawn, roams: whole nodes only");
         }
@@ -334,6 +340,7 @@ mod tests {
             "tier = ['cluster']\n[[faults]]\nat_ms = 1\nkind = 'log-error'\nnode = 1",
             "nodes = 2\nreplication_factor = 2\nreshape = ['voters']",
             "tier = ['direct']\ndrawn = true",
+            "tier = ['cluster']\nvaries = true",
             "tier = ['cluster']\n[workload]\npartitions_permille = 1",
             "[workload]\ngroups = 2",
         ] {

@@ -158,6 +158,7 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     /// # Errors
     /// What a fail-over would change, or what would wait for ever.
     fn audit(
+        _durable: &Self::Durable,
         _held: &Self::Volatile,
         _reloaded: &Self::Volatile,
         _is_armed: &dyn Fn(&Self::Timer) -> bool,

@@ -289,7 +289,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
         let Some(Active { durable, volatile, timers, .. }) = self.active() else { return Ok(()) };
         let now = Now { mono: Instant::ZERO, wall: Timestamp(0) };
         let reloaded = self.coordinator.start(now, durable, &mut Plan::default());
-        C::audit(volatile, &reloaded, &|timer| timers.is_armed(timer))
+        C::audit(durable, volatile, &reloaded, &|timer| timers.is_armed(timer))
     }
 
     fn active(&self) -> Option<&Active<C>> {

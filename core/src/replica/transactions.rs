@@ -3,6 +3,7 @@
 use super::EndedTransaction;
 use crate::batch::BatchHeader;
 use crate::ids::{Offset, ProducerId};
+use crate::planted;
 use crate::sorted::{SortedMap, SortedSet};
 use std::collections::VecDeque;
 
@@ -52,7 +53,7 @@ impl AbortedIndex {
         let mut found = Vec::new();
         for entry in self.0[self.position(from)..].iter().take_while(|_| from < until) {
             found.extend((entry.first_offset < until).then_some(entry));
-            if entry.stable_offset >= until {
+            if planted!(AbortedListWhole, entry.last_offset, entry.stable_offset) >= until {
                 break;
             }
         }

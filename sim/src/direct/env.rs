@@ -1,6 +1,6 @@
 //! What every step of a run shares: time, the queue, the network, the disks' moods, the trace and the truth.
 
-use super::message::{Event, Message};
+use super::message::{Caller, Event, Message};
 use super::network::{Network, Place};
 use super::node::fetching::Watcher;
 use super::node::here::Here;
@@ -10,11 +10,12 @@ use super::trace::Trace;
 use crate::rng::Rng;
 use highwater_core::ageing::ClockWatch;
 use highwater_core::cell::{FollowChange, IsrProposal};
+use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::share_state::ShareStateReply;
 use highwater_core::coordinator::transaction::TxnMessage;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{Slot, WatchNumber};
-use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -49,7 +50,7 @@ pub(crate) enum Hook {
     /// A leader's high watermark moved.
     Committed { node: usize, partition: TopicPartition },
     /// acks=all was answered for everything before `end`.
-    Acked { partition: TopicPartition, end: Offset, copies_min: usize },
+    Acked { partition: TopicPartition, end: Offset },
     /// A follower has cut its log.
     Truncated { node: usize, partition: TopicPartition },
     /// A coordinator has read its log.
@@ -81,6 +82,8 @@ pub(crate) enum Local {
     ShareAnswered { correlation: u64, answer: Result<ShareStateReply, ErrorCode> },
     /// A message about a transaction is for another cell.
     Transaction(Box<TxnMessage>),
+    /// A heartbeat goes to its coordinator again, with the topics of its pattern.
+    Matched { caller: Caller, at: PartitionIndex, request: Box<GroupRequest> },
     /// A follower stands elsewhere, or follows another leader than before.
     Moved { partition: TopicPartition, change: FollowChange },
 }

@@ -91,7 +91,7 @@ pub enum Fault {
         /// Which.
         client: usize,
     },
-    /// A member of a group dies for good. The direct driver only.
+    /// A member of a group dies for good, or where the scenario `varies` a producer or consumer. The direct driver only.
     KillClient {
         /// Which.
         client: usize,
@@ -209,6 +209,8 @@ pub(crate) struct FaultPlan {
     pub(crate) network: NetworkFaults,
     /// How many copies an acknowledged record has: the bound of what may be lost at a time.
     pub(crate) min_isr: usize,
+    /// Whether [`Fault::KillClient`] ends producers and consumers, too.
+    pub(crate) kills_any_client: bool,
 }
 
 /// A kind of trouble, of which one episode is drawn at a time.
@@ -308,6 +310,7 @@ impl FaultPlan {
             faults: scenario.faults.clone().unwrap_or(drawn),
             network: scenario.network.unwrap_or(drawn_network),
             min_isr: scenario.min_isr,
+            kills_any_client: scenario.varies,
         }
     }
 }

@@ -21,7 +21,7 @@ use super::oracles::truth::{Truth, Violation};
 use super::queue::{MICRO, SECOND};
 use super::trace::Trace;
 use super::world::World;
-use crate::migrants::{self, Migrant};
+use crate::migrants;
 use crate::rng::Rng;
 use crate::scenario::{Reshape, Scenario, ScenarioError};
 use crate::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
@@ -40,6 +40,8 @@ pub(crate) const EXPENDABLE: &str = "expendable";
 
 /// Tells the draws of what was added later from those of everything else, which stay as they were.
 const PREEMPTION: u64 = 0x5052_4545_4d50_0000;
+/// Keeps the draws of the slow payers apart from all others.
+const DAWDLERS: u64 = 0x4441_5744_4c45_5253;
 /// The same for where the share group begins.
 const SHARE_BEGINS: u64 = 0x5348_4152_4500_0000;
 
@@ -195,13 +197,23 @@ const fn count_guards() -> Vec<GuardCount> {
 /// Draws everything that the scenario leaves open and puts the world together.
 fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     let workload = scenario.clients();
+    let mut truth = Truth::new(options.is_checking);
+    let mut migrants = Vec::new();
+    if scenario.migrates {
+        migrants = migrants::Actor::all(&mut Rng::new(scenario.seed ^ migrants::DRAWS), &mut truth.migrants);
+    }
+    let mut dawdlers = Vec::new();
+    if scenario.transacts && scenario.varies {
+        dawdlers = Actor::dawdlers(&mut Rng::new(scenario.seed ^ DAWDLERS), &mut truth.transactions);
+    }
     let client_count = 1
         + workload.idempotent_producers
         + workload.plain_producers
         + workload.consumers
         + workload.groups * workload.members
         + workload.sharers
-        + if scenario.migrates { migrants::MEMBERS } else { 0 }
+        + migrants.len()
+        + dawdlers.len()
         + if scenario.transacts { ACTORS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
@@ -209,20 +221,25 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     let places = scenario.nodes + client_count;
     let network = Network::new(rng.fork(), scenario.nodes, places, plan.network);
     let trace = Trace::new(options.is_recording);
-    let mut truth = Truth::new(options.is_checking);
     if Rng::new(scenario.seed ^ SHARE_BEGINS).happens(500) {
         truth.begins.with = ShareBegin::Latest;
     }
     let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION);
-    let env = Env::new(network, trace, truth, scenario.nodes, rng.fork(), preemption_rng);
+    let mut env = Env::new(network, trace, truth, scenario.nodes, rng.fork(), preemption_rng);
     let config = Arc::new(NodeConfig::of(scenario, is_durable, rng));
+    env.truth.migrants.restricts_migration = config.restricts_migration();
     let nodes = (0..scenario.nodes).map(|index| Node::new(index, config.clone())).collect();
-    let clients = clients(scenario, rng);
+    let clients = clients(scenario, migrants, dawdlers, rng);
     assert_eq!(clients.len(), client_count, "every client has a place");
     World::new(env, nodes, clients, plan)
 }
 
-fn clients(scenario: &Scenario, rng: &mut Rng) -> Vec<Client> {
+fn clients(
+    scenario: &Scenario,
+    migrants: Vec<migrants::Actor>,
+    dawdlers: Vec<Actor>,
+    rng: &mut Rng,
+) -> Vec<Client> {
     let workload = scenario.clients();
     let nodes = scenario.nodes;
     let mut clients: Vec<Client> = Vec::new();
@@ -272,9 +289,11 @@ fn clients(scenario: &Scenario, rng: &mut Rng) -> Vec<Client> {
     for actor in Actor::all(&mut Rng::new(!scenario.seed)).into_iter().filter(|_| scenario.transacts) {
         clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
     }
-    let mut draws = Rng::new(scenario.seed ^ migrants::DRAWS);
-    for number in (0..migrants::MEMBERS).filter(|_| scenario.migrates) {
-        clients.push(Client::Migrant(Carrier::new(contact(&clients), Migrant::new(number, draws.fork()))));
+    for actor in dawdlers {
+        clients.push(Client::Transactor(Transactor::new(contact(&clients), actor)));
+    }
+    for actor in migrants {
+        clients.push(Client::Migrant(Carrier::new(contact(&clients), actor)));
     }
     clients
 }

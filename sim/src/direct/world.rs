@@ -269,11 +269,18 @@ impl World {
         }
     }
 
-    /// Only members of groups own something. The last one of the share group stays, to finish the work.
+    /// The last member of the share group stays, to finish the work. The clients of `migrants` and `transactions` draw their own
+    /// deaths, because both tiers run them.
     fn kill_client(&mut self, client: usize) {
         let sharers = self.clients.iter().filter(|client| matches!(client, Client::Sharer(_))).count();
         let Some(client) = self.clients.get_mut(client) else { return };
-        if matches!(client, Client::Member(_)) || (matches!(client, Client::Sharer(_)) && sharers > 1) {
+        let may_die = match client {
+            Client::Member(_) => true,
+            Client::Sharer(_) => sharers > 1,
+            Client::Producer(_) | Client::Consumer(_) => self.plan.kills_any_client,
+            Client::Operator(_) | Client::Transactor(_) | Client::Migrant(_) | Client::Dead(_) => false,
+        };
+        if may_die {
             *client = Client::Dead(client.contact().clone());
         }
     }
@@ -283,6 +290,7 @@ impl World {
         self.env.trace.tell(self.env.now, "run", "all faults end");
         self.is_healed = true;
         self.env.truth.transactions.is_calm = true;
+        self.env.truth.migrants.is_calm = true;
         self.env.network.heal();
         self.env.clock_errors_ms.fill(0);
         for disk in &mut self.env.disks {
@@ -337,7 +345,7 @@ impl World {
                 Hook::Truncated { node, partition } => self.look_at_truncation(node, partition),
                 Hook::Led { node, partition } => self.look_at_leader(node, partition),
                 Hook::Committed { node, partition } => self.look_at_commit(node, partition),
-                Hook::Acked { partition, end, copies_min } => self.look_at_ack(partition, end, copies_min),
+                Hook::Acked { partition, end } => self.look_at_ack(partition, end),
                 Hook::Loaded { node, partition } => {
                     if let Some(cell) = self.nodes[node].cell(partition) {
                         let verdict = super::oracles::check::coordinators_match_log(cell);
@@ -475,7 +483,9 @@ impl World {
     }
 
     /// O14: when acks=all is answered, enough disks hold the records.
-    fn look_at_ack(&mut self, partition: TopicPartition, end: Offset, copies_min: usize) {
+    fn look_at_ack(&mut self, partition: TopicPartition, end: Offset) {
+        // The scenario says how many. What the replica has made of its settings may be wrong.
+        let copies_min = self.plan.min_isr;
         let Some(known) = self.env.truth.partition(partition).filter(|known| !known.is_excused) else {
             return;
         };

@@ -20,7 +20,7 @@ pub(crate) struct Auditor {
 
 impl Auditor {
     pub(super) fn next(&mut self, ledger: &mut Ledger) -> Option<Step> {
-        if ledger.payers_ended == PAYERS && !self.is_last_reading {
+        if ledger.payers_ended == PAYERS + ledger.dawdlers && !self.is_last_reading {
             *self = Self { is_last_reading: true, ..Self::default() };
         }
         if ledger.is_calm {

@@ -2,20 +2,24 @@
 //!
 //! As in Jepsen's checker: values are unique, offsets have gaps, and a transaction without an answer counts as committed once one
 //! of its records is read. No record may be read before its commit was sent, so reads cannot form a cycle (G1c).
+//! The markers in the logs must tell the same story as the writers and the readers.
 
+use super::model::{self, Batch, Log};
 use super::{Entry, NamedPartition, PAYMENTS, Read};
-use highwater_core::batch::{self, Content, TransactionNumber};
+use highwater_core::batch::Marker;
 use highwater_core::client::consumer::{Position, read_committed};
 use highwater_core::coordinator::Producer;
-use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// What is known of one transaction.
 #[derive(Debug, Default)]
 struct Fate {
     is_commit_sent: bool,
-    /// Its commit was acknowledged, or one of its records was read.
+    /// Its commit was acknowledged, or one of its records or commit markers was read.
     is_committed: bool,
+    /// A partition in which an abort marker follows its records.
+    aborted_in: Option<NamedPartition>,
     /// An acknowledged record that a reader has passed without getting it.
     skipped: Option<(NamedPartition, Offset)>,
 }
@@ -31,11 +35,15 @@ pub(crate) struct Ledger {
     /// The auditor has read everything.
     pub(crate) is_closed: bool,
     pub(super) payers_ended: usize,
+    /// How many payers there are beside the usual two.
+    pub(super) dawdlers: usize,
     fates: Vec<Fate>,
     payment_last: u32,
     acknowledged: SortedMap<(NamedPartition, Offset), Entry>,
     /// Where each payment was read, and where its receipt.
     read: SortedMap<(&'static str, u32), (i32, Offset)>,
+    /// What readers have seen of the payments.
+    logs: SortedMap<NamedPartition, Log>,
     /// Every epoch that InitProducerId gave.
     epochs: SortedSet<Producer>,
 }
@@ -92,10 +100,38 @@ impl Ledger {
     fn learn(&mut self, transaction: u32, learn: impl FnOnce(&mut Fate)) {
         let fate = &mut self.fates[transaction as usize];
         learn(fate);
-        match *fate {
-Fate { is_committed: true, is_commit_sent: false, .. } => self.complain("O27", format!("a record of transaction {transaction} is read, and nobody has committed it")),
-Fate { is_committed: true, skipped: Some((lane, offset)), .. } => self.complain("O26", format!("transaction {transaction} is committed, and readers do not get its record at {offset} of {lane:?}")),
-_ => {} }
+        let (oracle, what) = match *fate {
+            Fate { is_committed: true, is_commit_sent: false, .. } => {
+                ("O27", "a record or a commit marker of it is read, and nobody has committed it".to_owned())
+            }
+            Fate { is_committed: true, aborted_in: Some(lane), .. } => {
+                ("O26", format!("it counts as committed, and {lane:?} has its abort marker"))
+            }
+            Fate { is_committed: true, skipped: Some((lane, offset)), .. } => {
+                ("O26", format!("it is committed, and readers do not get its record at {offset} of {lane:?}"))
+            }
+            _ => return,
+        };
+        self.complain(oracle, format!("transaction {transaction}: {what}"));
+    }
+
+    /// Learns from the markers in an answer how transactions have ended, whatever the broker says of them.
+    fn read_markers(&mut self, lane: NamedPartition, from: Offset, batches: &[Batch]) {
+        // Compaction changes the receipts between two answers, and a copier may begin behind what was read so far.
+        let mut alone = Log::default();
+        let known = self.logs.entry(lane).or_default();
+        let log = if lane.0 == PAYMENTS && from <= known.end { known } else { &mut alone };
+        match log.extend(batches) {
+            Ok(ended) => {
+                for (transaction, marker) in ended {
+                    self.learn(transaction, |fate| match marker {
+                        Marker::Commit => fate.is_committed = true,
+                        Marker::Abort => fate.aborted_in = Some(lane),
+                    });
+                }
+            }
+            Err((oracle, what)) => self.complain(oracle, format!("{lane:?}: {what}")),
+        }
     }
 
     /// Takes the answer to a fetch. Returns the payments in it with their offsets, and where to read on.
@@ -105,21 +141,18 @@ _ => {} }
         from: Offset,
         read: &Read,
     ) -> (Vec<(u32, Offset)>, Offset) {
-        if let Err((oracle, what)) = markers_divide_transactions(read) {
-            self.complain(oracle, format!("{lane:?}: {what}"));
+        let batches = model::batches_of(read);
+        self.read_markers(lane, from, &batches);
+        let (got, next) = model::visible(&batches, read, from);
+        if let Err(what) = client_library_agrees(read, from, &got, next) {
+            self.complain("O26", format!("{lane:?}: {what}"));
         }
-        let position = Position { offset: from, leader_epoch: LeaderEpoch::NONE };
-        let fetched = read_committed(read.batches.clone(), position, read.aborted.clone())
-            .expect("brokers check what they serve");
-        let next = fetched.position.offset;
         if next > from.max(read.last_stable_offset) {
             self.complain(
                 "O27",
                 format!("{lane:?} is read up to {next}, and stable up to {}", read.last_stable_offset),
             );
         }
-        let got: SortedMap<_, _> =
-            fetched.records.iter().map(|record| (record.offset, entry_of(record))).collect();
         let passed = self.acknowledged.range((lane, from)..(lane, next));
         let skipped = passed
             .filter(|((_, offset), entry)| got.get(offset) != Some(entry))
@@ -158,41 +191,22 @@ _ => {} }
     }
 }
 
-fn entry_of(record: &batch::Record) -> Entry {
-    record.value.as_deref().and_then(Entry::of).expect("only these clients write here")
-}
-
-/// O28: a marker lies between two transactions of a producer, and none comes twice. O29: its epoch never falls.
-fn markers_divide_transactions(read: &Read) -> Result<(), (&'static str, String)> {
-    let mut producers: SortedMap<ProducerId, (ProducerEpoch, Option<u32>, Option<TransactionNumber>)> =
-        SortedMap::new();
-    for (header, bytes) in batch::whole_batches(read.batches.clone()) {
-        let (epoch, open, marker) = producers.entry(header.producer_id).or_default();
-        let at = header.base_offset;
-        if std::mem::replace(epoch, header.producer_epoch) > header.producer_epoch {
-            return Err(("O29", format!("the batch at {at} is of an epoch that had ended")));
-        }
-        if let Content::Marker(_, coordinator_epoch) = Content::of(&header, &bytes) {
-            let transaction_number = TransactionNumber { coordinator_epoch, number: header.base_sequence };
-            if let Some(before) = marker.replace(transaction_number).filter(|before| {
-                (before.coordinator_epoch, before.number) >= (coordinator_epoch, transaction_number.number)
-            }) {
-                return Err((
-                    "O28",
-                    format!("the marker at {at} is {transaction_number:?}, and follows {before:?}"),
-                ));
-            }
-            *open = None;
-        } else if let Some(record) = batch::records(&bytes).ok().and_then(|mut records| records.next()?.ok())
-        {
-            let transaction = entry_of(&record).transaction;
-            if let Some(before) = open.replace(transaction).filter(|before| *before != transaction) {
-                return Err((
-                    "O28",
-                    format!("transaction {transaction} at {at} follows {before} without a marker"),
-                ));
-            }
-        }
+/// O26: our own consumer gets the same records from an answer as the model does.
+fn client_library_agrees(
+    read: &Read,
+    from: Offset,
+    got: &SortedMap<Offset, Entry>,
+    next: Offset,
+) -> Result<(), String> {
+    let position = Position { offset: from, leader_epoch: LeaderEpoch::NONE };
+    let fetched = read_committed(read.batches.clone(), position, read.aborted.clone())
+        .map_err(|error| error.to_string())?;
+    let offsets: Vec<Offset> = fetched.records.iter().map(|record| record.offset).collect();
+    if fetched.position.offset == next && got.keys().eq(&offsets) {
+        return Ok(());
     }
-    Ok(())
+    Err(format!(
+        "our consumer reads {offsets:?} up to {}, and the model {got:?} up to {next}",
+        fetched.position.offset
+    ))
 }

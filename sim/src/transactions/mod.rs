@@ -6,6 +6,7 @@
 
 mod auditor;
 mod ledger;
+mod model;
 mod writer;
 
 pub(crate) use ledger::Ledger;
@@ -151,6 +152,15 @@ impl Actor {
             writer("copier", Role::Rival, !is_old),
             Self::Auditor(Auditor::default()),
         ]
+    }
+
+    /// More payers, whose transactions stay open for a while and are often aborted. So three overlap in one partition, and the last
+    /// stable offset lies inside of aborted ones.
+    pub(crate) fn dawdlers(rng: &mut Rng, ledger: &mut Ledger) -> Vec<Self> {
+        let ids = ["dawdler-1", "dawdler-2", "dawdler-3"];
+        ledger.dawdlers = ids.len();
+        let dawdler = |id| Writer::new(id, Role::Payer, rng.happens(500), rng.fork()).dawdling();
+        ids.into_iter().map(dawdler).map(|writer| Self::Writer(Box::new(writer))).collect()
     }
 
     /// `None` once it has ended. After a request, [`Actor::told`] comes before the next call.

@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 pub(super) const NOBODY: Producer = Producer { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
 /// How many payments one transaction copies.
 const COPIED_MAX: usize = 8;
+/// Of a thousand payers, so many die for good.
+const MORTAL_PERMILLE: u32 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
@@ -58,13 +60,24 @@ pub(crate) struct Writer {
     stray: Option<Ask>,
     /// The last record of each lane that was meant to be committed.
     kept: SortedMap<NamedPartition, Entry>,
+    /// Whether it dies for good in its last transaction, which only the time-out can end.
+    is_mortal: bool,
+    /// Whether a record of its present transaction was acknowledged.
+    has_written: bool,
+    /// Whether it rests before it ends a transaction, and not after.
+    dawdles: bool,
 }
 
 impl Writer {
     pub(super) fn new(id: &'static str, role: Role, is_old: bool, mut rng: Rng) -> Self {
         let plan =
             VecDeque::from([Planned::Rest(rng.within(1, if role == Role::Rival { 5000 } else { 50 }))]);
+        // A copy draws, so that all that it does before its death is the same with and without.
+        let is_mortal = role == Role::Payer && rng.clone().fork().happens(MORTAL_PERMILLE);
         Self {
+            is_mortal,
+            has_written: false,
+            dawdles: false,
             id,
             role,
             is_old,
@@ -82,6 +95,10 @@ impl Writer {
         }
     }
 
+    pub(super) fn dawdling(self) -> Self {
+        Self { dawdles: true, ..self }
+    }
+
     const fn ask(&self, what: What) -> Ask {
         Ask { id: self.id, producer: self.producer, is_old: self.is_old, what }
     }
@@ -89,7 +106,8 @@ impl Writer {
     pub(super) fn next(&mut self, ledger: &mut Ledger, now: Timestamp) -> Option<Step> {
         self.now = now;
         let ends = if self.role == Role::Copier { ledger.is_closed } else { ledger.is_calm };
-        if self.plan.is_empty() && ends {
+        let has_ended = if self.is_mortal { self.has_written } else { self.plan.is_empty() };
+        if has_ended && ends {
             ledger.payers_ended += usize::from(self.role == Role::Payer);
             return None;
         }
@@ -138,7 +156,7 @@ impl Writer {
             return self.plan.push_back(Planned::Ask(What::Init));
         }
         // A transaction that follows at once meets the markers of the one before.
-        if self.rng.happens(600) && !ledger.is_calm {
+        if self.rng.happens(600) && !ledger.is_calm && !self.dawdles {
             self.plan.push_back(Planned::Rest(self.rng.within(1, 900)));
         }
         if self.role == Role::Payer {
@@ -158,7 +176,10 @@ impl Writer {
         hold: Option<What>,
     ) {
         self.transaction = ledger.begin();
-        let marker = if self.rng.happens(250) && !ledger.is_calm { Marker::Abort } else { Marker::Commit };
+        self.has_written = false;
+        let aborts_permille = if self.dawdles { 600 } else { 250 };
+        let marker =
+            if self.rng.happens(aborts_permille) && !ledger.is_calm { Marker::Abort } else { Marker::Commit };
         let lanes = Vec::from_iter(payments.iter().map(|_| (topic, self.partition())));
         // Clients may add a partition to which they never write.
         let spare = self.rng.happens(200).then_some((RECEIPTS, 0));
@@ -167,6 +188,9 @@ impl Writer {
         asks.extend(lanes.iter().zip(payments).map(|(lane, payment)| self.write(*lane, *payment, marker)));
         asks.extend(hold.iter().filter(|_| self.is_old).map(|_| What::AddGroup));
         self.plan.extend(asks.into_iter().chain(hold).chain([What::End(marker)]).map(Planned::Ask));
+        if self.dawdles {
+            self.plan.insert(self.plan.len() - 1, Planned::Rest(self.rng.within(100, 1500)));
+        }
         if !ledger.is_calm {
             self.disturb(ledger, lanes[0], marker);
         }
@@ -261,11 +285,15 @@ impl Writer {
                 self.needs_epoch = false;
                 ledger.initialised(self.producer);
             }
-            (&What::Write(lane, entry, _), Told::Offset(offset)) => ledger.written(lane, offset, entry),
+            (&What::Write(lane, entry, _), Told::Offset(offset)) => {
+                self.has_written = true;
+                ledger.written(lane, offset, entry);
+            }
             (What::Hold { is_stranger: true, .. }, _) => {
                 ledger.complain("O22", format!("{ask} is taken from a member that the group does not have"));
             }
             (&What::End(marker), _) => {
+                self.has_written = false;
                 if marker == Marker::Commit {
                     ledger.commit_answered(self.transaction);
                 }

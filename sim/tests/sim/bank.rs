@@ -313,7 +313,7 @@ fn a_latest_offset_that_falls_after_an_election_is_noticed() {
     found_by("LatestOffsetKnown", &scenario(Profile::Mixed), &["O5"], 1000);
 }
 
-/// Only the group that changes its protocol.
+/// Only the members of groups of all types.
 fn migrating(profile: Profile) -> Scenario {
     Scenario { transacts: false, migrates: true, partitions: 6, ..transacting(profile) }
 }
@@ -329,4 +329,69 @@ fn a_partition_that_moves_too_early_is_noticed() {
 #[test]
 fn a_commit_for_a_partition_that_has_moved_is_noticed() {
     found_by("AssignmentEpoch", &migrating(Profile::None), &["O22"], 200);
+}
+
+/// The rack of a member is lost with its first heartbeat that leaves it out.
+#[test]
+fn a_field_that_is_lost_when_it_is_left_out_is_noticed() {
+    found_by("LeftOutStays", &migrating(Profile::None), &["O54"], 10);
+}
+
+/// Each epoch has one owner for each partition, and still two members work on one at the same moment.
+#[test]
+fn a_partition_that_moves_while_its_owner_works_on_it_is_noticed() {
+    found_by("SilenceReleasesNothing", &migrating(Profile::None), &["O52"], 20);
+    found_by("CooperativeMemberOwns", &migrating(Profile::None), &["O52"], 40);
+}
+
+/// KIP-1071.
+#[test]
+fn two_threads_of_a_process_with_one_task_are_noticed() {
+    found_by("OneCopyPerProcess", &migrating(Profile::None), &["O52"], 40);
+}
+
+#[test]
+fn a_member_that_is_removed_before_its_deadlines_is_noticed() {
+    found_by("ReleaseEndsDeadline", &migrating(Profile::None), &["O53"], 10);
+}
+
+/// A member of a streams group takes the id of a consumer group, or the other way round.
+#[test]
+fn a_group_that_takes_the_id_of_another_is_noticed() {
+    found_by("GroupIdOfOneType", &migrating(Profile::None), &["O24", "O53", "assertion"], 20);
+}
+
+#[test]
+fn a_partition_that_comes_later_and_is_never_assigned_is_noticed() {
+    let base = migrating(Profile::None);
+    let workload = Workload { partitions_permille: 100, ..base.clients() };
+    found_by(
+        "NewPartitionsAssigned",
+        &Scenario { partitions: 1, workload: Some(workload), ..base },
+        &["L4"],
+        40,
+    );
+}
+
+/// The producer lives and ends the transaction itself, so only the audit of deadlines sees it.
+#[test]
+fn a_transaction_without_a_time_out_is_noticed() {
+    found_by("InheritedTransactionTimed", &transacting(Profile::FastElections), &["O24"], 40);
+}
+
+/// It takes three transactions that overlap in one partition.
+#[test]
+fn an_aborted_transaction_that_readers_are_not_told_of_is_noticed() {
+    found_by(
+        "AbortedListWhole",
+        &Scenario { varies: true, ..transacting(Profile::None) },
+        &["O26", "O27"],
+        40,
+    );
+}
+
+/// The mistake is in the broker's code that turns settings into parameters.
+#[test]
+fn a_setting_that_does_not_reach_its_machine_is_noticed() {
+    found_by("MinIsrAsSet", &scenario(Profile::FastElections), &["O14"], 20);
 }

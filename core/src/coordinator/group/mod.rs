@@ -441,6 +441,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn audit(
+        _durable: &GroupDurable,
         held: &GroupVolatile,
         reloaded: &GroupVolatile,
         is_armed: &dyn Fn(&GroupTimer) -> bool,

@@ -197,13 +197,20 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn audit(
+        durable: &TransactionDurable,
         held: &TransactionVolatile,
         reloaded: &TransactionVolatile,
         is_armed: &dyn Fn(&TransactionTimer) -> bool,
     ) -> Result<(), String> {
+        if !is_armed(&TransactionTimer::Expiry) {
+            return Err("nobody would remove the ids that are not used".to_owned());
+        }
+        if let Some((id, _)) = durable.open().find(|(id, _)| !is_armed(&TransactionTimer::Of((*id).clone())))
+        {
+            return Err(format!("nobody would end the transaction of {id} if its producer died"));
+        }
         let is_sound = |id: &String, ending: &Ending| {
             reloaded.ending.get(id).is_some_and(|all| ending.unmarked.is_subset(&all.unmarked))
-                && is_armed(&TransactionTimer::Of(id.clone()))
         };
         if let Some(id) = held.joining.keys().find(|id| !is_armed(&TransactionTimer::Joining((*id).clone())))
         {

@@ -344,6 +344,8 @@ impl<'a> TransactionPlanner<'a> {
     pub(super) fn inherit(&mut self) {
         if self.logged.is_some_and(|logged| matches!(logged.status, Status::Prepare(_))) {
             self.plan.append(record(self.id, self.logged));
+        } else if planted!(InheritedTransactionTimed, true, false) {
+            return;
         }
         self.resume();
     }

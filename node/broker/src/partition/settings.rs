@@ -21,7 +21,7 @@ use std::time::Duration;
 const PREALLOCATE_BYTES: u32 = 16 << 20;
 
 /// The time-outs of the metadata quorum, which only file, environment and command line can set.
-pub(crate) fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
+pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     let defaults = QuorumConfig::default();
     let millis = |name: &str, default: Duration| {
         let set = fixed.get(name).and_then(|value| value.trim().parse().ok());
@@ -82,9 +82,9 @@ pub(crate) fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogC
 }
 
 /// The settings that the replica machine itself follows.
-pub(crate) fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
+pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
     replica::Settings {
-        min_isr: usize::try_from(topic.insync_replicas_min).unwrap_or(1),
+        min_isr: planted!(MinIsrAsSet, 1, usize::try_from(topic.insync_replicas_min).unwrap_or(1)),
         acks_durable: topic.acks_durable,
         flush_messages: topic.flush_messages.unwrap_or(i64::MAX),
         flush_interval: topic.flush_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
@@ -100,7 +100,7 @@ pub(crate) fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> re
 }
 
 /// What the coordinators on an internal topic are set to.
-pub(crate) fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> CoordinatorConfig {
+pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> CoordinatorConfig {
     let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let append_bytes_max = usize::try_from(topic.message_bytes_max).unwrap_or(0);
     let group = GroupConfig {

@@ -16,7 +16,7 @@ mod report;
 pub(crate) use membership::remember;
 pub use membership::{Beginning, Membership};
 pub(crate) use registrar::BrokerRegistrar;
-pub(crate) use registrar::session_limits;
+pub use registrar::{rebalance_interval, session_limits};
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerRegistration, MetadataImage};

@@ -219,7 +219,7 @@ impl BrokerRegistrar {
 }
 
 /// After which silence a controller fences a broker.
-pub(crate) fn session_limits(config: &BrokerConfig) -> SessionLimits {
+pub fn session_limits(config: &BrokerConfig) -> SessionLimits {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let silence_max = millis(config.broker_session_timeout_ms);
     SessionLimits {
@@ -230,7 +230,7 @@ pub(crate) fn session_limits(config: &BrokerConfig) -> SessionLimits {
 }
 
 /// How often leaders are brought back; `None` for never.
-fn rebalance_interval(config: &BrokerConfig) -> Option<Duration> {
+pub fn rebalance_interval(config: &BrokerConfig) -> Option<Duration> {
     let seconds = u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(0);
     config.auto_leader_rebalance.then(|| Duration::from_secs(seconds.max(1)))
 }

@@ -7,6 +7,7 @@ use crate::view::View;
 use bytes::Bytes;
 use highwater_core::batch::{self, StampedBatch};
 use highwater_core::cell::{self, Delivered, FetcherTask};
+use highwater_core::config::BrokerConfig;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::machine::Machine;
 use highwater_core::replica::{
@@ -48,14 +49,17 @@ pub(super) struct FetcherCell {
     bell: Notify,
 }
 
+/// How long a follower waits for its leader's answer, and after a failure.
+pub fn fetcher_config(settings: &BrokerConfig) -> FetcherConfig {
+    FetcherConfig {
+        response_max: millis(settings.replica_fetch_wait_ms_max) + RESPONSE_SLACK,
+        backoff_max: millis(settings.replica_fetch_backoff_ms),
+    }
+}
+
 impl FetcherCell {
     pub(super) fn new(hub: Weak<Replication>, leader: BrokerId, view: &View) -> Arc<Self> {
-        let settings = view.broker_config();
-        let config = FetcherConfig {
-            response_max: millis(settings.replica_fetch_wait_ms_max) + RESPONSE_SLACK,
-            backoff_max: millis(settings.replica_fetch_backoff_ms),
-        };
-        let machine = Fetcher::new(config, view.broker_epoch(), 0);
+        let machine = Fetcher::new(fetcher_config(&view.broker_config()), view.broker_epoch(), 0);
         let cell = cell::FetcherCell::new(machine);
         let inner = Inner { cell, sleeps_until: None, throttled_until: Instant::ZERO };
         Arc::new(Self {

@@ -204,7 +204,8 @@ impl SessionCell {
     }
 }
 
-fn session_config(settings: &BrokerConfig) -> SessionConfig {
+/// How long a leader keeps a follower's fetch, and how much it answers.
+pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
     SessionConfig {
         wait_max: millis(settings.replica_fetch_wait_ms_max),
         offsets_linger: OFFSETS_LINGER,

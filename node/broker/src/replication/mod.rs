@@ -20,6 +20,9 @@ mod leader;
 mod report;
 mod throttle;
 
+pub use follower::fetcher_config;
+pub use leader::session_config;
+
 pub(crate) use isr::IsrChannel;
 
 use crate::partition::{FollowChange, IsrProposal, Partition, ReplicaWatcher};

@@ -260,7 +260,7 @@ fn broker_config_of(fixed: &ConfigMap) -> BrokerConfig {
 }
 
 /// How often the node says that it lives, and how long that holds.
-fn lifecycle_config(broker: &BrokerConfig) -> LifecycleConfig {
+pub fn lifecycle_config(broker: &BrokerConfig) -> LifecycleConfig {
     let limits = session_limits(broker);
     LifecycleConfig {
         heartbeat_interval: limits.heartbeat_interval.max(Duration::from_millis(1)),

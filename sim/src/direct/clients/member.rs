@@ -81,6 +81,7 @@ pub(crate) struct Member {
     heartbeat_at: Time,
     commit_at: Time,
     uuids: u64,
+    leads: bool,
     may_leave: bool,
     /// What it would have committed in its last generation: an application that is slow to stop may try later.
     leftover: Option<(i32, Vec<(i32, i64)>)>,
@@ -104,6 +105,7 @@ impl Member {
             heartbeat_at: 0,
             commit_at: 0,
             uuids: 0,
+            leads: false,
             may_leave: true,
             leftover: None,
         }
@@ -307,6 +309,18 @@ impl Member {
         if self.may_leave && self.contact.rng.happens(5) {
             self.leave(env);
         }
+        if !self.may_leave && self.leads {
+            self.watch_partitions(env);
+        }
+    }
+
+    /// After the faults nobody else causes a rebalance, so the leader joins again when the topic has grown.
+    fn watch_partitions(&mut self, env: &mut Env) {
+        self.contact.refresh(env);
+        let topic = self.contact.image().and_then(|image| image.topic(&self.topic));
+        if topic.is_some_and(|topic| topic.partition_count() != self.partitions) {
+            self.step_out(env);
+        }
     }
 
     fn leave(&mut self, env: &mut Env) {
@@ -443,6 +457,7 @@ impl Member {
             ErrorCode::None => {
                 self.member_id.clone_from(&joined.member_id);
                 self.generation = joined.generation_id;
+                self.leads = joined.leader == joined.member_id;
                 self.sync(env, &joined);
             }
             ErrorCode::MemberIdRequired => {

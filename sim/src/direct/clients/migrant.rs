@@ -1,40 +1,71 @@
-//! Carries the requests of a member that changes its protocol to the nodes.
+//! Carries the requests of the members of all types of groups to the nodes.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
-use super::member::OFFSETS_TOPIC;
 use crate::direct::env::Env;
-use crate::direct::message::{Request, Response};
+use crate::direct::message::{AdminRequest, Request, Response};
+use crate::direct::network::Place;
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
-use crate::migrants::{CONFIG, GROUP, Migrant};
-use highwater_core::config::{AssignedGroupConfig, ConfigMap};
-use highwater_core::coordinator::group::assigned::{Environment, Matches};
+use crate::migrants::{Actor, Ask, Topics, View};
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
-use highwater_core::coordinator::partition_for;
-use highwater_core::ids::{BrokerId, TopicPartition};
-use highwater_protocol::Uuid;
-use std::sync::Arc;
+use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::ids::PartitionIndex;
+use highwater_core::metadata::MetadataImage;
+use highwater_protocol::{Uuid, messages as wire};
+
+/// `metadata.max.age.ms`
+const METADATA_AGE_MAX: Time = 1000 * MILLI;
+/// How much longer than other requests a join may take, because it waits for the others.
+const JOIN_PATIENCE: Time = 3000 * MILLI;
+
+/// The topics of these clients in an image.
+pub(crate) fn topics_of(image: &MetadataImage) -> Option<Topics> {
+    Topics::new(TOPIC, image.topics().map(|topic| (&*topic.name, Uuid(topic.id.0), topic.partition_count())))
+}
 
 #[derive(Debug)]
 pub(crate) struct Carrier {
     pub(super) contact: Contact,
-    pub(super) member: Migrant,
+    actor: Actor,
+    topics: Option<Topics>,
+    refresh_at: Time,
+    /// The node that it asks until a request fails.
+    coordinator: Option<(Place, PartitionIndex)>,
     asked: Option<u64>,
     /// The end of its rest, or of its patience.
     until: Time,
-    /// Its pattern's topics in the metadata that it has.
-    matches: Option<Matches>,
 }
 
 impl Carrier {
-    pub(crate) const fn new(contact: Contact, member: Migrant) -> Self {
-        Self { contact, member, asked: None, until: 0, matches: None }
+    pub(crate) const fn new(contact: Contact, actor: Actor) -> Self {
+        Self { contact, actor, topics: None, refresh_at: 0, coordinator: None, asked: None, until: 0 }
     }
 
     pub(crate) fn awake(&mut self, env: &mut Env) {
-        if env.now >= self.until && (self.asked.take().is_some() || self.send(env).is_none()) {
-            self.told(env, None);
+        if env.now < self.until {
+            return;
         }
+        if self.asked.take().is_some() {
+            return self.told(env, None);
+        }
+        if env.now >= self.refresh_at || self.topics.is_none() {
+            self.refresh_at = env.now + METADATA_AGE_MAX;
+            self.contact.refresh(env);
+        }
+        let Some(topics) = &self.topics else { return self.wait(env, 100 * MILLI) };
+        let now = env.right_clock().mono;
+        let change = match self.actor.next(&mut View { ledger: &mut env.truth.migrants, topics, now }) {
+            None => {
+                env.trace.tell(env.now, format_args!("client {}", self.contact.place), "dies for good");
+                return self.until = Time::MAX;
+            }
+            Some(Ask::Group(group_id, request)) => return self.send(env, group_id, request),
+            Some(Ask::Create(request)) => AdminRequest::CreateTopics(request),
+            Some(Ask::Grow(request)) => AdminRequest::CreatePartitions(request),
+            Some(Ask::Delete(request)) => AdminRequest::DeleteTopics(request),
+        };
+        self.ask_controller(env, &change);
+        self.told(env, None);
     }
 
     fn wait(&mut self, env: &mut Env, time: Time) {
@@ -42,53 +73,57 @@ impl Carrier {
         self.contact.alarm(env, time);
     }
 
-    fn send(&mut self, env: &mut Env) -> Option<()> {
-        let image = self.contact.image()?.clone();
-        let (topic, offsets) = (image.topic(TOPIC)?, image.topic(OFFSETS_TOPIC)?);
-        let coordinator = partition_for(GROUP, offsets.partition_count());
-        let (node, _) =
-            self.contact.leader(TopicPartition { topic_id: offsets.id, partition: coordinator })?;
-        if self.member.environment.image.offset() != image.offset() {
-            let fixed: ConfigMap = CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-            let config =
-                AssignedGroupConfig::of_consumers(&image.layers(BrokerId(1), &fixed), &ConfigMap::new());
-            self.member.topic = (TOPIC.to_owned(), Uuid(topic.id.0), topic.partition_count());
-            (self.member.environment, self.matches) =
-                (Arc::new(Environment { image: image.clone(), config }), None);
+    /// These nodes forward nothing, so it asks them all.
+    fn ask_controller(&mut self, env: &mut Env, request: &AdminRequest) {
+        for node in 0..env.disks.len() {
+            self.contact.ask(env, node as Place, Request::Admin(Box::new(request.clone())));
         }
-        let mut request = Box::new(self.member.next(&mut env.truth.migrants));
-        if let GroupRequest::ConsumerHeartbeat(context, beat) = &mut *request
-            && let Some(pattern) = &beat.subscribed_topic_regex
-        {
-            self.matches =
-                self.matches.take().or_else(|| Matches::find(pattern.clone(), &image, |_| true).ok());
-            context.matches.clone_from(&self.matches);
-        }
-        // A join waits for the others.
-        let patience =
-            REQUEST_TIMEOUT + if matches!(*request, GroupRequest::JoinGroup(..)) { 3000 * MILLI } else { 0 };
+    }
+
+    fn send(&mut self, env: &mut Env, group_id: &str, request: Box<GroupRequest>) {
+        self.coordinator = self.coordinator.or_else(|| {
+            let partition = OFFSETS.partition_of(self.contact.image()?, group_id)?;
+            Some((self.contact.leader(partition)?.0, partition.partition))
+        });
+        let Some((node, coordinator)) = self.coordinator else { return self.told(env, None) };
+        env.trace.tell(env.now, format_args!("client {}", self.contact.place), format_args!("{request:?}"));
+        let is_join = matches!(*request, GroupRequest::JoinGroup(..));
         self.asked = Some(self.contact.ask(env, node, Request::Group { coordinator, request }));
-        self.wait(env, patience);
-        Some(())
+        self.wait(env, REQUEST_TIMEOUT + if is_join { JOIN_PATIENCE } else { 0 });
     }
 
     fn told(&mut self, env: &mut Env, reply: Option<GroupReply>) {
-        env.trace.tell(
-            env.now,
-            format_args!("client {}", self.contact.place),
-            format_args!("{GROUP} {reply:?}"),
-        );
-        match self.member.told(&mut env.truth.migrants, reply) {
-            Ok(code) if code.is_error() => self.contact.refresh(env),
-            verdict => env.truth.judge("O22", verdict.map(drop)),
+        env.trace.tell(env.now, format_args!("client {}", self.contact.place), format_args!("{reply:?}"));
+        // A whole node creates the internal topics of a topology itself.
+        if let Some(GroupReply::StreamsHeartbeat(answer)) = &reply
+            && !answer.missing.is_empty()
+        {
+            let request = wire::CreateTopicsRequest { topics: answer.missing.clone(), ..Default::default() };
+            self.ask_controller(env, &AdminRequest::CreateTopics(request));
         }
-        let rest = self.contact.rng.within(20, 300) * MILLI;
+        let (topics, now) =
+            (self.topics.as_ref().expect("it had them when it asked"), env.right_clock().mono);
+        let code = self.actor.told(&mut View { ledger: &mut env.truth.migrants, topics, now }, reply);
+        if code.is_error() {
+            self.coordinator = None;
+            self.contact.refresh(env);
+        }
+        if let Some((oracle, what)) = env.truth.migrants.complaint.take() {
+            env.truth.complain(oracle, what);
+        }
+        let (from, to) = self.actor.rest_ms();
+        let rest = self.contact.rng.within(from, to) * MILLI;
         self.wait(env, rest);
     }
 
     pub(crate) fn answered(&mut self, env: &mut Env, id: u64, response: Response) {
         match response {
-            Response::Metadata(image) => self.contact.learn(image),
+            Response::Metadata(image)
+                if self.contact.image().is_none_or(|known| known.offset() < image.offset()) =>
+            {
+                self.topics = topics_of(&image);
+                self.contact.learn(image);
+            }
             Response::Group(reply) if self.asked == Some(id) => {
                 self.asked = None;
                 self.told(env, Some(*reply));

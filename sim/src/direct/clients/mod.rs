@@ -99,8 +99,7 @@ impl Client {
             Self::Operator(client) => client.stop(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
-            Self::Migrant(client) => client.member.is_calm = true,
-            Self::Transactor(_) | Self::Consumer(_) | Self::Dead(_) => {}
+            Self::Migrant(_) | Self::Transactor(_) | Self::Consumer(_) | Self::Dead(_) => {}
         }
     }
 }

@@ -1,19 +1,21 @@
 //! A node as a broker and as a controller of brokers: its own registration, and while it is active, everybody's.
 
-use super::config::REBALANCE_INTERVAL;
 use super::here::Alarm;
 use super::log_dir::LogDir;
 use super::meta::{Meta, Then};
 use crate::check::lease::{self, Heartbeats};
 use crate::direct::env::Env;
 use crate::direct::message::{Due, Message};
+use highwater_broker::registration::{rebalance_interval, session_limits};
+use highwater_broker::start::founding::lifecycle_config;
 use highwater_core::cell::quorum::NotController;
+use highwater_core::config::BrokerConfig;
 use highwater_core::ids::{BrokerEpoch, BrokerId, DirectoryId};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{BrokerRequest, RegisterBroker};
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange, SessionLimits};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange};
 use highwater_core::registration::desk::{Asker, Duty, RegistrationResult, Seat};
-use highwater_core::registration::{self, BrokerLifecycle, Effect, Input, LifecycleConfig};
+use highwater_core::registration::{self, BrokerLifecycle, Effect, Input};
 use highwater_core::time::Now;
 use highwater_core::transport::LinkEvent;
 use std::sync::Arc;
@@ -33,7 +35,12 @@ pub(crate) struct Broker {
 
 impl Broker {
     /// The broker of a process that has just begun.
-    pub(crate) fn new(env: &mut Env, directory: DirectoryId, log_dir: &mut LogDir) -> Self {
+    pub(crate) fn new(
+        env: &mut Env,
+        config: &BrokerConfig,
+        directory: DirectoryId,
+        log_dir: &mut LogDir,
+    ) -> Self {
         let incarnation = registration::incarnation(log_dir.remembered, env.fresh().to_be_bytes());
         let announced = RegisterBroker {
             directory_id: directory.0,
@@ -45,7 +52,7 @@ impl Broker {
         };
         Self {
             incarnation,
-            lifecycle: BrokerLifecycle::new(incarnation, announced, LifecycleConfig::default()),
+            lifecycle: BrokerLifecycle::new(incarnation, announced, lifecycle_config(config)),
             outbox: Outbox::new(),
             alarm: Alarm::default(),
             seat: Seat::default(),
@@ -132,7 +139,8 @@ impl Broker {
             return self.seat.leave();
         }
         let known = (&**meta.image(), meta.quorum().silent_predecessor());
-        self.seat.take(env.clock().mono, SessionLimits::default(), known, Some(REBALANCE_INTERVAL));
+        let config = &meta.disk.config.broker;
+        self.seat.take(env.clock().mono, session_limits(config), known, rebalance_interval(config));
         let features = [(FORMAT_FEATURE, FORMAT_NEWEST)];
         let plan = meta.plan(|controller, _| controller.plan_cluster("simulated-cluster-0000", &features));
         if let Some(plan) = plan.filter(|plan| !plan.records.is_empty()) {
@@ -151,7 +159,8 @@ impl Broker {
     fn control(&mut self, env: &mut Env, meta: &mut Meta) {
         let now = env.clock().mono;
         self.seat.due(now);
-        while let Some(duty) = self.seat.duty(now, Some(REBALANCE_INTERVAL)) {
+        let interval = rebalance_interval(&meta.disk.config.broker);
+        while let Some(duty) = self.seat.duty(now, interval) {
             let plan = meta.plan(|controller, context| match duty {
                 Duty::Fence(expired) => {
                     let silent: Vec<_> = expired.iter().map(|expired| expired.id).collect();

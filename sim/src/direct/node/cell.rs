@@ -1,6 +1,5 @@
 //! A partition replica on a simulated node: the cell of the node, over a simulated log, and the clients who wait for it.
 
-use super::config;
 use super::fetching::Watcher;
 use super::storage::{Disk, Storage};
 use super::store::{SimLog, StoredBatch, fitting, within};
@@ -9,7 +8,7 @@ use crate::direct::message::{Caller, CellDue, Due, Fetched, Response};
 use crate::direct::oracles::check;
 use highwater_core::batch::{StampedBatch, ValidBatch};
 use highwater_core::cell::{self, Ask, Delivered, Deliveries, Delivery, LogResult, Served};
-use highwater_core::coordinator::{Coordinator, Reading, coordinators_of};
+use highwater_core::coordinator::{Coordinator, CoordinatorConfig, Reading, coordinators_of};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{ReadLimit, Slot, WatchNumber};
 use highwater_core::guard;
@@ -60,7 +59,7 @@ impl Cell {
         number: u64,
         (id, topic): (TopicPartition, &str),
         broker: BrokerId,
-        settings: Settings,
+        (settings, of_coordinators): (Settings, impl FnOnce() -> CoordinatorConfig),
         (log, high_watermark): (SimLog<StampedBatch>, Offset),
     ) -> Self {
         let mut recovery = Recovery::from_log_start(log.start());
@@ -71,7 +70,7 @@ impl Cell {
         }
         let recovered = recovery.finish(log.flushed(), high_watermark);
         let replica = Replica::new(id, broker, settings, recovered);
-        let core = cell::Cell::new(replica, coordinators_of(topic, config::of_coordinators));
+        let core = cell::Cell::new(replica, coordinators_of(topic, of_coordinators));
         Self {
             core,
             number,
@@ -326,8 +325,7 @@ impl Cell {
         };
         if let (Ok(produced), Acks::All) = (&result, acks) {
             let end = produced.base_offset.plus(*records);
-            let copies_min = self.replica().settings().min_isr;
-            env.hooks.push(Hook::Acked { partition: self.id(), end, copies_min });
+            env.hooks.push(Hook::Acked { partition: self.id(), end });
         }
         let told = result
             .and_then(|produced| produced.told(|| env.here.holds_lease))

@@ -1,7 +1,7 @@
 //! Clients' fetches at a simulated node: the cells of the node, over simulated logs.
 
 use super::cell::{Cells, Waiter};
-use super::config::{FETCH_BYTES_MAX, FETCH_SESSIONS};
+use super::config::NodeConfig;
 use super::store::StoredBatch;
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Due, FetchRequest, Fetched, Response, partition_of};
@@ -101,11 +101,14 @@ impl Readable for Logs<'_> {
 pub(crate) struct Fetches {
     sessions: Sessions<Session>,
     waiting: SortedMap<u64, Fetch>,
+    /// `fetch.max.bytes`
+    bytes_max: usize,
 }
 
 impl Fetches {
-    pub(crate) const fn new(seed: u64) -> Self {
-        Self { sessions: Sessions::new(FETCH_SESSIONS, seed), waiting: SortedMap::new() }
+    pub(crate) fn new(config: &NodeConfig, seed: u64) -> Self {
+        let bytes_max = config.broker.fetch_bytes_max.unsigned_abs() as usize;
+        Self { sessions: Sessions::new(config.fetch_sessions(), seed), waiting: SortedMap::new(), bytes_max }
     }
 
     /// A client's fetch arrives.
@@ -128,7 +131,7 @@ impl Fetches {
             from_follower: false,
             bytes_min: appetite.bytes_min,
             request_bytes_max: appetite.bytes_max,
-            broker_bytes_max: FETCH_BYTES_MAX,
+            broker_bytes_max: self.bytes_max,
             deadline: now + appetite.wait_max,
         };
         let number = logs.env.fresh();

@@ -126,8 +126,16 @@ impl Replicas for Following<'_> {
         }
         let cell = partitions.cells.entry(id).or_insert_with(|| {
             let broker = self.env.here.broker();
-            let settings = meta.disk.config.of_topic(broker, self.image, id.topic_id);
-            Cell::open(self.env.fresh(), (id, &topic.name), broker, settings, log_dir.open(id))
+            let config = &meta.disk.config;
+            let settings = config.of_topic(broker, self.image, id.topic_id);
+            let of_coordinators = || config.of_coordinators(broker, self.image, id.topic_id);
+            Cell::open(
+                self.env.fresh(),
+                (id, &topic.name),
+                broker,
+                (settings, of_coordinators),
+                log_dir.open(id),
+            )
         });
         if cell.log().damage_from(Offset::ZERO).is_some() {
             let at = self.env.now + self.env.load_delay();

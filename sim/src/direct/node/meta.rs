@@ -7,12 +7,13 @@ use crate::direct::env::Env;
 use crate::direct::message::{Caller, Due, Message, Response};
 use crate::direct::oracles::witness::Witness;
 use crate::direct::queue::Time;
+use highwater_broker::partition::settings::quorum_config;
 use highwater_core::cell::quorum::{After, NotController, QuorumCell};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::Machine;
 use highwater_core::metadata::{Committed, Controller, MetadataImage, PlanContext, Record};
-use highwater_core::quorum::{Input, Quorum, QuorumConfig, ReplicaKey, SnapshotId, VoteRecord};
+use highwater_core::quorum::{Input, Quorum, ReplicaKey, SnapshotId, VoteRecord};
 use highwater_core::registration::desk::{Asker, RegistrationResult};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
@@ -54,7 +55,7 @@ impl Meta {
         let me = ReplicaKey { id: env.here.broker(), directory_id: disk.directory_id };
         let (recovered, image) = disk.recovered();
         let seed = env.fresh();
-        let quorum = Quorum::new(me, QuorumConfig::default(), seed, recovered, env.clock());
+        let quorum = Quorum::new(me, quorum_config(&disk.config.settings), seed, recovered, env.clock());
         let mut meta = Self {
             disk,
             witness: Witness::new(image.clone()),

@@ -6,6 +6,7 @@ pub(super) mod cell;
 pub(super) mod config;
 pub(super) mod fetching;
 pub(super) mod following;
+pub(super) mod groups;
 pub(super) mod here;
 pub(super) mod log_dir;
 pub(super) mod meta;

@@ -3,8 +3,8 @@
 
 use super::administration;
 use super::broker::Broker;
-use super::cell::{Cell, coordinate};
 use super::fetching::{Fetches, Logs};
+use super::groups::Groups;
 use super::here::broker_of;
 use super::log_dir::LogDir;
 use super::meta::{Answer, Meta, Then};
@@ -12,15 +12,13 @@ use super::meta_disk::MetaDisk;
 use super::replication::Partitions;
 use super::sharing::{Around, Shares, ask_keeper};
 use crate::direct::clients::contact::Connections;
-use crate::direct::clients::member::OFFSETS_TOPIC;
 use crate::direct::env::{Env, Hook, Local};
 use crate::direct::message::{Caller, Due, Message, Request, Response};
 use crate::direct::network::Place;
 use crate::direct::queue::{MILLI, Time};
-use highwater_core::coordinator::group::{GroupCoordinator, GroupRequest, may_tell_offsets};
 use highwater_core::coordinator::transaction::Route;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::Committed;
 use highwater_core::quorum;
 use highwater_core::registration::{Effect, Input, Standing, isr};
@@ -40,6 +38,7 @@ pub(crate) struct Process {
     pub(crate) partitions: Partitions,
     fetches: Fetches,
     pub(crate) shares: Shares,
+    pub(super) groups: Groups,
     pub(crate) log_dir: LogDir,
     /// The metadata know this process: only since then do partitions take roles. What was decided about the process
     /// before it was decided about a log that this one may have lost.
@@ -53,12 +52,14 @@ impl Process {
     /// A process that has just begun over what the disk keeps.
     pub(crate) fn start(env: &mut Env, disk: MetaDisk, mut log_dir: LogDir) -> Self {
         let directory = disk.directory_id();
+        let config = disk.config.clone();
         Self {
             meta: Meta::open(env, disk),
-            broker: Broker::new(env, directory, &mut log_dir),
-            partitions: Partitions::default(),
-            fetches: Fetches::new(env.fresh()),
-            shares: Shares::new(env.fresh()),
+            broker: Broker::new(env, &config.broker, directory, &mut log_dir),
+            partitions: Partitions::new(&config),
+            fetches: Fetches::new(&config, env.fresh()),
+            shares: Shares::new(&config, env.fresh()),
+            groups: Groups::default(),
             log_dir,
             is_known: false,
             applied: Offset::ZERO,
@@ -126,13 +127,7 @@ impl Process {
                 let latest = cells.get(&partition).map(|cell| cell.latest(leader_epoch));
                 env.respond(caller, Response::Latest(latest.unwrap_or(Err(unknown))));
             }
-            Request::Group { coordinator, request } => {
-                let then = move |env: &mut Env, reply| env.respond(caller, Response::Group(Box::new(reply)));
-                let is_read = matches!(*request, GroupRequest::OffsetFetch(_));
-                let may_tell = !is_read || may_tell_offsets(env.here.holds_lease);
-                let cell = self.group_cell(coordinator).filter(|_| may_tell);
-                coordinate::<GroupCoordinator>(env, cell, *request, then);
-            }
+            Request::Group { coordinator, request } => self.group_request(env, caller, coordinator, *request),
             Request::Share(request) => {
                 self.share(env, |shares, around| shares.request(around, caller, *request));
             }
@@ -147,11 +142,6 @@ impl Process {
         if let Some(cell) = self.partitions.cells.get_mut(&to) {
             cell.step(env, |core, now| core.transaction_message(now, message));
         }
-    }
-
-    fn group_cell(&mut self, partition: PartitionIndex) -> Option<&mut Cell> {
-        let topic_id = self.meta.image().topic(OFFSETS_TOPIC)?.id;
-        self.partitions.cells.get_mut(&TopicPartition { topic_id, partition })
     }
 
     /// Something is due.
@@ -286,6 +276,7 @@ impl Process {
         } else if self.is_known {
             self.follow_all(env, image);
         }
+        self.forget_deleted_topics(env, image);
         self.broker_input(env, Input::TakesHealth(image.takes_replica_health()));
         self.broker_input(env, Input::Applied(image.offset()));
     }
@@ -337,6 +328,7 @@ impl Process {
                 Some((leader, route)) => env.send_to(leader, Message::Transaction(Box::new(route))),
                 None => {}
             },
+            Local::Matched { caller, at, request } => self.group_request(env, caller, at, *request),
             Local::Moved { partition, change } => self.partitions.follows(partition, change),
         }
     }

@@ -1,10 +1,11 @@
 //! A node's partitions, and their replication: the fetchers and sessions of the node, over the simulated network.
 
 use super::cell::{Cell, Cells};
-use super::config::{FETCHER, SESSION};
+use super::config::NodeConfig;
 use super::here::Alarm;
 use crate::direct::env::Env;
 use crate::direct::message::{Due, Message};
+use highwater_broker::replication::fetcher_config;
 use highwater_core::batch::StampedBatch;
 use highwater_core::cell::{self, Ask, FetcherTask, FollowChange, Leader, Loaded, Served};
 use highwater_core::error_code::ErrorCode;
@@ -17,13 +18,15 @@ use highwater_core::replica::{
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
+use std::sync::Arc;
 
 /// The batches of one answer.
 type Batches = Vec<StampedBatch>;
 
 /// The partitions of one life of a node, with what they copy from other nodes and what those copy from them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Partitions {
+    config: Arc<NodeConfig>,
     pub(crate) cells: Cells,
     /// This broker's registration; without one nothing is fetched.
     epoch: Option<BrokerEpoch>,
@@ -37,6 +40,17 @@ pub(crate) struct Partitions {
 type Watch = (TopicPartition, Token);
 
 impl Partitions {
+    pub(crate) fn new(config: &Arc<NodeConfig>) -> Self {
+        Self {
+            config: config.clone(),
+            cells: Cells::new(),
+            epoch: None,
+            fetchers: SortedMap::new(),
+            sessions: SortedMap::new(),
+            told: SortedMap::new(),
+        }
+    }
+
     /// The broker is registered, perhaps anew.
     pub(crate) fn registered(&mut self, env: &mut Env, epoch: BrokerEpoch) {
         if self.epoch.replace(epoch).is_none() {
@@ -59,7 +73,8 @@ impl Partitions {
             self.told.entry(left).or_default().push(PartitionChange::Unfollow { partition });
         }
         if let Some((leader, position)) = change.at {
-            let new = || (cell::FetcherCell::new(Fetcher::new(FETCHER, epoch, 0)), Alarm::default());
+            let config = fetcher_config(&self.config.broker);
+            let new = || (cell::FetcherCell::new(Fetcher::new(config, epoch, 0)), Alarm::default());
             self.fetchers.entry(leader).or_insert_with(new);
             self.told.entry(leader).or_default().push(PartitionChange::Follow { partition, position });
         }
@@ -118,7 +133,7 @@ impl Partitions {
 
     /// A follower's fetch.
     pub(crate) fn fetched(&mut self, env: &mut Env, follower: BrokerId, fetch: &ReplicaFetch) {
-        let new = || (cell::SessionCell::new(follower, SESSION), Alarm::default());
+        let new = || (cell::SessionCell::new(follower, self.config.session), Alarm::default());
         let (session, _) = self.sessions.entry(follower).or_insert_with(new);
         match session.begin(env.clock().mono, fetch) {
             Ok(replaced) => {

@@ -2,6 +2,8 @@
 //! The group has no topic for dead letters: whole nodes write those.
 
 use super::cell::{Cell, Cells, Waiter, coordinate};
+use super::config::NodeConfig;
+use super::here::broker_of;
 use super::store::StoredBatch;
 use crate::direct::env::{Env, Local};
 use crate::direct::message::{Caller, Due, Giver, Message, Response, ShareRequest};
@@ -22,10 +24,10 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::random::first_number;
 use highwater_core::replica::{FetchFrom, Isolation};
 use highwater_core::share::{
-    AcknowledgementError, AcquireLimits, Acquired, Holder, Input, Revision, ShareSessions,
+    AcknowledgementError, AcquireLimits, Acquired, Holder, Input, Revision, SharePartition, ShareSessions,
 };
 use highwater_core::sorted::SortedMap;
-use highwater_core::time::Instant;
+use highwater_core::time::{Instant, Now};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -40,7 +42,7 @@ const GROUP: &str = "sharers";
 /// The special timestamp of ListOffsets for the end of a partition.
 const LATEST: i64 = -1;
 
-/// How long a member has its records.
+/// How long a member has its records, by the settings of every run.
 pub(crate) const LOCK_DURATION: Duration = Duration::from_secs(1);
 
 /// More than any step needs.
@@ -138,6 +140,8 @@ pub(crate) struct Shares {
     /// Fetches that may have something by now.
     ready: VecDeque<u64>,
     last: u64,
+    /// The settings of the group, as those of the broker give them.
+    config: ShareGroupConfig,
 }
 
 /// What a fetch sees of a partition.
@@ -152,8 +156,9 @@ struct Look {
 
 impl Shares {
     /// Those of a process that has just begun. An answer to the one before must not find a question of this one.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self { last: first_number(seed), ..Self::default() }
+    pub(crate) fn new(node: &NodeConfig, seed: u64) -> Self {
+        let config = MetadataImage::default().share_group_config(broker_of(0), &node.settings, GROUP);
+        Self { last: first_number(seed), config, ..Self::default() }
     }
 
     /// Up to where the group has finished with a partition that this node leads.
@@ -225,6 +230,9 @@ impl Shares {
             && cell.due(now, now.mono)
         {
             self.claim(around, partition);
+        }
+        if let Some(machine) = self.cells.get(&partition).and_then(|beside| beside.cell.machine()) {
+            around.env.truth.judge("O33", figures_add_up(machine, now));
         }
         self.do_tasks(around, partition);
         self.run(around);
@@ -316,11 +324,9 @@ impl Shares {
         self.last += 1;
         let config = ShareGroupConfig {
             begins_at: around.env.truth.begins.with,
-            lock_duration: LOCK_DURATION,
             // Answers may be lost, and no member sees the records that were in them.
             deliveries_max: u16::MAX,
-            dead_letter_topic: None,
-            ..ShareGroupConfig::default()
+            ..self.config.clone()
         };
         let key = ShareKey { group_id: GROUP.to_owned(), partition };
         let cell = cell::ShareCell::new(key, leader_epoch, Arc::new(config));
@@ -502,6 +508,20 @@ impl ShareLeader for Reading<'_, '_> {
             self.shares.do_tasks(self.around, at);
         }
     }
+}
+
+/// O33: operators see each record that a member holds or that pauses, with its deliveries and its time.
+fn figures_add_up(machine: &SharePartition, now: Now) -> Result<(), String> {
+    let figures = machine.figures(now);
+    let delivered: usize = figures.deliveries.values().sum();
+    let is_sound = figures.held == machine.held()
+        && figures.held + figures.pausing <= delivered
+        && figures.held_longest.is_some() == (figures.held > 0)
+        && figures.next_retry.is_some() == (figures.pausing > 0);
+    if is_sound {
+        return Ok(());
+    }
+    Err(format!("members hold {} records, and operators see {figures:?}", machine.held()))
 }
 
 /// Where the group begins if nothing is kept of it, and where the log does.

@@ -1,8 +1,9 @@
 //! After the faults: everything that was begun comes to an end, and everything that was acknowledged is read.
 
 use crate::check::liveness as check;
-use crate::direct::clients::{Client, member};
+use crate::direct::clients::{Client, member, migrant};
 use crate::direct::node::cell::Waiter;
+use crate::direct::node::here::broker_of;
 use crate::direct::node::{Node, Standing};
 use crate::direct::queue::{MILLI, SECOND, Time};
 use crate::direct::run::TOPIC;
@@ -52,11 +53,12 @@ fn is_well(world: &World) -> Result<(), Complaint> {
         return Err(("L1", format!("node {} does not run", node.index + 1)));
     }
     partitions_are_led(world)?;
+    replicas_are_those_of_the_metadata(world)?;
     clients_are_settled(world)?;
     members_are_alive(world)?;
     groups_are_stable(world)?;
-    if world.clients.iter().any(|client| matches!(client, Client::Migrant(_))) {
-        world.env.truth.migrants.is_settled(1).map_err(|what| ("L4", what))?;
+    if let Some(topics) = migrant::topics_of(&world.env.truth.image) {
+        world.env.truth.migrants.is_settled(&topics)?;
     }
     transactions_have_ended(world)?;
     share_group_has_finished(world)
@@ -135,6 +137,37 @@ fn partitions_are_led(world: &World) -> Result<(), Complaint> {
         replicas_are_equal(world, *id)?;
         for replica in world.nodes.iter().filter_map(|node| node.cell(*id)).map(|cell| cell.replica()) {
             check::leader_has_heard_of_all(&known.name, replica).map_err(|what| ("L2", what))?;
+        }
+    }
+    Ok(())
+}
+
+/// L7: each node has the newest metadata. L2: it has the replicas that these give it, with their settings, and no others.
+fn replicas_are_those_of_the_metadata(world: &World) -> Result<(), Complaint> {
+    let image = &world.env.truth.image;
+    for node in &world.nodes {
+        let broker = broker_of(node.index);
+        if node.meta().is_none_or(|meta| meta.image().offset() != image.offset()) {
+            return Err(("L7", format!("node {broker} lacks metadata before {}", image.offset())));
+        }
+        let mut replicas = 0;
+        for topic in image.topics() {
+            let settings = node.meta_disk().config.of_topic(broker, image, topic.id);
+            for (index, _) in topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&broker)) {
+                let cell = node.cell(TopicPartition { topic_id: topic.id, partition: *index });
+                let found = cell.map(|cell| cell.replica().settings());
+                if found != Some(&settings) {
+                    let name = &topic.name;
+                    return Err((
+                        "L2",
+                        format!("node {broker} has {name}-{index} with {found:?}, not {settings:?}"),
+                    ));
+                }
+                replicas += 1;
+            }
+        }
+        if node.cells().count() != replicas {
+            return Err(("L2", format!("node {broker} keeps a replica that the metadata do not give it")));
         }
     }
     Ok(())
@@ -248,11 +281,11 @@ fn groups_are_stable(world: &World) -> Result<(), Complaint> {
         }
         partitions.extend(assigned);
     }
+    let count = world.env.truth.image.topic(TOPIC).map_or(0, |topic| topic.partition_count());
     for (group, (_, mut partitions)) in groups {
         partitions.sort_unstable();
-        let count = i32::try_from(partitions.len()).unwrap_or(i32::MAX);
         if !partitions.iter().copied().eq(0..count) || count == 0 {
-            return Err(("L4", format!("{group} is assigned {partitions:?}")));
+            return Err(("L4", format!("{group} is assigned {partitions:?} of {count} partitions")));
         }
     }
     Ok(())

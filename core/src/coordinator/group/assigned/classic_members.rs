@@ -14,8 +14,8 @@ use super::super::{GroupPlanner, JoinContext};
 use super::membership::JOINS;
 use super::records::{Kind, PartitionOrTask, Profile};
 use super::{AssignedGroup, Member, Partitions};
-use crate::guard;
 use crate::metadata::MetadataImage;
+use crate::{guard, planted};
 
 /// A message of the classic consumer protocol. A newer version begins as the newest that we know.
 pub(super) fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
@@ -132,12 +132,9 @@ impl GroupPlanner<'_> {
         self.enrol(group, &member_id, profile).map_err(|(code, _)| code)?;
         // Each further step costs a classic member a pause.
         group.target.hurry();
-        self.reconcile(
-            group,
-            &member_id,
-            JOINS,
-            Some(&units_of(&environment.image, &subscription.owned_partitions)),
-        );
+        // A cooperative member goes on reading while it joins (KIP-429). An eager one has let go, and lists nothing.
+        let owned = planted!(CooperativeMemberOwns, &[][..], &subscription.owned_partitions[..]);
+        self.reconcile(group, &member_id, JOINS, Some(&units_of(&environment.image, owned)));
         Ok(JoinGroupResponse {
             generation_id: group.members[&member_id].current.epoch,
             protocol_type: Some(CONSUMER.to_owned()),

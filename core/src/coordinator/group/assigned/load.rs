@@ -80,9 +80,11 @@ impl AssignedGroup {
 
     /// Without one of these, a dead or stuck member would keep its partitions for ever.
     pub(in super::super) fn deadlines(&self) -> impl Iterator<Item = GroupTimer> {
-        let revoking = self.members.iter().filter(|(_, member)| !member.current.revoking.is_empty());
+        let is_awaited =
+            |member: &Member| member.awaited_since.is_some() || !member.current.revoking.is_empty();
+        let awaited = self.members.iter().filter(move |(_, member)| is_awaited(member));
         let releases =
-            revoking.map(|(id, _)| GroupTimer::Release { group_id: self.id.clone(), member_id: id.clone() });
+            awaited.map(|(id, _)| GroupTimer::Release { group_id: self.id.clone(), member_id: id.clone() });
         self.members.keys().map(|id| session(&self.id, id)).chain(releases)
     }
 

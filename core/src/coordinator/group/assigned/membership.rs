@@ -10,7 +10,7 @@ use super::super::{GroupPlanner, GroupTimer};
 use super::records::{CurrentAssignment, Profile, RecordKey, Role};
 use super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions, invalid};
 use crate::coordinator::{Record, batch_bytes};
-use crate::guard;
+use crate::{guard, planted};
 
 /// The epoch with which a member joins.
 pub(super) const JOINS: i32 = 0;
@@ -58,7 +58,7 @@ impl Beat<'_> {
         let known = known.map(|member| member.profile.clone()).unwrap_or_default();
         Profile {
             instance_id: self.instance_id.map(str::to_owned).or(known.instance_id),
-            rack: self.rack.map(str::to_owned).or(known.rack),
+            rack: self.rack.map(str::to_owned).or(planted!(LeftOutStays, None, known.rack)),
             client_id: self.context.client_id.clone(),
             client_host: self.context.client_host.clone(),
             session_timeout_ms: self.context.environment.config.session_timeout_ms,

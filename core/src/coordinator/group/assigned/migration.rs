@@ -13,6 +13,7 @@ use super::membership::{Beat, JOINS, unknown};
 use super::records::{CurrentAssignment, Header, Kind, Profile, RecordKey};
 use super::{ApiError, AssignedGroup, Environment, Member};
 use crate::coordinator::batch_bytes;
+use crate::guard;
 
 /// Assignors whose members need nothing but partitions from their leader.
 const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
@@ -40,7 +41,9 @@ impl GroupPlanner<'_> {
             match groups.any_mut(id) {
                 None => {}
                 Some(Group::Share(_)) => return taken("share"),
-                Some(Group::Assigned(old)) if !old.is_empty() => return taken(old.type_name()),
+                Some(Group::Assigned(old)) if !guard!(GroupIdOfOneType, old.is_empty()) => {
+                    return taken(old.type_name());
+                }
                 Some(Group::Assigned(old)) => {
                     self.plan.append(RecordKey::Topology.tombstone(id));
                     group.header.epoch = old.header.epoch;

@@ -4,7 +4,7 @@ use super::super::classic::millis;
 use super::super::{GroupEvent, GroupPlanner, GroupTimer};
 use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, Role};
 use super::{AssignedGroup, Member, Partitions};
-use crate::guard;
+use crate::{guard, planted};
 
 impl Member {
     /// A copy of a task's state stays until the task itself arrives, so that the state is not built twice.
@@ -19,7 +19,8 @@ impl AssignedGroup {
         let process = |id: &str| &self.members[id].profile.process_id;
         let mut others = self.holders_of(unit).filter(|(_, holder)| *holder != member_id);
         let is_taken = others.any(|(role, holder)| {
-            (role, unit.role) == (Role::Active, Role::Active) || process(holder) == process(member_id)
+            let is_same_process = planted!(OneCopyPerProcess, false, process(holder) == process(member_id));
+            (role, unit.role) == (Role::Active, Role::Active) || is_same_process
         });
         guard!(PartitionReleased, !is_taken)
     }
@@ -32,7 +33,11 @@ impl AssignedGroup {
     ) -> Option<CurrentAssignment> {
         let (member, epoch) = (&self.members[member_id], self.header.epoch);
         let owns_any = |current: &CurrentAssignment| {
-            current.revoking.keys().any(|unit| owned.is_none_or(|owned| owned.contains(unit)))
+            // A member that leaves the list out still has all that it had.
+            let owns = |unit: &PartitionOrTask| {
+                owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| owned.contains(unit))
+            };
+            current.revoking.keys().any(owns)
         };
         let is_done = member.current.epoch == epoch && !member.current.is_away && member.has_its_target();
         if is_done || owns_any(&member.current) {
@@ -130,7 +135,7 @@ impl GroupPlanner<'_> {
         member.awaited_since = is_awaited.then_some(self.now.mono);
         match is_awaited {
             true => self.plan.arm(timer, self.now.mono + millis(member.profile.rebalance_timeout_ms)),
-            false => self.plan.cancel(timer),
+            false => planted!(ReleaseEndsDeadline, (), self.plan.cancel(timer)),
         }
     }
 }

@@ -7,11 +7,11 @@ use super::assignor::{self, Pool, Seats};
 use super::records::{Kind, PartitionOrTask, Profile, RecordKey};
 use super::{AssignedGroup, Environment, Partitions, Source};
 use crate::config::AssignedGroupConfig;
-use crate::guard;
 use crate::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use crate::{guard, planted};
 
 /// What the members' targets were computed from.
 #[derive(Debug, Default)]
@@ -147,7 +147,12 @@ impl GroupPlanner<'_> {
             Kind::Consumer => topics.iter().map(|(source, partitions, _)| (*source, *partitions)).collect(),
             Kind::Streams => group.application.configure(image),
         };
-        if (!is_due && sources == group.target.sources) || self.now.mono < group.application.gathers_until {
+        let has_same_sources = planted!(
+            NewPartitionsAssigned,
+            sources.keys().eq(group.target.sources.keys()),
+            sources == group.target.sources
+        );
+        if (!is_due && has_same_sources) || self.now.mono < group.application.gathers_until {
             return;
         }
         if group.target.is_current {
