@@ -1,5 +1,6 @@
 //! The classic protocol, as eager and cooperative consumers speak it (KIP-429), in each version of their subscription.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,10 +43,12 @@ pub(super) struct Classic {
 impl Classic {
     pub(super) fn new(is_static: bool, rng: &mut Rng) -> Self {
         let is_cooperative = rng.happens(500);
-        let eager: [&[&str]; 2] = [&[EAGER, COOPERATIVE], &[COOPERATIVE, EAGER]];
+        // A configuration may name an assignor twice.
+        let eager: [&[&str]; 3] =
+            [&[EAGER, COOPERATIVE], &[COOPERATIVE, EAGER], &[EAGER, COOPERATIVE, COOPERATIVE]];
         Self {
             is_cooperative,
-            assignors: if is_cooperative { &[COOPERATIVE] } else { eager[rng.below(2) as usize] },
+            assignors: if is_cooperative { &[COOPERATIVE] } else { eager[rng.below(3) as usize] },
             // Version 0 cannot say what a member owns.
             version: rng.within(is_cooperative.into(), VERSION_MAX as u64 + 1) as i16,
             must_join: true,
@@ -219,12 +222,15 @@ impl Classic {
 }
 
 fn heartbeat(membership: &Membership) -> GroupRequest {
-    GroupRequest::Heartbeat(wire::HeartbeatRequest {
-        group_id: membership.group_id.clone(),
-        generation_id: membership.epoch,
-        member_id: membership.member_id.clone(),
-        group_instance_id: membership.instance_id.clone(),
-    })
+    GroupRequest::Heartbeat(
+        Arc::default(),
+        wire::HeartbeatRequest {
+            group_id: membership.group_id.clone(),
+            generation_id: membership.epoch,
+            member_id: membership.member_id.clone(),
+            group_instance_id: membership.instance_id.clone(),
+        },
+    )
 }
 
 /// The leader hands out the partitions of each topic in turn. It withholds those that another member still owns.

@@ -1,5 +1,7 @@
 //! Requests that are wrong in one way each, with the error that Kafka's protocol has for it (O55).
 
+use std::sync::Arc;
+
 use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext};
 use highwater_core::coordinator::group::{GroupReply, GroupRequest, JoinContext};
 use highwater_protocol::{ErrorCode, messages as wire};
@@ -16,6 +18,9 @@ pub(super) const NOBODY: &str = "nobody";
 /// How a request that is right becomes wrong, and its error.
 type Mistake<R> = (fn(&mut R), ErrorCode);
 
+/// One byte more than a string of a coordinator's record can have.
+const TOO_LONG: usize = i16::MAX as usize + 1;
+
 const INVALID: ErrorCode = ErrorCode::InvalidRequest;
 
 pub(super) fn draw(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
@@ -27,7 +32,7 @@ pub(super) fn draw(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) 
         4 => of_commit(rng, topics),
         _ => {
             let request = match rng.below(3) {
-                0 => GroupRequest::Heartbeat(wire::HeartbeatRequest::default()),
+                0 => GroupRequest::Heartbeat(Arc::default(), wire::HeartbeatRequest::default()),
                 1 => GroupRequest::SyncGroup(5, wire::SyncGroupRequest::default()),
                 _ => GroupRequest::LeaveGroup(5, wire::LeaveGroupRequest::default()),
             };
@@ -60,6 +65,12 @@ fn spoil<R>(rng: &mut Rng, request: &mut R, mistakes: &[Mistake<R>]) -> ErrorCod
 fn of_consumer(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
     const MISTAKES: &[Mistake<wire::ConsumerGroupHeartbeatRequest>] = &[
         (|it| it.member_id = " ".into(), INVALID),
+        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
+        (|it| it.instance_id = Some(String::new()), INVALID),
+        (
+            |it| it.subscribed_topic_regex = Some("a".repeat(2 * TOO_LONG)),
+            ErrorCode::InvalidRegularExpression,
+        ),
         (|it| it.member_epoch = -3, INVALID),
         (|it| it.member_epoch = -2, INVALID),
         (|it| it.member_epoch = 1, ErrorCode::UnknownMemberId),
@@ -84,6 +95,7 @@ fn of_consumer(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
 fn of_sharer(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
     const MISTAKES: &[Mistake<wire::ShareGroupHeartbeatRequest>] = &[
         (|it| it.member_id.clear(), INVALID),
+        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
         (|it| it.member_epoch = -2, INVALID),
         (|it| it.member_epoch = -1, ErrorCode::UnknownMemberId),
         (|it| it.member_epoch = 1, ErrorCode::UnknownMemberId),

@@ -154,7 +154,7 @@ async fn ask_coordinator(client: &mut Client, group_id: &str, request: GroupRequ
         GroupRequest::ShareHeartbeat(_, beat) => GroupReply::ShareHeartbeat(client.ask(to, &beat).await?),
         GroupRequest::JoinGroup(_, join) => GroupReply::JoinGroup(client.ask(to, &join).await?),
         GroupRequest::SyncGroup(_, sync) => GroupReply::SyncGroup(client.ask(to, &sync).await?),
-        GroupRequest::Heartbeat(beat) => GroupReply::Heartbeat(client.ask(to, &beat).await?),
+        GroupRequest::Heartbeat(_, beat) => GroupReply::Heartbeat(client.ask(to, &beat).await?),
         GroupRequest::LeaveGroup(_, leave) => GroupReply::LeaveGroup(client.ask(to, &leave).await?),
         GroupRequest::OffsetCommit(_, commit) => GroupReply::OffsetCommit(client.ask(to, &commit).await?),
         GroupRequest::OffsetDelete(request) => GroupReply::OffsetDelete(client.ask(to, &request).await?),

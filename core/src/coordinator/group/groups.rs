@@ -129,10 +129,6 @@ impl Groups {
         self.iter().filter_map(|(group_id, group)| Some((group_id, G::of(group)?)))
     }
 
-    pub(super) fn of_type_mut<G: GroupType>(&mut self) -> impl Iterator<Item = &mut G> {
-        self.0.values_mut().filter_map(G::of_mut)
-    }
-
     pub(super) fn into_groups(self) -> impl Iterator<Item = Group> {
         self.0.into_values()
     }

@@ -317,7 +317,11 @@ impl Coordinator for GroupCoordinator {
         let mut planner = GroupPlanner { config: &self.config, now, durable, plan };
         planner.arm_expiry();
         planner.resume_assigned(&mut groups);
-        groups.of_type_mut().for_each(|group| planner.resume(group));
+        for (group_id, logged) in &durable.groups {
+            if let Some(group) = groups.get_mut(group_id) {
+                planner.resume(group, logged);
+            }
+        }
         groups.of_type().for_each(|(group_id, group)| planner.resume_share_group(group_id, group));
         GroupVolatile { groups }
     }
@@ -341,7 +345,7 @@ impl Coordinator for GroupCoordinator {
         match request {
             GroupRequest::JoinGroup(context, request) => planner.join(groups, token, &context, request),
             GroupRequest::SyncGroup(version, request) => planner.sync(groups, token, version, request),
-            GroupRequest::Heartbeat(request) => planner.heartbeat(groups, token, &request),
+            GroupRequest::Heartbeat(image, request) => planner.heartbeat(groups, token, image, &request),
             GroupRequest::LeaveGroup(version, request) => planner.leave(groups, token, version, request),
             GroupRequest::OffsetCommit(version, request) => {
                 planner.commit_offsets(groups, token, version, &request);
@@ -478,7 +482,7 @@ const fn not_for_share_groups(request: &GroupRequest) -> Option<(&String, ErrorC
             Some((&request.group_id, ErrorCode::InconsistentGroupProtocol))
         }
         GroupRequest::SyncGroup(_, request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
-        GroupRequest::Heartbeat(request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
+        GroupRequest::Heartbeat(_, request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
         GroupRequest::LeaveGroup(_, request) => Some((&request.group_id, ErrorCode::UnknownMemberId)),
         GroupRequest::OffsetCommit(_, request) | GroupRequest::TxnOffsetCommit(.., request) => {
             Some((&request.group_id, ErrorCode::GroupIdNotFound))

@@ -31,8 +31,8 @@ questions! {
     JoinGroup(context: JoinContext, request: JoinGroupRequest) -> JoinGroupResponse;
     /// A member wants its assignment; with the request's version.
     SyncGroup(version: i16, request: SyncGroupRequest) -> SyncGroupResponse;
-    /// A member is alive.
-    Heartbeat(request: HeartbeatRequest) -> HeartbeatResponse;
+    /// A classic member is alive. In a consumer group it has no leader that watches the topics, so the group needs the image.
+    Heartbeat(image: Arc<MetadataImage>, request: HeartbeatRequest) -> HeartbeatResponse;
     /// Members go; with the request's version.
     LeaveGroup(version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse;
     /// Offsets are written; with the request's version. Each topic has name and id.

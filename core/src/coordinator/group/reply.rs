@@ -64,7 +64,7 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
             GroupReply::JoinGroup(JoinGroupResponse { error_code, member_id, ..Default::default() })
         }
         GroupRequest::SyncGroup(..) => GroupReply::SyncGroup(SyncGroupResponse::default()).failed(error_code),
-        GroupRequest::Heartbeat(_) => {
+        GroupRequest::Heartbeat(..) => {
             // Kafka tells a member of a loading group nothing but to go on
             let loading = error_code == ErrorCode::CoordinatorLoadInProgress;
             let error_code = if loading { ErrorCode::None } else { error_code };

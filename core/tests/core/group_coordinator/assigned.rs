@@ -158,7 +158,8 @@ impl Stage {
             generation_id,
             ..Default::default()
         };
-        self.ask(Heartbeat(request)).error_code == ErrorCode::RebalanceInProgress
+        self.ask(Heartbeat(self.environment.image.clone(), request)).error_code
+            == ErrorCode::RebalanceInProgress
     }
 }
 
@@ -350,9 +351,28 @@ fn a_living_group_changes_its_protocol_and_back_across_compaction() {
     assert_eq!(partitions, [0, 1]);
     assert!(stage.is_called(&old, generation));
     stage.fail_over();
-    assert_eq!(stage.listed(), "classic Stable");
+    assert_eq!(stage.listed(), "classic PreparingRebalance", "no member knows yet that it leads");
+    assert!(stage.is_called(&old, generation));
     assert_eq!(stage.commit(&old, generation, 1), ErrorCode::None);
     assert!(stage.cell.replayed().assigned.is_empty());
+    stage.rejoin(&old, &[0, 1]);
+    stage.fail_over();
+    assert_eq!(stage.listed(), "classic Stable");
+}
+
+/// With `group.consumer.migration.policy=upgrade` the group stays a consumer group, so no member leads and watches the topics.
+#[test]
+fn classic_members_that_are_alone_in_a_consumer_group_get_new_partitions() {
+    let mut stage = stage();
+    stage.environment.config.may_downgrade = false;
+    let (old, ..) = stage.rejoin("", &[]);
+    stage.beat("new", 0, &[], &[]);
+    stage.beat("new", -1, &[], &[]);
+    let (_, generation, _) = stage.rejoin(&old, &[0, 1]);
+    assert!(!stage.is_called(&old, generation));
+    stage.environment.image = Arc::new(image("t:3,u:1"));
+    assert!(stage.is_called(&old, generation));
+    assert_eq!(stage.rejoin(&old, &[0, 1]).2, [0, 1, 2]);
 }
 
 #[test]

@@ -163,12 +163,15 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
             };
             GroupRequest::SyncGroup(words.number("v", 5), request)
         }
-        "heartbeat" => GroupRequest::Heartbeat(HeartbeatRequest {
-            group_id,
-            generation_id: words.number("generation", -1),
-            member_id: words.member("member"),
-            group_instance_id: words.text("instance"),
-        }),
+        "heartbeat" => GroupRequest::Heartbeat(
+            Default::default(),
+            HeartbeatRequest {
+                group_id,
+                generation_id: words.number("generation", -1),
+                member_id: words.member("member"),
+                group_instance_id: words.text("instance"),
+            },
+        ),
         "leave" => {
             let version = words.number("v", 5);
             let mut request = LeaveGroupRequest { group_id, ..Default::default() };

@@ -15,6 +15,7 @@ use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_protocol::Uuid;
 use highwater_protocol::messages as wire;
+use std::sync::Arc;
 
 /// The topic that committed offsets are kept in.
 pub(crate) use highwater_core::coordinator::registry::OFFSETS_TOPIC;
@@ -300,7 +301,7 @@ impl Member {
                 ..Default::default()
             };
             self.heartbeat_at = env.now;
-            self.heartbeat = self.ask(env, GroupRequest::Heartbeat(request));
+            self.heartbeat = self.ask(env, GroupRequest::Heartbeat(Arc::default(), request));
         }
         // An application asks how far its group has come, as `committed()` does.
         if !self.assigned.is_empty() && self.contact.rng.happens(100) {

@@ -34,7 +34,7 @@ impl Process {
         at: PartitionIndex,
         mut request: GroupRequest,
     ) {
-        self.add_context(env, &mut request);
+        self.add_context(env, caller, &mut request);
         let may_tell =
             !matches!(request, GroupRequest::OffsetFetch(_)) || may_tell_offsets(env.here.holds_lease);
         let again = match &request {
@@ -60,7 +60,7 @@ impl Process {
         coordinate::<GroupCoordinator>(env, cell, request, then);
     }
 
-    fn add_context(&mut self, env: &Env, request: &mut GroupRequest) {
+    fn add_context(&mut self, env: &Env, (client, _): Caller, request: &mut GroupRequest) {
         let (image, config) = (self.meta.image(), &self.meta.disk.config);
         let known = &mut self.groups.environments;
         known.take_if(|[consumers, _]| consumers.image.offset() != image.offset());
@@ -75,17 +75,26 @@ impl Process {
         };
         match request {
             GroupRequest::JoinGroup(context, _) => context.environment = Some(environments()[0].clone()),
-            GroupRequest::ConsumerHeartbeat(context, _) => context.environment = environments()[0].clone(),
-            GroupRequest::StreamsHeartbeat(context, _) => context.environment = environments()[1].clone(),
+            GroupRequest::ConsumerHeartbeat(context, _) => {
+                context.environment = environments()[0].clone();
+                context.client_host = format!("/{client}");
+            }
+            GroupRequest::StreamsHeartbeat(context, _) => {
+                context.environment = environments()[1].clone();
+                context.client_host = format!("/{client}");
+            }
             GroupRequest::ShareHeartbeat(context, beat) => {
                 let group = image.share_group_config(env.here.broker(), &config.settings, &beat.group_id);
                 context.heartbeat_interval_ms = group.heartbeat_interval_ms;
                 context.session_timeout = group.session_timeout;
                 context.members_max = config.broker.share.members_max.unsigned_abs() as usize;
                 context.image = image.clone();
+                context.client_host = format!("/{client}");
             }
-            GroupRequest::DescribeGroups(_, asked, _) | GroupRequest::ConsumerDescribe(asked, _) => {
-                *asked = image.clone()
+            GroupRequest::DescribeGroups(_, asked, _)
+            | GroupRequest::ConsumerDescribe(asked, _)
+            | GroupRequest::Heartbeat(asked, _) => {
+                *asked = image.clone();
             }
             _ => {}
         }

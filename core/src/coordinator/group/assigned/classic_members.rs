@@ -1,6 +1,8 @@
 //! Classic members of a consumer group. None of them leads, and none waits for another: a JoinGroup is one step towards the
 //! member's target, SyncGroup tells the outcome, and Heartbeat calls it back when there is a next step.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopicPartition,
@@ -168,11 +170,13 @@ impl GroupPlanner<'_> {
     pub(in super::super) fn heartbeat_assigned(
         &mut self,
         group: &mut AssignedGroup,
+        image: Arc<MetadataImage>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
         let member_id = &request.member_id;
         group.classic_member(member_id, request.group_instance_id.as_deref(), request.generation_id)?;
         self.keep_alive(group, member_id);
+        group.learn_topics(image);
         self.refresh_target(group);
         let is_blind = group.environment.is_none() && group.members.values().all(Member::is_classic);
         let must_join = is_blind || group.next_holdings(member_id, Some(&Partitions::new())).is_some();

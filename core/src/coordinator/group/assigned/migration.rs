@@ -95,11 +95,7 @@ impl GroupPlanner<'_> {
         self.erase(group_id, group.members.keys());
         let mut classic = ClassicGroup::from_record(group_id, &value);
         classic.rebalances = std::mem::take(&mut group.history);
-        self.resume(&mut classic);
-        if classic.state == ClassicGroupState::Stable {
-            // Its leader must learn that it leads, or nobody would watch for new partitions.
-            self.prepare_rebalance(&mut classic, "", "it changed back to the classic protocol");
-        }
+        self.resume(&mut classic, &value);
         groups.replace(group_id, classic);
     }
 }
@@ -189,7 +185,8 @@ impl AssignedGroup {
             protocol_type: CONSUMER.to_owned(),
             generation: self.header.epoch,
             protocol: protocol.cloned(),
-            leader: self.members.keys().next().cloned(),
+            // No member knows that it leads. Without a leader here, a new coordinator rebalances, too.
+            leader: None,
             current_state_timestamp: self.header.since_ms,
             members: self.members.iter().map(member).collect(),
         }

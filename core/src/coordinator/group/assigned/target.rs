@@ -41,6 +41,13 @@ impl AssignedGroup {
         }
     }
 
+    /// As [`Self::learn`], for a request that brings no settings.
+    pub(super) fn learn_topics(&mut self, image: Arc<MetadataImage>) {
+        if let Some(known) = self.environment.as_mut().filter(|known| known.image.offset() < image.offset()) {
+            Arc::make_mut(known).image = image;
+        }
+    }
+
     /// The one that most members ask for.
     pub(super) fn assignor(&self) -> &'static str {
         let votes = |name: &&str| {

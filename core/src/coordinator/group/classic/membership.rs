@@ -1,5 +1,7 @@
 //! Heartbeat and LeaveGroup: how a member stays, and how it leaves.
 
+use std::sync::Arc;
+
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     HeartbeatRequest, HeartbeatResponse, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
@@ -12,6 +14,7 @@ use super::super::{GroupPlanner, GroupReply, Groups};
 use super::join::with_reason;
 use super::{ClassicGroup, ClassicGroupState};
 use crate::ids::Token;
+use crate::metadata::MetadataImage;
 use crate::planted;
 
 /// Before this version a request names one member, and its answer has one error.
@@ -31,27 +34,30 @@ impl GroupPlanner<'_> {
         &mut self,
         groups: &mut Groups,
         token: Token,
+        image: Arc<MetadataImage>,
         request: &HeartbeatRequest,
     ) {
-        let error_code = self.heartbeat_error(groups, request).err().unwrap_or_default();
+        let error_code = self.heartbeat_error(groups, image, request).err().unwrap_or_default();
         let answer = HeartbeatResponse { error_code, ..HeartbeatResponse::default() };
         self.plan.reply_now(token, GroupReply::Heartbeat(answer));
     }
 
-    fn heartbeat_error(&mut self, groups: &mut Groups, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
+    fn heartbeat_error(
+        &mut self,
+        groups: &mut Groups,
+        image: Arc<MetadataImage>,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
         if request.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
         self.downgrade(groups, &request.group_id);
         if let Some(group) = groups.get_mut::<AssignedGroup>(&request.group_id) {
-            return self.heartbeat_assigned(group, request);
+            return self.heartbeat_assigned(group, image, request);
         }
         let group = groups.get::<ClassicGroup>(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
         group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         group.check_generation(request.generation_id)?;
-        if !group.members.contains_key(&request.member_id) {
-            return Err(ErrorCode::UnknownMemberId);
-        }
         planted!(
             HeartbeatOfOneMember,
             group.members.keys().for_each(|member_id| self.arm_session(group, member_id)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use highwater_protocol::messages::{GroupMetadataValue, JoinGroupResponse, SyncGroupResponse};
 
 use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, records};
 use super::{ClassicGroup, ClassicGroupState, InitialDelay, millis};
@@ -17,12 +17,15 @@ const REJOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
 impl GroupPlanner<'_> {
     /// Takes up a group that was loaded: every member has its whole session time to show itself.
-    pub(in super::super) fn resume(&mut self, group: &mut ClassicGroup) {
+    pub(in super::super) fn resume(&mut self, group: &mut ClassicGroup, logged: &GroupMetadataValue) {
         for member_id in group.members.keys() {
             self.arm_session(group, member_id);
         }
         if group.members.len() > self.config.members_max {
             self.prepare_rebalance(group, "the group", "is over group.max.size, which was lowered");
+        } else if logged.leader.is_none() && !group.members.is_empty() {
+            // A member must learn that it leads, or nobody would watch for new partitions.
+            self.prepare_rebalance(group, "", "it changed back to the classic protocol");
         }
     }
 

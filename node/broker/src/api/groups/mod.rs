@@ -235,7 +235,7 @@ pub(super) fn sync(call: Call<'_>, request: SyncGroupRequest) {
 /// Serves Heartbeat.
 pub(super) fn heartbeat(call: Call<'_>, request: HeartbeatRequest) {
     let group_id = request.group_id.clone();
-    let asked = Heartbeat(request);
+    let asked = Heartbeat(call.broker.metadata().image(), request);
     ask_named(call.coordinator(Read, &OFFSETS, &group_id), asked, call.responder, identity);
 }
 
