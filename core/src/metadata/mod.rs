@@ -27,8 +27,8 @@ pub use answer::{
     answer_metadata, answer_topic_partitions,
 };
 pub use controller::{
-    AlteredPartitions, Committed, Controller, Expired, Imbalance, Plan, PlanContext, ProducerIdBlock,
-    Registration, SessionLimits, Sessions, TokenChange, TokenContext, answer_reassignments, leader_imbalance,
+    AlteredPartitions, Committed, Controller, Expired, Plan, PlanContext, ProducerIdBlock, Registration,
+    SessionLimits, Sessions, TokenChange, TokenContext, answer_reassignments, leader_imbalance,
     resource_type,
 };
 pub use cow_map::CowMap;

@@ -492,7 +492,7 @@ impl Page<'_> {
         self.gauge("highwater_leaderless_partitions", help, as_gauge(leaderless))?;
         let help = "Partitions whose replicas are being reassigned";
         self.gauge("highwater_reassigned_partitions", help, as_gauge(reassigned))?;
-        let elsewhere: usize = leader_imbalance(&image).values().map(|broker| broker.elsewhere).sum();
+        let elsewhere: usize = leader_imbalance(&image).values().sum();
         let help = "Partitions that are not led by their first replica";
         self.gauge("highwater_preferred_leader_imbalance", help, as_gauge(elsewhere))
     }

@@ -16,23 +16,15 @@ use highwater_protocol::messages::{
 /// The most leaders that are moved back at a time, as in Kafka.
 const REBALANCED_PER_TURN_MAX: usize = 1000;
 
-/// How many of the partitions that a broker should lead are led by others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Imbalance {
-    /// Partitions of which it is the first replica.
-    pub preferred: usize,
-    /// Those of them that another leads.
-    pub elsewhere: usize,
-}
-
-/// The imbalance of each broker.
-pub fn leader_imbalance(image: &MetadataImage) -> SortedMap<BrokerId, Imbalance> {
-    let mut brokers: SortedMap<BrokerId, Imbalance> = SortedMap::new();
+/// The brokers that do not lead all the partitions of which they are the first replica, each with the number of those partitions.
+pub fn leader_imbalance(image: &MetadataImage) -> SortedMap<BrokerId, usize> {
+    let mut brokers: SortedMap<BrokerId, usize> = SortedMap::new();
     for state in image.topics().flat_map(|topic| topic.partitions.values()) {
-        let Some(preferred) = state.preferred_leader() else { continue };
-        let imbalance = brokers.entry(preferred).or_default();
-        imbalance.preferred += 1;
-        imbalance.elsewhere += usize::from(state.leader != Some(preferred));
+        if let Some(preferred) = state.preferred_leader()
+            && state.leader != Some(preferred)
+        {
+            *brokers.entry(preferred).or_default() += 1;
+        }
     }
     brokers
 }
@@ -131,11 +123,9 @@ impl Controller {
     pub fn plan_rebalance_leaders(&self, context: PlanContext<'_>) -> Plan<usize> {
         let brokers = BrokersAfter::new(&self.latest);
         let lacking: SortedSet<BrokerId> = leader_imbalance(&self.latest)
-            .into_iter()
-            .filter(|(id, imbalance)| {
-                brokers.is_active(*id) && !brokers.drained.contains(id) && imbalance.elsewhere > 0
-            })
-            .map(|(id, _)| id)
+            .keys()
+            .copied()
+            .filter(|id| brokers.is_active(*id) && !brokers.drained.contains(id))
             .collect();
         if lacking.is_empty() {
             return Plan { records: Vec::new(), response: 0 };

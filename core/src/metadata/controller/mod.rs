@@ -37,7 +37,7 @@ pub use brokers::{ProducerIdBlock, Registration};
 pub(super) use changes::drained;
 pub use configs::resource_type;
 pub use isr::AlteredPartitions;
-pub use leaders::{Imbalance, leader_imbalance};
+pub use leaders::leader_imbalance;
 pub use reassignment::answer_reassignments;
 pub use sessions::{Expired, SessionLimits, Sessions};
 pub use tokens::{TokenChange, TokenContext};
