@@ -74,6 +74,11 @@ impl MetadataImage {
             }
             Some(known) if known.epoch == now.epoch => vec![change(now.state)],
             Some(_) if is_fenced_again => vec![register(now.epoch, BrokerState::Active), change(now.state)],
+            // The known process was let in before the present one registered. It cannot register again as another process.
+            Some(known) if known.epoch == served && is_news => {
+                let let_in = Record::BrokerChange { id, epoch: served, state: BrokerState::Active };
+                vec![let_in, register(now.epoch, now.state)]
+            }
             _ if served != now.epoch && is_news => {
                 vec![register(served, BrokerState::Active), register(now.epoch, now.state)]
             }
@@ -134,7 +139,7 @@ mod tests {
 
     fn registration(epoch: i64) -> BrokerRegistration {
         BrokerRegistration {
-            incarnation: [0; 16],
+            incarnation: [epoch as u8; 16],
             epoch: BrokerEpoch(epoch),
             endpoints: Vec::new(),
             rack: None,
