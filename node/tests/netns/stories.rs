@@ -11,6 +11,9 @@ use std::time::Duration;
 /// How long a partition may be without a leader. An operator's patience, not a promise.
 const TAKEOVER_MAX: Duration = Duration::from_secs(30);
 
+/// After `kill -9`, `docs/benchmarks.md` has 0.8 s. A busy machine may delay any one take-over, so the fastest of a story counts.
+const FASTEST_TAKEOVER_MAX: Duration = Duration::from_secs(5);
+
 /// How long a node that comes back may need to be one of the others again.
 const RETURN_MAX: Duration = Duration::from_secs(40);
 
@@ -100,16 +103,19 @@ async fn two_nodes_lose_each_other() {
 async fn leaders_are_killed_one_after_the_other() {
     let Some(lab) = Lab::enter("leaders_are_killed_one_after_the_other") else { return };
     let (mut nodes, cluster, writers) = begin(lab).await;
+    let mut fastest = Duration::MAX;
     for partition in 0..PARTITIONS {
         let victim = leader(&cluster, partition).await;
         nodes.kill(victim);
         let took = writers.all_progress(TAKEOVER_MAX).await;
         println!("written to again {took:?} after node {victim} was killed");
+        fastest = fastest.min(took);
         nodes.restart(victim);
         writers.progress(300, RETURN_MAX).await;
         // Back among the in-sync replicas before the next one goes: with two gone, nobody could write.
         tokio::time::sleep(Duration::from_secs(4)).await;
     }
+    assert!(fastest < FASTEST_TAKEOVER_MAX, "even the fastest take-over took {fastest:?}");
     end(nodes, writers).await;
 }
 
