@@ -84,6 +84,55 @@ fn a_task_moves_once_its_copy_is_warm_and_a_standby_takes_over() {
     assert_eq!(settle(&mut stage, &mut threads[1..]), "01//");
 }
 
+/// `b` warms task 1 up. After a fail-over it does not report again, because nothing has changed for it.
+fn warming_up_in_silence() -> (Stage, [Thread; 2]) {
+    let mut stage = Stage::new("t:2,log:2", AssignedGroupConfig::of_streams);
+    stage.environment.config.task_offset_interval_ms = 1000;
+    let mut threads = ["a", "b"].map(|id| Thread::new(id, vec![counting()]));
+    assert_eq!(settle(&mut stage, &mut threads), "01// //1");
+    stage.fail_over();
+    threads[1].0.task_offsets = None;
+    (stage, threads)
+}
+
+#[test]
+fn a_task_does_not_wait_for_ever_for_a_member_that_does_not_report() {
+    let (mut stage, mut threads) = warming_up_in_silence();
+    assert_eq!(settle(&mut stage, &mut threads), "01// //1");
+    stage.cell.advance_ms(2000);
+    assert_eq!(settle(&mut stage, &mut threads), "0// 1//");
+}
+
+#[test]
+fn a_member_does_not_run_a_task_and_warm_it_up_at_once() {
+    let (mut stage, mut threads) = warming_up_in_silence();
+    threads[0].0.member_epoch = -1;
+    threads[0].beat(&mut stage);
+    assert_eq!(settle(&mut stage, &mut threads[1..]), "01//");
+}
+
+/// Threads of one process share the directory of a task's state.
+#[test]
+fn a_static_member_that_comes_back_in_another_process_waits_for_the_copies_there() {
+    let mut stage = Stage::new("t:2,log:2", AssignedGroupConfig::of_streams);
+    stage.environment.config.standbys = 1;
+    let thread = |id: &str, instance: &str, process: &str| {
+        Thread(StreamsGroupHeartbeatRequest {
+            instance_id: Some(instance.into()),
+            process_id: Some(process.into()),
+            task_offsets: None,
+            ..Thread::new(id, vec![counting()]).0
+        })
+    };
+    let mut threads = [thread("a", "first", "left"), thread("b", "second", "right")];
+    assert_eq!(settle(&mut stage, &mut threads), "0/1/ 1/0/");
+    threads[1].0.member_epoch = -2;
+    threads[1].beat(&mut stage);
+    threads[1] = thread("c", "second", "left");
+    assert_eq!(settle(&mut stage, &mut threads[1..]), "//", "a still has a standby of task 1");
+    assert_eq!(settle(&mut stage, &mut threads), "0// 1//");
+}
+
 #[test]
 fn internal_topics_get_the_partitions_of_what_they_are_joined_with() {
     let mut stage = Stage::new("t:2", AssignedGroupConfig::of_streams);

@@ -147,7 +147,8 @@ impl GroupPlanner<'_> {
             if known.is_some() && cause.is_some() {
                 group.target.hurry();
             }
-            let member = Member { profile, ..known.unwrap_or_default() };
+            let mut member = Member { profile, ..known.unwrap_or_default() };
+            group.revoke_tasks_of_its_process(&mut member);
             self.plan.append(record);
             self.plan.append(RecordKey::Assignment(member_id.to_owned()).record(&group.id, &member.current));
             group.insert(member_id, member);

@@ -9,7 +9,9 @@ use crate::{guard, planted};
 impl Member {
     /// A copy of a task's state stays until the task itself arrives, so that the state is not built twice.
     fn keeps(&self, unit: PartitionOrTask) -> bool {
-        self.target.contains(&unit) || self.target.contains(&unit.with(Role::Active))
+        let task = unit.with(Role::Active);
+        self.target.contains(&unit)
+            || (self.target.contains(&task) && !self.current.assigned.contains_key(&task))
     }
 }
 
@@ -23,6 +25,17 @@ impl AssignedGroup {
             (role, unit.role) == (Role::Active, Role::Active) || is_same_process
         });
         guard!(PartitionReleased, !is_taken)
+    }
+
+    /// A static member may come back in another process. It does not inherit a task of which that process has a copy already.
+    /// `member` is outside of the group meanwhile.
+    pub(super) fn revoke_tasks_of_its_process(&self, member: &mut Member) {
+        let is_in_its_process =
+            |holder: &str| self.members[holder].profile.process_id == member.profile.process_id;
+        let is_shared =
+            |unit: &PartitionOrTask| self.holders_of(*unit).any(|(_, holder)| is_in_its_process(holder));
+        let shared = member.current.assigned.take_if(|unit, _| is_shared(unit));
+        member.current.revoking.extend(shared);
     }
 
     /// What a member holds after its next step, if it can take one. `owned` is what it says that it has.

@@ -9,10 +9,11 @@ use highwater_protocol::{ErrorCode, Message};
 use super::super::membership::{Beat, JOINS};
 use super::super::records::{Kind, PartitionOrTask, Profile, RecordKey, Role};
 use super::super::{ApiError, AssignedGroup, HeartbeatContext, Member, Partitions, invalid};
-use super::{Application, topology};
+use super::{Application, Progress, topology};
 use crate::coordinator::group::{GroupPlanner, GroupReply, Groups};
 use crate::ids::Token;
 use crate::sorted::SortedMap;
+use crate::time::Instant;
 
 /// What the coordinator makes of a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -87,7 +88,7 @@ impl GroupPlanner<'_> {
         if beat.epoch < JOINS {
             return Ok(StreamsAnswer { response, missing: Vec::new() });
         }
-        group.take_progress(beat, request);
+        group.take_progress(self.now.mono, beat, request);
         if self.reconcile(group, beat.member_id, beat.epoch, owned.as_ref()) || beat.epoch == JOINS {
             let tasks = |role| {
                 Some(group.application.task_ids(group.members[beat.member_id].current.assigned.keys(), role))
@@ -170,7 +171,7 @@ impl Application {
 
 impl AssignedGroup {
     /// A copy that has caught up makes a new target worthwhile.
-    fn take_progress(&mut self, beat: &Beat<'_>, request: &StreamsGroupHeartbeatRequest) {
+    fn take_progress(&mut self, now: Instant, beat: &Beat<'_>, request: &StreamsGroupHeartbeatRequest) {
         let task = |it: &StreamsTaskOffset| {
             Some((
                 PartitionOrTask::active(self.application.source_of(&it.subtopology_id)?, it.partition),
@@ -188,6 +189,10 @@ impl AssignedGroup {
                 .collect()
         };
         let member = self.member_mut(beat.member_id);
+        if beat.epoch == JOINS {
+            // The reports of a static member's predecessor say nothing of this process.
+            member.progress = Progress::default();
+        }
         let before = if member.progress.offsets.is_none() && offsets.is_some() {
             Partitions::new()
         } else {
@@ -198,7 +203,9 @@ impl AssignedGroup {
             member.progress.ends = ends;
         }
         let is_no_warmer = warm(member).is_subset(&before);
-        self.target.is_current &= is_no_warmer;
+        let is_overdue = member.progress.becomes_overdue(now, &beat.context.environment.config);
+        let ends_a_wait = is_overdue && !warm(member).is_empty();
+        self.target.is_current &= is_no_warmer && !ends_a_wait;
     }
 
     /// Where interactive queries find the state of each partition.

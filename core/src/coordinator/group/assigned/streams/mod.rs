@@ -41,6 +41,10 @@ pub(super) struct Progress {
     /// `None` for a client that does not report them.
     offsets: Option<SortedMap<PartitionOrTask, i64>>,
     ends: SortedMap<PartitionOrTask, i64>,
+    /// When this coordinator first heard of the member.
+    first_heartbeat_at: Option<Instant>,
+    /// It has not reported in time, so no task waits for its warm-up.
+    is_overdue: bool,
 }
 
 impl Application {

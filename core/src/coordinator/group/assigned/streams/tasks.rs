@@ -6,9 +6,25 @@ use super::super::records::{PartitionOrTask, Role};
 use super::super::{AssignedGroup, Member, Partitions};
 use super::Progress;
 use crate::config::AssignedGroupConfig;
+use crate::coordinator::group::classic::millis;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Instant;
 
 impl Progress {
+    /// Whether the member has not reported yet, and is not known as one that never does.
+    const fn may_still_report(&self) -> bool {
+        self.offsets.is_none() && !self.is_overdue
+    }
+
+    /// Counts a heartbeat. Returns whether the group gives up waiting for the first report now, after two of its intervals.
+    pub(super) fn becomes_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
+        let since = *self.first_heartbeat_at.get_or_insert(now);
+        let is_late =
+            self.may_still_report() && now.since(since) > 2 * millis(config.task_offset_interval_ms);
+        self.is_overdue |= is_late;
+        is_late
+    }
+
     /// Whether the member's copy is good enough to run the task. Nobody waits for a client that does not report.
     pub(super) fn is_warm(&self, task: PartitionOrTask, lag_max: i64) -> bool {
         let Some(offsets) = &self.offsets else { return true };
@@ -118,11 +134,12 @@ impl<'a> Draft<'a> {
         owner: usize,
         config: &AssignedGroupConfig,
     ) -> Option<usize> {
-        let (_, runner) = self.copies_of(task).next()?;
+        // If the owner has the only copy, nobody else could run the task meanwhile.
+        let (_, runner) = self.copies_of(task).next().filter(|(_, runner)| *runner != owner)?;
         let is_ready = self.process(runner) == self.process(owner)
             || self.members[owner].progress.is_warm(task, config.recovery_lag_max);
         // A new coordinator has no reports yet, but only members that report are given warm-ups.
-        let is_unheard = self.members[owner].progress.offsets.is_none()
+        let is_unheard = self.members[owner].progress.may_still_report()
             && self.copies_of(task).any(|copy| copy == (Role::Warmup, owner));
         (config.warmups_max > 0 && (is_unheard || !is_ready)).then_some(runner)
     }
