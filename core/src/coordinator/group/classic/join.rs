@@ -266,6 +266,8 @@ impl GroupPlanner<'_> {
         if group.state == ClassicGroupState::Stable
             && self.keep_generation(group, &join, &new_id, leader_before)
         {
+            // It may have come back with another subscription, whose offsets must not expire.
+            group.subscribed_topics = group.compute_subscribed_topics();
             return;
         }
         self.park_join(group, &new_id, join.token);
