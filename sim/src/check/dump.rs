@@ -79,11 +79,14 @@ impl LogDump {
     }
 }
 
+/// A batch with its position in its segment.
+type PlacedBatch = (u64, Arc<DumpedBatch>);
+
 /// Reads one log of one process again and again.
 #[derive(Debug, Default)]
 pub struct LogReader {
-    /// The batches of the last dump, each with its position in its segment.
-    known: Vec<(u64, Arc<DumpedBatch>)>,
+    /// The batches of the last dump.
+    known: Vec<PlacedBatch>,
     /// How many of them [`LogReader::unjudged`] has handed out.
     judged: usize,
     /// What those say about the producers.
@@ -128,13 +131,8 @@ impl LogReader {
         })
     }
 
-    fn batches(
-        &self,
-        log: &Log,
-        disk: &SimDisk,
-        end: Offset,
-    ) -> Result<Vec<(u64, Arc<DumpedBatch>)>, Box<dyn Error>> {
-        let mut found: Vec<(u64, Arc<DumpedBatch>)> = Vec::with_capacity(self.known.len());
+    fn batches(&self, log: &Log, disk: &SimDisk, end: Offset) -> Result<Vec<PlacedBatch>, Box<dyn Error>> {
+        let mut found: Vec<PlacedBatch> = Vec::with_capacity(self.known.len());
         let mut known = self.known.iter().peekable();
         let mut bases = log.segments().map(|segment| segment.base).peekable();
         let mut file = Vec::new();

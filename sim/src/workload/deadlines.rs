@@ -27,6 +27,7 @@ const SLACK_MS: u128 = 150;
 
 const GROUP: &str = "group-deadlines";
 const LOCK_MS: u128 = 1200;
+const TRIES_MAX: usize = 100;
 
 /// Starts a producer and a consumer that die, a consumer that stalls, and a client that says nothing.
 pub fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
@@ -98,26 +99,36 @@ pub async fn audit_producers(mut client: Client, topic: TopicInfo) -> Option<()>
 
 /// O32: a record goes to another member when the lock of a silent member runs out, and no sooner. O47: the lag is exact.
 pub async fn audit_lock(mut operator: Client, members: [Client; 2], topic: TopicInfo) -> Option<()> {
-    let lock_ms = LOCK_MS.to_string();
-    let code = admin::configure(
-        &mut operator,
-        (GROUP_RESOURCE, GROUP),
-        &[("share.record.lock.duration.ms", &lock_ms)],
-    )
-    .await?;
-    operator.succeeded(code)?;
-    let value = Bytes::from_static(b"locked");
-    operator.world.history().sends(&topic, "locked");
-    let offset = writing::write(&mut operator, &topic, 0, &value).await?;
-    begin_at(&mut operator, &topic, offset).await?;
-    expect_position(&mut operator, &topic, Some((offset, 1))).await?;
-    // Brokers hear of the setting a little later.
-    operator.rest(300, 300).await;
-
+    let end = list_offset(&mut operator, &topic, 0, LATEST).await?.offset;
+    // The first request of a share group makes the cluster create the topic of their states.
+    for tries_left in (0..TRIES_MAX).rev() {
+        if begin_at(&mut operator, &topic, end).await.is_some() {
+            break;
+        }
+        if tries_left == 0 {
+            operator.world.history().complain("O47", format_args!("{GROUP} cannot be moved to offset {end}"));
+            return None;
+        }
+        operator.rest(100, 100).await;
+    }
     let [mut silent, mut next] = members.map(|client| Borrower::new(client, GROUP, topic.clone()));
     let reign = operator.world.history().reigns.get(&topic.key(0)).copied();
     silent.join().await?;
     next.join().await?;
+    // A share partition that is open already must follow the setting, too.
+    if operator.rng.happens(500) {
+        silent.fetch(100).await?;
+    }
+    let lock_ms = LOCK_MS.to_string();
+    let settings = [("share.record.lock.duration.ms", &*lock_ms)];
+    let code = admin::configure(&mut operator, (GROUP_RESOURCE, GROUP), &settings).await?;
+    operator.succeeded(code)?;
+    // Brokers hear of the setting a little later.
+    operator.rest(300, 300).await;
+
+    operator.world.history().sends(&topic, "locked");
+    let offset = writing::write(&mut operator, &topic, 0, &Bytes::from_static(b"locked")).await?;
+    expect_position(&mut operator, &topic, Some((end, offset + 1 - end))).await?;
     let mut locked = operator.world.now();
     silent.fetch(500).await?.get(&offset)?;
     if operator.rng.happens(500) {

@@ -164,12 +164,10 @@ impl Salvager {
     /// Has some replica lead, as an operator does who accepts a loss.
     pub async fn elect_unclean(mut self) -> Option<Self> {
         let mut tries = 0;
-        let asked = wire::ElectLeadersRequestTopicPartitions { topic: TOPIC.into(), partitions: vec![0] };
-        let request = wire::ElectLeadersRequest {
-            election_type: 1,
-            topic_partitions: Some(vec![asked]),
-            timeout_ms: 2000,
-        };
+        // The lost broker may have been the last replica of other partitions, too.
+        let request =
+            wire::ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 2000 };
+        self.client.reroute();
         while self.client.leader(self.topic.key(0)).await.is_none() {
             self.client.ask(To::Controller, &request).await;
             self.try_again(&mut tries, "elect a replica that lacks records").await?;

@@ -43,7 +43,7 @@ fn filter(name: &str, pattern_type_filter: i8) -> wire::DescribeAclsRequest {
 
 fn deletion(name: &str) -> wire::DeleteAclsFilter {
     wire::DeleteAclsFilter {
-        resource_type_filter: ANY,
+        resource_type_filter: ResourceType::TransactionalId as i8,
         resource_name_filter: Some(name.into()),
         pattern_type_filter: MATCH,
         principal_filter: None,

@@ -3,17 +3,40 @@
 use super::cluster::{SAFE_DOWNGRADE, UPGRADE, feature};
 use super::configs::{self, DELETE, SET};
 use super::{OK, Tool};
-use highwater_core::metadata::resource_type::BROKER;
+use highwater_core::metadata::resource_type::{BROKER, GROUP};
 use highwater_protocol::ErrorCode::InvalidReplicationFactor;
 use highwater_protocol::messages as wire;
+use std::time::Duration;
 
 const DRAINED: &str = "highwater.broker.drained";
 
-/// Switches a feature off and on, and drains a broker.
+/// A few round trips and flushes. A follower that gets a record only when its parked fetch runs out needs up to 300 ms.
+const COMMIT_MAX: Duration = Duration::from_millis(150);
+
+/// Times some changes, switches a feature off and on, and drains a broker.
 pub async fn run(mut tool: Tool) -> Option<()> {
     tool.broker = tool.client.rng.within(1, tool.nodes() as u64) as i32;
+    time_changes(&mut tool).await?;
     change_feature(&mut tool).await?;
     drain(&mut tool).await
+}
+
+/// O64: the quorum commits a change at once. The faster of two changes counts, because an election may delay one.
+async fn time_changes(tool: &mut Tool) -> Option<()> {
+    let name = tool.name.clone();
+    let mut fastest = Duration::MAX;
+    for change in
+        [(SET, "share.delivery.count.limit", Some("3")), (DELETE, "share.delivery.count.limit", None)]
+    {
+        let sent = tool.client.world.now();
+        configs::change(tool, (GROUP, &name), &[change]).await?;
+        fastest = fastest.min(tool.client.world.now().since(sent));
+    }
+    if fastest > COMMIT_MAX {
+        let what = format_args!("a healthy cluster takes {fastest:?} to change a setting");
+        tool.client.world.history().complain("O64", what);
+    }
+    Some(())
 }
 
 async fn change_feature(tool: &mut Tool) -> Option<()> {
@@ -44,6 +67,9 @@ async fn change_feature(tool: &mut Tool) -> Option<()> {
 async fn drain(tool: &mut Tool) -> Option<()> {
     let (drained, name) = (tool.broker, tool.broker.to_string());
     configs::change(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;
+    // An election of the preferred leaders gives it nothing back.
+    let election = wire::ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: 2000 };
+    tool.ask(&election).await?;
     let request =
         wire::MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     for topic in tool.ask_in(&request, 1, i16::MAX).await?.topics {

@@ -14,9 +14,10 @@ mod users;
 
 use crate::client::{Client, TopicInfo};
 use highwater_protocol::schema::VersionRange;
-use highwater_protocol::{ErrorCode, Request};
+use highwater_protocol::{ApiKey, ErrorCode, Request};
 use std::fmt::Debug;
 use std::pin::Pin;
+use std::time::Duration;
 
 /// The settings of the nodes, beside those of [`super::guarded`].
 pub const SECURITY_CONFIG: [(&str, &str); 5] = [
@@ -43,7 +44,8 @@ const NO_BROKER: i32 = 99;
 const NO_TOPIC: &str = "not-there";
 
 /// After these errors nobody knows whether a request took effect.
-const RETRIABLE: [ErrorCode; 7] = [
+const RETRIABLE: [ErrorCode; 8] = [
+    ErrorCode::LeaderNotAvailable,
     ErrorCode::NotController,
     ErrorCode::RequestTimedOut,
     ErrorCode::NotLeaderOrFollower,
@@ -52,6 +54,18 @@ const RETRIABLE: [ErrorCode; 7] = [
     ErrorCode::CoordinatorNotAvailable,
     ErrorCode::CoordinatorLoadInProgress,
 ];
+
+/// A broker forwards a request again if the controller's answer is lost. These requests get another answer the second time.
+const NOT_REPEATABLE: [ApiKey; 5] = [
+    ApiKey::CreateTopics,
+    ApiKey::CreatePartitions,
+    ApiKey::DeleteTopics,
+    ApiKey::DeleteAcls,
+    ApiKey::AlterUserScramCredentials,
+];
+
+/// A broker waits so long before it forwards a request again.
+const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
 type Round = for<'a> fn(&'a mut Tool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
@@ -93,12 +107,15 @@ pub struct Tool {
     name: String,
     /// A change of the brokers' settings got no answer. It may still take effect, at any time.
     has_open_change: bool,
+    /// The last answer may be that to a repetition of its request.
+    may_be_repeated: bool,
 }
 
 impl Tool {
     /// A tool that has not asked anything.
     pub fn new(client: Client, topic: TopicInfo) -> Self {
-        Self { name: client.name.clone(), client, topic, broker: 1, has_open_change: false }
+        let name = client.name.clone();
+        Self { name, client, topic, broker: 1, has_open_change: false, may_be_repeated: false }
     }
 
     /// Works until the run stops. Takes the rounds in turn, so that a short run has many kinds.
@@ -110,6 +127,7 @@ impl Tool {
         let mut number = self.client.rng.below(rounds.len() as u64) as usize;
         while !self.client.world.is_stopping() {
             number += 1;
+            self.may_be_repeated = false;
             self.name = format!("{}-{number}", self.client.name);
             self.broker = self.client.rng.within(1, self.nodes() as u64) as i32;
             rounds[number % rounds.len()](&mut self).await;
@@ -135,13 +153,20 @@ impl Tool {
     ) -> Option<R::Response> {
         let VersionRange { min: oldest, max: newest } = R::VERSIONS;
         let version = self.client.rng.within(min.max(oldest) as u64, max.min(newest) as u64) as i16;
-        self.client.ask_host(&crate::client::node_host(self.broker), request, version).await
+        let sent = self.client.world.now();
+        let answer = self.client.ask_host(&crate::client::node_host(self.broker), request, version).await;
+        let is_late = self.client.world.now().since(sent) >= REPEAT_AFTER;
+        self.may_be_repeated = is_late && NOT_REPEATABLE.contains(&R::KEY);
+        answer
     }
 
     /// Complains unless an answer is the expected one.
     fn expect<T: PartialEq<E> + Debug, E: Debug>(&self, what: &str, found: T, expected: E) -> Option<()> {
         if found == expected {
             return Some(());
+        }
+        if self.may_be_repeated {
+            return None;
         }
         let (name, broker) = (&self.name, self.broker);
         let complaint =

@@ -1,7 +1,7 @@
 //! A user creates a delegation token, renews it, logs in with it, and comes back too late (O63, O64).
 
 use super::users::PASSWORD;
-use super::{OK, Tool};
+use super::{OK, REPEAT_AFTER, Tool};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{Connection, Login};
 use highwater_core::security::scram::Hash;
@@ -23,7 +23,7 @@ struct Session {
 }
 
 impl Session {
-    async fn begin(tool: &mut Tool, login: &Login) -> Option<Self> {
+    async fn begin(tool: &Tool, login: &Login) -> Option<Self> {
         let clock_changes = tool.client.world.history().clocks.changes_if_right()?;
         Some(Self { connection: tool.log_in(login).await?, clock_changes })
     }
@@ -129,7 +129,10 @@ async fn use_and_end(
     // With a negative time the token goes at once.
     let expiry_time_period_ms = *tool.client.rng.pick(&[-1, 100, 100]);
     let ending = wire::ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
+    let sent = tool.client.world.now();
     let answer = ada.ask(tool, &ending).await?;
+    // A repetition of the request does not find the token.
+    tool.may_be_repeated = tool.client.world.now().since(sent) >= REPEAT_AFTER;
     tool.expect_codes("the end of a token", [answer.error_code], &[OK])?;
     tool.client.rest(150, 150).await;
     let is_let_in = tool.is_let_in(&login).await?;

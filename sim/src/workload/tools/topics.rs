@@ -51,7 +51,6 @@ pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
         (placed("__consumer.offsets".into(), 1, 1), InvalidTopicException),
         (placed(name("empty"), 0, 1), InvalidPartitions),
         (placed(name("negative"), -2, 1), InvalidPartitions),
-        (placed(name("huge"), 100_001, 1), InvalidPartitions),
         (placed(name("no-copy"), 1, 0), InvalidReplicationFactor),
         (placed(name("negative-copies"), 1, -2), InvalidReplicationFactor),
         (placed(name("copies"), 1, tool.nodes() as i16 + 1), InvalidReplicationFactor),
@@ -75,7 +74,14 @@ pub(super) async fn refused_creations(tool: &mut Tool) -> Option<()> {
     let answer =
         tool.ask(&wire::CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false }).await?;
     let code_of = |name: &String| Some(answer.topics.iter().find(|topic| topic.name == *name)?.error_code);
-    tool.expect_codes("bad topics", names.iter().filter_map(code_of), &expected)
+    tool.expect_codes("bad topics", names.iter().filter_map(code_of), &expected)?;
+
+    // A request that is too large is refused as a whole.
+    let topics = vec![placed(tool.name.clone(), 1, 1), placed(format!("{}-huge", tool.name), 100_001, 1)];
+    let answer =
+        tool.ask(&wire::CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false }).await?;
+    let found = answer.topics.iter().map(|of| of.error_code);
+    tool.expect_codes("too many partitions", found, &[ErrorCode::PolicyViolation; 2])
 }
 
 /// Creates two topics at once, gives them more partitions and other settings, and deletes them. Dry runs change nothing.
@@ -170,7 +176,6 @@ async fn refused_growth(tool: &mut Tool, names: &[String; 2], brokers: &[i32]) -
     let table = [
         (grown(&names[0], 2, None), InvalidPartitions),
         (grown(&names[1], 3, None), InvalidPartitions),
-        (grown(&names[1], 100_001, None), InvalidPartitions),
         (grown(&names[1], 6, Some(&[brokers])), InvalidReplicaAssignment),
         (grown(&names[1], 5, Some(&[&[NO_BROKER]])), InvalidReplicaAssignment),
         (grown(&names[1], 5, Some(&[&brokers[1..]])), InvalidReplicaAssignment),
@@ -225,8 +230,8 @@ pub(super) async fn refused_moves(tool: &mut Tool) -> Option<()> {
         partition_index,
         replicas: Some(replicas.to_vec()),
     };
-    let bad_replicas: &[i32] = *tool.client.rng.pick(&[&[][..], &[NO_BROKER], &[1, 1]]);
-    let partitions = vec![moved(0, bad_replicas), moved(0, &[1]), moved(99, &[1])];
+    let bad_replicas = tool.client.rng.pick(&[Vec::new(), vec![NO_BROKER], vec![1, 1]]).clone();
+    let partitions = vec![moved(0, &bad_replicas), moved(0, &[1]), moved(99, &[1])];
     let topics = vec![
         wire::ReassignableTopic { name: tool.topic.name.clone(), partitions },
         wire::ReassignableTopic { name: NO_TOPIC.into(), partitions: vec![moved(0, &[1])] },
@@ -285,7 +290,7 @@ async fn list_moves(tool: &mut Tool) -> Option<()> {
 async fn keep_replication_factor(tool: &mut Tool, name: &str, brokers: &[i32]) -> Option<()> {
     let fewer = wire::ReassignablePartition { partition_index: 0, replicas: Some(brokers[1..].to_vec()) };
     let cancelled = wire::ReassignablePartition { partition_index: 1, replicas: None };
-    let request = wire::AlterPartitionReassignmentsRequest {
+    let mut request = wire::AlterPartitionReassignmentsRequest {
         timeout_ms: TIMEOUT_MS,
         allow_replication_factor_change: false,
         topics: vec![wire::ReassignableTopic { name: name.into(), partitions: vec![fewer, cancelled] }],
@@ -297,7 +302,15 @@ async fn keep_replication_factor(tool: &mut Tool, name: &str, brokers: &[i32]) -
         "fewer replicas",
         codes(answer.error_code, found),
         &[refusal, ErrorCode::NoReassignmentInProgress],
-    )
+    )?;
+    if brokers.len() == 1 {
+        return Some(());
+    }
+    request.allow_replication_factor_change = true;
+    let answer = tool.ask(&request).await?;
+    let found = answer.responses.iter().flat_map(|topic| &topic.partitions).map(|of| of.error_code);
+    let expected = [OK, ErrorCode::NoReassignmentInProgress];
+    tool.expect_codes("fewer replicas, allowed", codes(answer.error_code, found), &expected)
 }
 
 /// A Metadata request creates the topic that it names, but none that it names wrongly.

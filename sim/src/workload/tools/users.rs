@@ -15,14 +15,14 @@ const ITERATIONS: i32 = 4096;
 
 impl Tool {
     /// Logs in at the broker of this round, which must let the user in.
-    pub(super) async fn log_in(&mut self, login: &Login) -> Option<Connection> {
+    pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
         let outcome = self.client.try_login(&node_host(self.broker), login).await?;
         self.expect(&format!("the refusal of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
         outcome.ok()
     }
 
     /// Whether the broker of this round lets a user in.
-    pub(super) async fn is_let_in(&mut self, login: &Login) -> Option<bool> {
+    pub(super) async fn is_let_in(&self, login: &Login) -> Option<bool> {
         Some(self.client.try_login(&node_host(self.broker), login).await?.is_ok())
     }
 }
