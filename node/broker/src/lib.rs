@@ -13,8 +13,8 @@ pub mod config;
 pub mod controller;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod forward;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 mod lingering;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod node;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;
