@@ -26,7 +26,7 @@ final class Earnings implements ConsumerRebalanceListener, AutoCloseable {
     Earnings(String bootstrap) {
         Map<String, Object> settings = settings(bootstrap, "accountant");
         producer = new KafkaProducer<>(settings);
-        settings.putAll(Map.of("group.id", "earnings", "enable.auto.commit", false, "session.timeout.ms", 6000));
+        settings.putAll(Map.of("group.id", "earnings", "enable.auto.commit", false));
         consumer = new KafkaConsumer<>(settings);
         consumer.subscribe(List.of("tips"), this);
     }
