@@ -241,12 +241,13 @@ impl FileRegion {
     /// # Errors
     /// [`LogError::Corrupt`] if what lies there is not what was written.
     pub fn check(&self) -> Result<(), LogError> {
-        self.file.check(&self.range())
+        self.file.check(&self.range())?;
+        self.file.check_no_hole(&self.range())
     }
 
     /// Whether [`FileRegion::check`] would have nothing to do.
     pub(crate) fn is_checked(&self) -> bool {
-        self.file.is_checked(&self.range())
+        self.file.is_checked(&self.range()) && self.file.check_no_hole(&self.range()).is_ok()
     }
 
     /// What was to be sent could not be read. If the device has lost it, whoever comes next checks it again, and finds out.
@@ -340,5 +341,21 @@ mod tests {
         let mut bytes = [0; 4];
         FileRegion { file, from: 0, len: 4 }.read_into(&mut bytes).unwrap();
         assert_eq!(&bytes, b"kept");
+    }
+
+    /// The scrubber, or another reader, may find damage between the plan of a read and its check.
+    #[test]
+    fn a_region_with_damage_that_was_found_meanwhile_fails_its_check() {
+        let dir = tempfile::tempdir().unwrap();
+        let file =
+            SegmentFile::create(Arc::new(RealDisk), OpenFiles::new(2), dir.path().join("log")).unwrap();
+        let region = |from, len| FileRegion { file: file.clone(), from, len };
+        let planned = region(0, 150);
+        file.trust().add_hole(super::super::trust::Hole { from: 100, to: 200 });
+        assert!(!planned.is_checked());
+        assert!(matches!(planned.check(), Err(LogError::Corrupt(found)) if found.position == 100));
+        for around in [region(0, 100), region(200, 50)] {
+            assert!(around.is_checked() && around.check().is_ok());
+        }
     }
 }

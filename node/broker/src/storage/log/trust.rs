@@ -203,6 +203,23 @@ impl SegmentFile {
         self.trust().is_given() || self.trust().next_check(range).is_none()
     }
 
+    /// A read is planned around the damage that is known then. Somebody else may find more before the read is checked, and
+    /// [`SegmentFile::check`] steps over known damage.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`] if damage is known between the two positions.
+    pub(super) fn check_no_hole(&self, range: &Range<u64>) -> Result<(), LogError> {
+        if self.trust().is_given() {
+            return Ok(());
+        }
+        let doubts = self.trust().doubts.lock();
+        let found = doubts.holes.iter().find(|hole| hole.from < range.end && range.start < hole.to).copied();
+        let base = doubts.base;
+        drop(doubts);
+        let why = "the damage was found after this read was planned";
+        found.map_or(Ok(()), |hole| Err(LogError::corrupt(&self.path(), hole.from, base, why.to_owned())))
+    }
+
     /// Checks the batches between two positions, as far as nobody has done so.
     ///
     /// # Errors
