@@ -67,6 +67,10 @@ const NOT_REPEATABLE: [ApiKey; 5] = [
 /// A broker waits so long before it forwards a request again.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
+/// A broker waits so long for the metadata of a change that it has forwarded. Then it answers without them, and its next answers
+/// may be old.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
+
 type Round = for<'a> fn(&'a mut Tool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
 const ROUNDS: [Round; 13] = [
@@ -155,9 +159,10 @@ impl Tool {
         let version = self.client.rng.within(min.max(oldest) as u64, max.min(newest) as u64) as i16;
         let sent = self.client.world.now();
         let answer = self.client.ask_host(&crate::client::node_host(self.broker), request, version).await;
-        let is_late = self.client.world.now().since(sent) >= REPEAT_AFTER;
-        self.may_be_repeated = is_late && NOT_REPEATABLE.contains(&R::KEY);
-        answer
+        let took = self.client.world.now().since(sent);
+        self.may_be_repeated = took >= REPEAT_AFTER && NOT_REPEATABLE.contains(&R::KEY);
+        let may_lack_change = took >= APPLY_TIME_MAX;
+        answer.filter(|_| !may_lack_change)
     }
 
     /// Complains unless an answer is the expected one.
