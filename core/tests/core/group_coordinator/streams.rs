@@ -111,6 +111,19 @@ fn a_member_does_not_run_a_task_and_warm_it_up_at_once() {
     assert_eq!(settle(&mut stage, &mut threads[1..]), "01//");
 }
 
+#[test]
+fn a_member_that_missed_its_promotion_is_awaited_until_it_drops_its_copy() {
+    let (mut stage, [mut a, mut b]) = warming_up_in_silence();
+    a.0.member_epoch = -1;
+    a.beat(&mut stage);
+    let lost = Thread(b.0.clone()).beat(&mut stage).response;
+    assert_eq!(lost.active_tasks.unwrap()[0].partitions, [0, 1]);
+    // The changelog no longer fits, so all tasks are revoked.
+    stage.environment.image = Arc::new(image("t:3,log:2"));
+    assert_eq!(b.beat(&mut stage).response.member_epoch, lost.member_epoch, "b still names its warm-up task");
+    assert!(b.beat(&mut stage).response.member_epoch > lost.member_epoch);
+}
+
 /// Threads of one process share the directory of a task's state.
 #[test]
 fn a_static_member_that_comes_back_in_another_process_waits_for_the_copies_there() {

@@ -15,6 +15,13 @@ impl Member {
     }
 }
 
+/// Whether a member says that it has this unit. One that missed the answer in which its copy became the task still names the copy.
+fn claims(owned: &Partitions, unit: PartitionOrTask) -> bool {
+    let names_a_copy =
+        || [Role::Standby, Role::Warmup].into_iter().any(|role| owned.contains(&unit.with(role)));
+    owned.contains(&unit) || (unit.role == Role::Active && names_a_copy())
+}
+
 impl AssignedGroup {
     /// A unit has one active holder. Threads of one process share their state's directory, so only one of them has a task.
     fn is_free_for(&self, member_id: &str, unit: PartitionOrTask) -> bool {
@@ -48,7 +55,7 @@ impl AssignedGroup {
         let owns_any = |current: &CurrentAssignment| {
             // A member that leaves the list out still has all that it had.
             let owns = |unit: &PartitionOrTask| {
-                owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| owned.contains(unit))
+                owned.map_or(planted!(SilenceReleasesNothing, false, true), |owned| claims(owned, *unit))
             };
             current.revoking.keys().any(owns)
         };
