@@ -25,6 +25,7 @@ const LOOK: Time = 250 * MILLI;
 /// Runs a healed world until all is well, or for too long.
 pub(crate) fn run(world: &mut World, from: Time) {
     let mut at = from;
+    let mut hindrances = Hindrances::default();
     loop {
         at += LOOK;
         if !world.run(at) {
@@ -36,16 +37,43 @@ pub(crate) fn run(world: &mut World, from: Time) {
         let lags = super::lag::is_what_is_left(world);
         world.env.truth.judge("O47", lags);
         let Err((oracle, what)) = is_well(world) else { break };
-        if at >= from + if oracle == "O23" { DEAD_MEMBER_MAX } else { CALM_MAX } {
-            let what = format!("{} s after all faults had ended: {what}", (at - from) / SECOND);
-            world.env.truth.complain(oracle, what);
-            return;
-        }
+        let (oracle, what) = if oracle == "O23" && at >= from + DEAD_MEMBER_MAX {
+            (oracle, what)
+        } else {
+            hindrances.add((oracle, what));
+            if at < from + CALM_MAX {
+                continue;
+            }
+            hindrances.most_frequent()
+        };
+        let what = format!("{} s after all faults had ended: {what}", (at - from) / SECOND);
+        world.env.truth.complain(oracle, what);
+        return;
     }
     at_rest(world);
 }
 
 type Complaint = (&'static str, String);
+
+/// For each oracle: how many looks it failed, and what it said last.
+///
+/// Members go on committing offsets, so the last look may meet an append that is under way. That would hide the lasting cause.
+#[derive(Default)]
+struct Hindrances(SortedMap<&'static str, (u32, String)>);
+
+impl Hindrances {
+    fn add(&mut self, (oracle, what): Complaint) {
+        let (looks, last) = self.0.entry(oracle).or_default();
+        *looks += 1;
+        *last = what;
+    }
+
+    fn most_frequent(&self) -> Complaint {
+        let most = self.0.iter().max_by_key(|(_, (looks, _))| *looks);
+        let (oracle, (_, what)) = most.expect("a look has failed");
+        (oracle, what.clone())
+    }
+}
 
 /// Whether everything has come right.
 fn is_well(world: &World) -> Result<(), Complaint> {
