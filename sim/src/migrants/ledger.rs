@@ -72,7 +72,7 @@ impl Ledger {
         later.any(|(_, owner)| *owner != number)
     }
 
-    /// O52: a member begins no task on which another one still works, unless that one has missed a deadline. Threads of one
+    /// O52: a member begins no task on which another one still works, unless either has missed a deadline. Threads of one
     /// process share their files, so they do not even keep a copy of each other's tasks.
     pub(super) fn begins(&mut self, (group, number): Seat, process: Option<&str>, task: Task, now: Instant) {
         let others = self.members.iter().filter(|((of, other), _)| *of == group && *other != number);

@@ -427,13 +427,13 @@ impl Member {
         if let Some(assigned) =
             heard.assigned.or_else(|| has_next_epoch.then(|| life.membership.assigned.clone()))
         {
-            self.take(view, assigned);
+            self.take(view, sent, assigned);
         }
         ErrorCode::None
     }
 
-    /// It begins its new tasks at once.
-    fn take(&mut self, view: &mut View<'_>, assigned: Tasks) {
+    /// It begins its new tasks at once. `sent` is when it asked for them.
+    fn take(&mut self, view: &mut View<'_>, sent: Instant, assigned: Tasks) {
         let epoch = self.life.membership.epoch;
         if matches!(self.protocol, Protocol::Share(_)) {
             self.life.membership.working = assigned.clone();
@@ -441,8 +441,12 @@ impl Member {
             return;
         }
         view.ledger.assigned(self.seat, epoch, &assigned);
-        for task in assigned.difference(&self.life.membership.working) {
-            view.ledger.begins(self.seat, self.process(), *task, view.now);
+        // While an answer is under way for a whole session, the coordinator may drop the member and hand its tasks on.
+        let may_be_dropped = view.now.since(sent) >= Duration::from_millis(SESSION_MS.unsigned_abs().into());
+        if !may_be_dropped {
+            for task in assigned.difference(&self.life.membership.working) {
+                view.ledger.begins(self.seat, self.process(), *task, view.now);
+            }
         }
         self.life.past.extend(assigned.iter().filter(|task| may_commit(**task)).map(|task| (*task, epoch)));
         let membership = &mut self.life.membership;
