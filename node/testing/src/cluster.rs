@@ -131,8 +131,7 @@ impl Drop for Cluster {
             let unmet = self.shared.plan.lock().unmet(is_untold);
             for fault in unmet {
                 // Not `eprintln!`, whose output `cargo test` hides when the test passes.
-                let _ =
-                    writeln!(io::stderr(), "highwater: no client sent the request for this trouble: {fault}");
+                let _ = writeln!(io::stderr(), "highwater: {}", fault.as_unmet());
             }
         }
         self.world.stop();

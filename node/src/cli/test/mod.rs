@@ -211,7 +211,7 @@ fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<Page>)
     let mut unmet: Vec<_> = setup.troubles.iter().filter(|trouble| !met.contains(trouble)).cloned().collect();
     unmet.extend(trial.unmet_of_tests());
     for trouble in &unmet {
-        note(format!("no client sent the request for this trouble: {trouble}"));
+        note(trouble.as_unmet());
     }
     let mut verdict = Verdict::of(trials.args, &trial, None, "timeline")?;
     verdict.cases = vec![junit::Case::of("the command", &verdict, trial.took)];

@@ -12,7 +12,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_report::words::count;
 use highwater_test::sweep::Survey;
-use highwater_test::{Fault, Options, Setup};
+use highwater_test::{Fault, FaultEffect, Options, Setup};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -49,7 +49,7 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
     let trials = Trials { limit: args.timeout.unwrap_or(usual), ..trials };
     let mut without = args.without.clone();
     if base.sets_default_partitions() {
-        without.push("more-partitions".to_owned());
+        without.push(FaultEffect::MorePartitions.name().to_owned());
     }
     let sweep = Sweep { trials, base, survey: &survey, without: &without };
     let verdict = sweep.conclude(sweep.search(seeds)?);
@@ -82,7 +82,7 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
         ));
     }
     for trouble in plain.unmet_of_tests() {
-        note(format!("no client sent the request for this trouble: {trouble}"));
+        note(trouble.as_unmet());
     }
     if !trials.args.services.is_empty() && !survey.has_service() {
         note(

@@ -7,6 +7,7 @@ use super::trial::Trial;
 use super::{CliError, TestArgs};
 use highwater_cli_common::output::note;
 use highwater_report::words::{count, plain};
+use highwater_test::sweep::REFUSE_FOR_GOOD;
 use highwater_test::timeline::{self, Finding, Heading};
 use highwater_test::{Fault, Setup};
 use serde::Serialize;
@@ -15,7 +16,6 @@ use std::{fmt, fs};
 const LAST_LINES: usize = 12;
 const FINDINGS_SHOWN: usize = 3;
 const NAMES_SHOWN: usize = 10;
-const REFUSE_FOR_GOOD: &str = "refuse-for-good";
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Verdict {

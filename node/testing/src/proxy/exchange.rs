@@ -3,7 +3,7 @@
 use super::watched::{AnyRequest, ResponseSummary};
 use super::{Connection, Proxy, hold};
 use crate::nodes::Running;
-use crate::timeline::Fact;
+use crate::timeline::{Fact, Failure, Mishap};
 use crate::trouble::plan::{Met, Sighting};
 use crate::{FaultEffect as Effect, Request};
 use bytes::Bytes;
@@ -60,14 +60,14 @@ impl Exchange<'_> {
         self.trouble.as_ref().filter(|met| met.is_first || met.fault.effect != Effect::Hold)
     }
 
-    fn mishap(&self) -> Option<String> {
-        match self.shown_trouble().filter(|met| met.fault.effect != Effect::MorePartitions) {
-            Some(met) => Some(met.fault.fate()),
-            None if self.answer.is_none() => Some("gets no answer: its connection ends".to_owned()),
+    fn mishap(&self) -> Mishap {
+        let failure = match self.outcome.error {
+            _ if self.answer.is_none() => Some(Failure::ConnectionEnded),
             // It is how every member learns its id.
-            None if matches!(self.outcome.error, ErrorCode::None | ErrorCode::MemberIdRequired) => None,
-            None => Some(format!("is answered with {}", self.outcome.error.name())),
-        }
+            ErrorCode::None | ErrorCode::MemberIdRequired => None,
+            code => Some(Failure::Error(code)),
+        };
+        Mishap { trouble: self.shown_trouble().map(|met| Box::new(met.fault.clone())), failure }
     }
 
     /// A broker takes any sequence from a producer that it does not know yet, as Kafka does. So if a later write overtook a
@@ -182,19 +182,19 @@ impl Connection {
             let mut members = shared.members.lock();
             members.entry(group.to_owned()).or_default().insert(member.to_owned(), it.seen.client.to_owned());
         }
-        if mishap.is_none() && it.outcome.facts.is_empty() {
+        let went_well = mishap.words().is_none();
+        if went_well && it.outcome.facts.is_empty() {
             return;
         }
-        let is_routine = mishap.is_none() && it.outcome.facts.iter().all(|fact| fact.place().is_some());
+        let is_routine = went_well && it.outcome.facts.iter().all(|fact| fact.place().is_some());
         if let Some(group) = it.seen.group.filter(|_| !is_routine) {
             shared.note_rebalances(running, group).await;
         }
         let mut facts = std::mem::take(&mut it.outcome.facts);
         facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
-        let trouble = it.shown_trouble().map(|met| met.fault.to_string());
         let mut journal = shared.journal.lock();
         journal.see_node(&running.node);
-        journal.request(it.seen, proxy.machine.id, facts, mishap, trouble);
+        journal.request(it.seen, proxy.machine.id, facts, mishap);
     }
 
     async fn answer(&mut self, mut it: Exchange<'_>) -> Option<()> {

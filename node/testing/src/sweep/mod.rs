@@ -7,6 +7,7 @@ mod link;
 mod spread;
 mod survey;
 
+pub use crate::trouble::fault::REFUSE_FOR_GOOD;
 pub use choices::kinds;
 pub use link::{Collector, Report};
 pub use survey::{Subject, Survey};

@@ -3,7 +3,7 @@
 use super::clients::Clients;
 use super::findings::{self, Evidence};
 use super::spans::{Keep, Spans};
-use super::{Details, Fact, Lane, Place, Step, Stored, Timeline, Write, printable, ways};
+use super::{Details, Fact, Lane, Mishap, Place, Step, Stored, Timeline, Write, printable, ways};
 use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -27,8 +27,7 @@ pub(super) struct Entry {
     pub(super) facts: Vec<Fact>,
     pub(super) connection: Option<u64>,
     pub(super) is_service: bool,
-    /// The sentence of the injected trouble that the request met.
-    pub(super) trouble: Option<String>,
+    pub(super) mishap: Mishap,
     pub(super) event: Option<Event>,
 }
 
@@ -101,29 +100,21 @@ impl Journal {
         self.push(self.entry(self.step(lane, text)));
     }
 
-    /// `trouble` is the sentence of the injected trouble that the request met. A mishap without it is the broker's own error.
-    pub(crate) fn request(
-        &mut self,
-        seen: Sighting<'_>,
-        node: i32,
-        facts: Vec<Fact>,
-        mishap: Option<String>,
-        trouble: Option<String>,
-    ) {
+    pub(crate) fn request(&mut self, seen: Sighting<'_>, node: i32, facts: Vec<Fact>, mishap: Mishap) {
         let told: Vec<_> =
             facts.iter().filter_map(|fact| fact.told(seen.group.unwrap_or_default())).collect();
         let text = if told.is_empty() { format!("sends {:?}", seen.request) } else { told.join("; ") };
         let step = self.step(Lane::Client(printable(seen.client)), &text);
-        let step = Step { request: Some(seen.request), node: Some(node), mishap, ..step };
+        let step = Step { request: Some(seen.request), node: Some(node), mishap: mishap.words(), ..step };
         let entry = Entry {
             group: seen.group.map(printable),
             facts,
             connection: Some(seen.connection),
             is_service: seen.is_service,
-            trouble,
+            mishap,
             ..self.entry(step)
         };
-        if entry.trouble.is_some() {
+        if entry.trouble().is_some() {
             self.spans.see_trouble();
         }
         let test_began = self.spans.last_change();
@@ -211,7 +202,7 @@ impl Journal {
 
     pub(crate) fn details(&self) -> Details {
         let (clients, client_of_step) = Clients::of(&self.entries, &self.connections).into_details();
-        let troubled = self.entries.iter().filter_map(|it| Some((it.step.number, it.trouble.clone()?)));
+        let troubled = self.entries.iter().filter_map(|it| Some((it.step.number, it.trouble()?.to_string())));
         Details {
             clients,
             client_of_step,
@@ -235,7 +226,7 @@ impl Journal {
         Step { number: 0, ms: self.now_ms(), lane, request: None, node: None, text, mishap: None, times: 1 }
     }
 
-    const fn entry(&self, step: Step) -> Entry {
+    fn entry(&self, step: Step) -> Entry {
         Entry {
             step,
             serial: self.next_serial,
@@ -243,7 +234,7 @@ impl Journal {
             facts: Vec::new(),
             connection: None,
             is_service: false,
-            trouble: None,
+            mishap: Mishap::default(),
             event: None,
         }
     }

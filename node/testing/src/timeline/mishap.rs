@@ -1,7 +1,41 @@
-//! What a step's mishap means for its client. A step has it only as the end of a sentence.
+//! What went wrong with a request, and what that means for its client.
 
 use super::journal::Entry;
+use crate::{Fault, FaultEffect};
 use highwater_protocol::ErrorCode;
+
+/// What went wrong with a request. The default is that nothing did.
+#[derive(Default)]
+pub(crate) struct Mishap {
+    /// The injected trouble that the request met.
+    pub(crate) trouble: Option<Box<Fault>>,
+    pub(crate) failure: Option<Failure>,
+}
+
+/// How a request has failed at the broker.
+#[derive(Clone, Copy)]
+pub(crate) enum Failure {
+    ConnectionEnded,
+    Error(ErrorCode),
+}
+
+impl Mishap {
+    /// The trouble, if it has changed this request. More partitions change only the topic.
+    fn direct_trouble(&self) -> Option<&Fault> {
+        self.trouble.as_deref().filter(|fault| fault.effect != FaultEffect::MorePartitions)
+    }
+
+    /// The end of a sentence about the request. A request that went well has none.
+    pub(crate) fn words(&self) -> Option<String> {
+        if let Some(fault) = self.direct_trouble() {
+            return Some(fault.fate());
+        }
+        self.failure.map(|failure| match failure {
+            Failure::ConnectionEnded => "gets no answer: its connection ends".to_owned(),
+            Failure::Error(code) => format!("is answered with {}", code.name()),
+        })
+    }
+}
 
 /// What the client learns about a request that the broker has carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,59 +49,38 @@ pub(super) enum Answer {
 }
 
 impl Entry {
+    /// The injected trouble that the request met.
+    pub(super) fn trouble(&self) -> Option<&Fault> {
+        self.mishap.trouble.as_deref()
+    }
+
+    pub(super) fn met(&self, effect: FaultEffect) -> bool {
+        self.trouble().is_some_and(|fault| fault.effect == effect)
+    }
+
     /// What the client learns about the parts of this request that were carried out.
     pub(super) fn answer(&self) -> Answer {
-        match &self.step.mishap {
-            // Without a trouble, the error is that of another partition.
-            Some(mishap) if self.trouble.is_some() => answer(mishap),
-            _ => Answer::Good { late_ms: 0 },
+        // Without a trouble, an error is that of another partition.
+        let Some(fault) = self.mishap.direct_trouble() else { return Answer::Good { late_ms: 0 } };
+        match fault.effect {
+            FaultEffect::Delay | FaultEffect::Hold => {
+                Answer::Good { late_ms: fault.time().as_millis() as u64 }
+            }
+            FaultEffect::Duplicate => Answer::Doubled,
+            _ => Answer::Missing,
         }
     }
 
-    /// The error that the mishap names.
+    /// The error that the client gets.
     pub(super) fn error(&self) -> Option<ErrorCode> {
-        error(self.step.mishap.as_deref()?)
+        match (self.mishap.direct_trouble(), self.mishap.failure) {
+            (Some(fault), _) => fault.effect.has_error().then(|| fault.code()),
+            (None, Some(Failure::Error(code))) => Some(code),
+            (None, _) => None,
+        }
     }
 
     pub(super) fn mishap(&self) -> &str {
         self.step.mishap.as_deref().unwrap_or("fails")
-    }
-}
-
-fn answer(mishap: &str) -> Answer {
-    let seconds =
-        mishap.strip_suffix(" s late").and_then(|text| text.rsplit(' ').next()?.parse::<f64>().ok());
-    match seconds {
-        Some(seconds) => Answer::Good { late_ms: (seconds * 1000.0).round() as u64 },
-        None if mishap.ends_with("twice") => Answer::Doubled,
-        None => Answer::Missing,
-    }
-}
-
-fn error(mishap: &str) -> Option<ErrorCode> {
-    let name =
-        mishap.split([' ', ',']).find(|word| word.starts_with(|char: char| char.is_ascii_uppercase()))?;
-    ErrorCode::ALL.iter().copied().find(|code| code.name() == name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Effect, Request, Trouble};
-
-    #[test]
-    fn the_sentences_of_troubles_are_understood() {
-        for (effect, expected, code) in [
-            (Effect::Delay, Answer::Good { late_ms: 1250 }, None),
-            (Effect::Duplicate, Answer::Doubled, None),
-            (Effect::LoseAnswer, Answer::Missing, None),
-            (Effect::KillNode, Answer::Missing, None),
-            (Effect::TimeOut, Answer::Missing, Some(ErrorCode::RequestTimedOut)),
-            (Effect::Refuse, Answer::Missing, Some(ErrorCode::NotEnoughReplicas)),
-        ] {
-            let sentence = Trouble { ms: Some(1250), ..Trouble::new(Request::Produce, effect) }.to_string();
-            let mishap = sentence.strip_prefix("The 1st write ").unwrap().trim_end_matches('.');
-            assert_eq!((answer(mishap), error(mishap)), (expected, code), "{mishap}");
-        }
     }
 }

@@ -17,6 +17,7 @@ mod ways;
 pub use details::{Details, Heading};
 pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX};
+pub(crate) use mishap::{Failure, Mishap};
 
 use crate::{Error, Request, Trouble};
 use serde::{Deserialize, Serialize};

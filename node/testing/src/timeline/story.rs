@@ -1,25 +1,27 @@
 //! Tells a journal what clients do, without a cluster. All clients are called `rdkafka`.
 
-use super::{Excerpt, Fact, Identity, Journal, Place, Stored, Write};
-use crate::Request;
+use super::{Excerpt, Fact, Identity, Journal, Mishap, Place, Stored, Write};
 use crate::trouble::plan::Sighting;
+use crate::{Fault, FaultEffect, Request};
 use highwater_core::batch::Record;
 use highwater_core::ids::Offset;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
 
 const START_OF_CLOCK_MS: i64 = 1_700_000_000_000;
 
-/// What a trouble does to a request, and whether the broker carries the request out.
-pub(super) type Fate = Option<(&'static str, bool)>;
+/// What a trouble does to a request, and its error if it has one.
+pub(super) type Fate = Option<(FaultEffect, Option<ErrorCode>)>;
 
 pub(super) const WELL: Fate = None;
-pub(super) const REFUSED: Fate = Some(("is refused with NOT_ENOUGH_REPLICAS", false));
-pub(super) const DENIED: Fate = Some(("is refused with TOPIC_AUTHORIZATION_FAILED", false));
-pub(super) const UNANSWERED: Fate = Some(("is carried out, and its answer is lost", true));
-pub(super) const LATE: Fate = Some(("is carried out, and its answer is 3 s late", true));
-pub(super) const DROPPED: Fate = Some(("comes just after a rebalance that drops the member", false));
+pub(super) const REFUSED: Fate = Some((FaultEffect::Refuse, Some(ErrorCode::NotEnoughReplicas)));
+pub(super) const DENIED: Fate = Some((FaultEffect::Refuse, Some(ErrorCode::TopicAuthorizationFailed)));
+pub(super) const UNANSWERED: Fate = Some((FaultEffect::LoseAnswer, None));
+/// By three seconds.
+pub(super) const LATE: Fate = Some((FaultEffect::Delay, None));
+pub(super) const DROPPED: Fate = Some((FaultEffect::Rebalance, None));
 
 /// Its connection's number is also its producer id.
 #[derive(Clone, Copy)]
@@ -167,9 +169,12 @@ impl Story {
             connection,
             is_service: self.is_service,
         };
-        let mishap = fate.map(|(words, _)| words.to_owned());
-        let trouble = fate.map(|(words, _)| format!("The request {words}."));
-        self.journal.request(seen, 1, facts, mishap, trouble);
+        let trouble = fate.map(|(effect, error)| {
+            let ms = (effect == FaultEffect::Delay).then_some(3000);
+            let error = error.map(|code| code.name().to_owned());
+            Box::new(Fault { ms, error, ..Fault::new(request, effect) })
+        });
+        self.journal.request(seen, 1, facts, Mishap { trouble, failure: None });
         self.wait(1);
     }
 
@@ -190,5 +195,5 @@ fn member(connection: u64) -> Identity {
 }
 
 fn is_carried_out(fate: Fate) -> bool {
-    fate.is_none_or(|(_, is_carried_out)| is_carried_out)
+    !matches!(fate, Some((FaultEffect::Refuse | FaultEffect::Rebalance | FaultEffect::KillService, _)))
 }

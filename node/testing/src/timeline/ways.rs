@@ -132,7 +132,7 @@ impl<'a> Tracer<'a, '_> {
                 }
             }
             // Only the broker's own error leaves a doubt: after a trouble, `is_stored` is what really happened.
-            Fact::Ended { producer_id, commits: true, is_stored: false } if entry.trouble.is_none() => {
+            Fact::Ended { producer_id, commits: true, is_stored: false } if entry.trouble().is_none() => {
                 let is_final = entry.error().is_some_and(|code| !code.is_retriable());
                 if !is_final {
                     self.settle(*producer_id, Transaction::InDoubt);

@@ -14,7 +14,8 @@ pub(crate) const MORE_PARTITIONS: i32 = 3;
 /// The `test` of a fault that meets only requests outside of all tests.
 pub(crate) const BETWEEN_TESTS: &str = "(between tests)";
 /// The kind of a refusal that clients do not retry.
-pub(crate) const REFUSE_FOR_GOOD: &str = "refuse-for-good";
+#[cfg_attr(madsim, expect(unreachable_pub, reason = "only the module sweep offers it"))]
+pub const REFUSE_FOR_GOOD: &str = "refuse-for-good";
 
 /// What happens to a request: each [`Effect`], and those that came later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -130,8 +131,13 @@ impl FaultEffect {
         matches!(self, Self::KillService | Self::KillServiceAfter)
     }
 
+    /// Whether the client gets an error code.
+    pub(crate) const fn has_error(self) -> bool {
+        matches!(self, Self::Refuse | Self::RefuseLate | Self::TimeOut)
+    }
+
     /// As replay files write it.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Refuse => "refuse",
             Self::LoseRequest => "lose-request",
@@ -231,7 +237,7 @@ impl Fault {
     }
 
     fn flaw_of_effect(&self) -> Option<String> {
-        use FaultEffect::{Hold, MorePartitions, Rebalance, Refuse, RefuseLate, TimeOut};
+        use FaultEffect::{Hold, MorePartitions, Rebalance};
         let (request, effect) = (self.request, self.effect);
         let has_member =
             request == Request::Fetch || (request.has_group() && request != Request::OffsetFetch);
@@ -244,7 +250,7 @@ impl Fault {
                 "more-partitions holds for the whole cluster: give it request = \"Produce\" and nothing else"
                     .to_owned(),
             )
-        } else if self.error.is_some() && !matches!(effect, Refuse | RefuseLate | TimeOut) {
+        } else if self.error.is_some() && !effect.has_error() {
             Some("only the effects refuse, refuse-late and time-out have an error".to_owned())
         } else if let (Some(name), None) = (&self.error, self.named_error()) {
             Some(format!("{name} is not an error of Kafka; names look like NOT_ENOUGH_REPLICAS"))
@@ -305,6 +311,12 @@ impl Fault {
                 "is carried out, and the service dies before the answer".to_owned()
             }
         }
+    }
+
+    /// The sentence that tells a user that it never fired.
+    #[doc(hidden)]
+    pub fn as_unmet(&self) -> String {
+        format!("no client sent the request for this trouble: {self}")
     }
 
     /// The group that it chooses, or else the topic, such as `orders-* #3`.

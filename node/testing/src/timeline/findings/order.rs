@@ -2,10 +2,10 @@
 
 use super::scope::{Attempt, Scope};
 use super::{examine, finding};
-use crate::Request;
 use crate::timeline::journal::Entry;
 use crate::timeline::ways::Trace;
 use crate::timeline::{Fact, Finding, Stored};
+use crate::{FaultEffect, Request};
 use highwater_core::sorted::SortedMap;
 
 /// A write fails, and a later record of its producer is stored before its retry.
@@ -63,9 +63,9 @@ pub(super) fn overtaken(scope: &Scope<'_>) -> Vec<Finding> {
     })
 }
 
-/// Whether the trouble of this step has given a topic more partitions. No other trouble leaves a write without a mishap.
+/// Whether the trouble of this step has given a topic more partitions.
 pub(super) fn adds_partitions(entry: &Entry) -> bool {
-    entry.step.request == Some(Request::Produce) && entry.trouble.is_some() && entry.step.mishap.is_none()
+    entry.met(FaultEffect::MorePartitions) && entry.step.mishap.is_none()
 }
 
 /// After a trouble, a consumer gets records of different partitions in another order than they were written.

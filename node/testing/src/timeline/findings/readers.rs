@@ -103,7 +103,7 @@ fn unread_in(scope: &Scope<'_>, topic: &str, partitions: &Partitions<'_>) -> Opt
 /// A request of a group fails, and the group never goes on, although records are left.
 pub(super) fn stopped(scope: &Scope<'_>) -> Vec<Finding> {
     let is_suspect = |entry: &&&Entry| {
-        let is_late = entry.mishap().ends_with("late");
+        let is_late = matches!(entry.answer(), Answer::Good { late_ms: 1.. });
         scope.part.is_whole
             && entry.group.is_some()
             && entry.step.request != Some(Request::LeaveGroup)

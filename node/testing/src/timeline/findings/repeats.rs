@@ -2,6 +2,7 @@
 
 use super::scope::{Attempt, Scope};
 use super::{examine, finding};
+use crate::FaultEffect;
 use crate::Request;
 use crate::timeline::journal::Entry;
 use crate::timeline::ways::{Trace, Transaction};
@@ -126,7 +127,7 @@ impl<'a> Repeat<'_, 'a> {
     /// Whether the group has taken the partition away in between.
     fn is_dropped(&self) -> bool {
         let disturbances = self.scope.disturbances_in(self.first.step, self.second.step);
-        disturbances.iter().any(|entry| entry.mishap().contains("rebalance"))
+        disturbances.iter().any(|entry| entry.met(FaultEffect::Rebalance))
     }
 
     /// The group's offset for this partition, and whether it was stored.

@@ -69,7 +69,7 @@ impl<'a> Scope<'a> {
         let deliveries_until = |step| ways.deliveries.partition_point(|delivery| delivery.step <= step);
         let entries = &entries[start..end];
         let is_disturbed =
-            |entry: &&Entry| entry.trouble.is_some() || entry.event == Some(Event::ServiceDied);
+            |entry: &&Entry| entry.trouble().is_some() || entry.event == Some(Event::ServiceDied);
         let mut scope = Self {
             evidence,
             part,

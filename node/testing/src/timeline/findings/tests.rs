@@ -1,8 +1,10 @@
 //! Each hint with its evidence, and with the harmless case that looks most like it.
 
+use crate::FaultEffect;
 use crate::timeline::Stored;
 use crate::timeline::story::Producer::{Idempotent, Plain, Transactional};
 use crate::timeline::story::{DENIED, DROPPED, LATE, REFUSED, Story, UNANSWERED, WELL};
+use highwater_protocol::ErrorCode;
 
 #[test]
 fn a_retry_makes_a_copy_only_if_the_first_write_was_stored() {
@@ -56,7 +58,7 @@ fn a_known_bug_is_named_only_after_its_error() {
     for has_error in [true, false] {
         let mut story = Story::new();
         let record = story.write(Idempotent(1), "orders", "a=paid", UNANSWERED);
-        let fate = Some(("is answered with OUT_OF_ORDER_SEQUENCE_NUMBER", false)).filter(|_| has_error);
+        let fate = has_error.then_some((FaultEffect::Refuse, Some(ErrorCode::OutOfOrderSequenceNumber)));
         let other = story.write(Idempotent(1), "orders/1", "b=paid", fate);
         story.producer_epoch += 1;
         story.send(Idempotent(1), "orders", &record, WELL);
@@ -178,7 +180,8 @@ fn a_death_at_a_commit_is_told_only_if_the_commit_was_stored() {
         story.feed(1);
         story.is_service = true;
         story.join_and_fetch(10, 0..=0);
-        story.commit(10, 1, Some(("meets the death of the service", is_stored)));
+        let effect = if is_stored { FaultEffect::KillServiceAfter } else { FaultEffect::KillService };
+        story.commit(10, 1, Some((effect, None)));
         story.journal.service_died();
         if !is_stored {
             story.join_and_fetch(20, 0..=0);
@@ -190,7 +193,7 @@ fn a_death_at_a_commit_is_told_only_if_the_commit_was_stored() {
 #[test]
 fn a_client_that_never_asks_again_is_named_after_a_while() {
     let mut story = Story::new();
-    story.ask_for_id(1, Some(("is refused with COORDINATOR_NOT_AVAILABLE", false)));
+    story.ask_for_id(1, Some((FaultEffect::Refuse, Some(ErrorCode::CoordinatorNotAvailable))));
     story.shows(&[]);
     story.wait(60_000);
     story.shows(&["no further step in the remaining 60 s"]);
