@@ -243,13 +243,6 @@ impl<T, V> QuorumCell<T, V> {
         self.carry_out(now, log)
     }
 
-    /// The disk has told the outcome of an append that it owed.
-    pub fn appended(&mut self, now: Now, log: &mut impl MetadataLog) -> After<T, V> {
-        let mut after = After::default();
-        self.store_queued(now, log, &mut after);
-        after
-    }
-
     /// Appends what was planned, if this node still is the active controller; `then` is told what becomes of it.
     pub fn submit(
         &mut self,

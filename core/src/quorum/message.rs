@@ -183,20 +183,6 @@ impl Message {
             _ => None,
         }
     }
-
-    /// The sender's epoch.
-    pub const fn epoch(&self) -> LeaderEpoch {
-        match self {
-            Self::Vote(m) => m.epoch,
-            Self::VoteReply(m) => m.epoch,
-            Self::BeginEpoch(m) => m.epoch,
-            Self::EndEpoch(m) => m.epoch,
-            Self::Fetch(m) => m.epoch,
-            Self::FetchReply(m) => m.epoch,
-            Self::SnapshotFetch(m) => m.epoch,
-            Self::SnapshotChunk(m) => m.epoch,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -256,11 +256,6 @@ impl Quorum {
         self.log.snapshot
     }
 
-    /// Everything below is known to be on the device.
-    pub const fn flushed(&self) -> Offset {
-        self.log.flushed
-    }
-
     /// Who votes, committed or not.
     pub fn voters(&self) -> &VoterSet {
         self.log.latest_voters()

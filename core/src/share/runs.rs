@@ -97,16 +97,6 @@ impl Runs {
         self.runs.last_key_value().map_or(self.start, |(_, run)| run.last.plus(1))
     }
 
-    /// How many runs there are: what the state costs in memory.
-    pub fn len(&self) -> usize {
-        self.runs.len()
-    }
-
-    /// Whether nothing has been seen that is not done.
-    pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
-    }
-
     /// Adds records behind the end.
     pub fn push(&mut self, last: Offset, run: Run) {
         let first = self.end();
@@ -229,7 +219,7 @@ mod tests {
         runs.advance(Offset(2));
         assert_eq!(runs.start(), Offset(3), "the start never falls");
         runs.advance(Offset(100));
-        assert_eq!((runs.start(), runs.end(), runs.len()), (Offset(100), Offset(100), 0));
+        assert_eq!((runs.start(), runs.end(), runs.runs.len()), (Offset(100), Offset(100), 0));
     }
 
     #[test]

@@ -74,19 +74,6 @@ pub struct StoredState {
 }
 
 impl StoredState {
-    /// Takes a write, as the coordinator does.
-    pub fn apply(&mut self, store: &Store) {
-        self.revision = store.revision;
-        self.start = store.start;
-        self.windows.retain(|window| !store.removed.contains(&window.index));
-        for window in &store.windows {
-            match self.windows.binary_search_by_key(&window.index, |known| known.index) {
-                Ok(at) => self.windows[at] = window.clone(),
-                Err(at) => self.windows.insert(at, window.clone()),
-            }
-        }
-    }
-
     /// The runs that these windows tell. Records between them were seen, and nothing has become of them.
     pub(super) fn runs(&self) -> Runs {
         let mut runs = Runs::from_start(self.start);

@@ -103,7 +103,7 @@ impl World {
     /// The store has everything that it was told.
     fn store(&mut self) {
         while let Some(store) = self.storing.take() {
-            self.stored.apply(&store);
+            apply(&mut self.stored, &store);
             self.input(Input::Stored(store.revision));
         }
     }
@@ -155,6 +155,19 @@ impl World {
 
 fn settings() -> ShareSettings {
     ShareSettings { lock_duration: Duration::from_secs(10), deliveries_max: 3, ..ShareSettings::default() }
+}
+
+/// Takes a write, as the coordinator does.
+fn apply(stored: &mut StoredState, store: &Store) {
+    stored.revision = store.revision;
+    stored.start = store.start;
+    stored.windows.retain(|window| !store.removed.contains(&window.index));
+    for window in &store.windows {
+        match stored.windows.binary_search_by_key(&window.index, |known| known.index) {
+            Ok(at) => stored.windows[at] = window.clone(),
+            Err(at) => stored.windows.insert(at, window.clone()),
+        }
+    }
 }
 
 #[test]
