@@ -181,6 +181,8 @@ impl Machine {
     /// Tells the node which rack it is in.
     pub fn use_rack(&mut self) {
         self.config.insert("broker.rack".to_owned(), rack(self.id));
+        let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        self.config.insert("replica.selector.class".to_owned(), selector.to_owned());
     }
 
     /// The node's id.

@@ -17,6 +17,7 @@ use crate::workload::tools::{self, Tool};
 use crate::workload::{self, commons, deadlines, guarded, mortal, told};
 use highwater_core::config::ConfigMap;
 use highwater_core::guard::Guard;
+use highwater_core::security::ListenerSettings;
 use madsim::runtime::{Handle, NodeHandle};
 use std::sync::Arc;
 use std::time::Duration;
@@ -300,6 +301,10 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
         config.insert((*name).to_owned(), (*value).to_owned());
+    }
+    if plan.has_acls {
+        let listener = ListenerSettings::fixed(&config, guarded::LISTENER.0);
+        listener.check_sasl().expect("a real node would start with these settings");
     }
     if plan.ages {
         let check_ms = ageing::PRODUCER_CHECK_MS.to_string();

@@ -75,6 +75,10 @@ impl Meta {
         self.cell.quorum()
     }
 
+    pub(crate) const fn controller(&self) -> &Controller {
+        self.cell.controller()
+    }
+
     /// Everything that is committed.
     pub(crate) const fn image(&self) -> &Arc<MetadataImage> {
         self.cell.controller().image()

@@ -323,6 +323,9 @@ fn groups_are_stable(world: &World) -> Result<(), Complaint> {
 fn at_rest(world: &mut World) {
     let mut verdicts = Vec::new();
     for node in &world.nodes {
+        if let Some(meta) = node.meta() {
+            meta.controller().assert_invariants();
+        }
         for cell in node.cells() {
             verdicts.push(("O11", super::check::epochs_match_scan(cell)));
             verdicts.push(("O15", super::check::producers_match_scan(cell)));

@@ -2,7 +2,7 @@
 
 use super::cluster::{SAFE_DOWNGRADE, UPGRADE, feature};
 use super::configs::{self, DELETE, SET};
-use super::{OK, Tool};
+use super::{OK, Tool, bulk};
 use highwater_core::metadata::resource_type::{BROKER, GROUP};
 use highwater_protocol::ErrorCode::InvalidReplicationFactor;
 use highwater_protocol::messages as wire;
@@ -13,11 +13,16 @@ const DRAINED: &str = "highwater.broker.drained";
 /// A few round trips and flushes. A follower that gets a record only when its parked fetch runs out needs up to 300 ms.
 const COMMIT_MAX: Duration = Duration::from_millis(150);
 
-/// Times some changes, switches a feature off and on, and drains a broker.
+/// Times some changes, switches a feature off and on, sometimes does bulk work, and drains a broker.
 pub async fn run(mut tool: Tool) -> Option<()> {
     tool.broker = tool.client.rng.within(1, tool.nodes() as u64) as i32;
     time_changes(&mut tool).await?;
     change_feature(&mut tool).await?;
+    match tool.client.rng.below(4) {
+        0 => bulk::large_transaction(&mut tool).await?,
+        1 if tool.nodes() > 1 => bulk::throttled_move(&mut tool).await?,
+        _ => {}
+    }
     drain(&mut tool).await
 }
 

@@ -4,6 +4,7 @@
 //! so that a request that arrives late disturbs no later round. A round ends at the first answer that is missing or says "try again".
 
 mod acls;
+mod bulk;
 mod cluster;
 mod configs;
 pub mod maintenance;
@@ -20,7 +21,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// The settings of the nodes, beside those of [`super::guarded`].
-pub const SECURITY_CONFIG: [(&str, &str); 5] = [
+pub const SECURITY_CONFIG: [(&str, &str); 6] = [
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER"),
     (
         "sasl.jaas.config",
@@ -31,6 +32,8 @@ pub const SECURITY_CONFIG: [(&str, &str); 5] = [
         "SCRAM-SHA-256=[name=carol,password=\"password\"]; \
          SCRAM-SHA-256=[name=gus,iterations=8192,salt=c2FsdA==,saltedpassword=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]",
     ),
+    // A simulated node has no verifier of tokens, so nothing is fetched from there.
+    ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys.json"),
     ("delegation.token.secret.key", "secret"),
     ("delegation.token.expiry.time.ms", "60000"),
 ];
