@@ -4,8 +4,9 @@ use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex};
 use highwater_core::ids::{ProducerId, TopicId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
-use highwater_core::metadata::ProducerIdBlock;
 use highwater_core::metadata::peer::*;
+use highwater_core::metadata::{MetadataImage, ProducerIdBlock, SessionLimits};
+use highwater_core::registration::desk::Seat;
 use highwater_core::registration::{BrokerLifecycle, Effect, Input, LifecycleConfig, Standing};
 use highwater_core::time::{Instant, Now, Timestamp};
 use proptest::prelude::*;
@@ -528,4 +529,17 @@ fn a_log_that_failed_before_the_broker_was_registered_is_told_then() {
     let register = sent(&broker.hears(Input::Controller(Some(CONTROLLER))));
     assert!(told(&broker.hears(health(0, true))).is_empty());
     assert_eq!(told(&broker.answer(&register[0], registered(5))), [[(0, true)]]);
+}
+
+#[test]
+fn a_former_controller_rebalances_no_leaders() {
+    let interval = Duration::from_secs(300);
+    for has_left in [false, true] {
+        let mut seat = Seat::default();
+        seat.take(Instant::ZERO, SessionLimits::default(), (&MetadataImage::default(), None), Some(interval));
+        if has_left {
+            seat.leave();
+        }
+        assert_eq!(seat.duty(Instant::ZERO + interval, Some(interval)).is_none(), has_left);
+    }
 }

@@ -328,3 +328,19 @@ fn a_cluster_keeps_at_most_ten_thousand_tokens_that_have_not_expired() {
     assert_eq!(create(&controller, 0).response.err(), Some(ErrorCode::PolicyViolation));
     assert!(create(&controller, 1000).response.is_ok());
 }
+
+#[test]
+fn a_filter_with_an_unknown_permission_is_refused() {
+    const ANY: i8 = 1;
+    let filter = |permission_type| {
+        AclFilter::of_question(highwater_protocol::messages::DescribeAclsRequest {
+            resource_type_filter: ANY,
+            pattern_type_filter: ANY,
+            operation: ANY,
+            permission_type,
+            ..Default::default()
+        })
+    };
+    assert!(filter(ANY).is_ok());
+    assert!(filter(99).is_err());
+}

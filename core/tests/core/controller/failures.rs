@@ -108,3 +108,15 @@ fn failures_are_told_by_the_registered_life_and_of_its_own_replicas() {
     let answer = answer_metadata(trio.solo.image(), trio.solo.asker("PLAINTEXT"), &request, 12);
     assert_eq!(answer.response.topics[0].partitions[0].offline_replicas, [1], "clients see it");
 }
+
+#[test]
+fn a_replica_is_copied_anew_only_once_the_controller_knows_of_its_failure() {
+    let mut trio = Trio::with_topic();
+    let partition = TopicPartition { topic_id: T, partition: PartitionIndex(0) };
+    let source = |trio: &Trio| trio.solo.image().mends_from(partition, BrokerId(3));
+    let without = trio.item(&[1, 2]);
+    trio.alter(1, without).expect("it is as it should be");
+    assert_eq!(source(&trio), None, "it only lags");
+    trio.health(3, true).expect("it is registered");
+    assert_eq!(source(&trio), Some(BrokerId(1)));
+}

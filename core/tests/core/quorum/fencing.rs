@@ -288,3 +288,23 @@ fn a_follower_that_has_cut_a_whole_epoch_fetches_at_once_and_forgets_that_epoch(
     let request = VoteRequest { epoch: epoch.next(), ..led.candidacy() };
     assert!(led.is_granted(candidate, request), "its log is no newer than the candidate's any more");
 }
+
+#[test]
+fn a_vote_that_is_asked_of_another_disk_is_refused_and_logged() {
+    let mut led = Led::new();
+    let request = VoteRequest { to: key(led.third).directory_id, ..led.candidacy() };
+    let effects = led.effects_of(Message::Vote(request.clone()), Bytes::new());
+    assert!(effects.iter().any(|it| matches!(it, Effect::Log(Event::VoteOfLostDisk(_)))));
+    assert!(!led.is_granted(led.third, request));
+    assert!(led.is_granted(led.third, led.candidacy()));
+}
+
+#[test]
+fn only_a_leader_that_means_another_disk_is_logged() {
+    let mut led = Led::new();
+    for (meant, is_logged) in [(led.follower, false), (led.third, true)] {
+        let begin = BeginEpoch { epoch: led.epoch, to: key(meant).directory_id };
+        let effects = led.effects_of(Message::BeginEpoch(begin), Bytes::new());
+        assert_eq!(effects.iter().any(|it| matches!(it, Effect::Log(Event::ForeignDirectory(_)))), is_logged);
+    }
+}
