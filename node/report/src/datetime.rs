@@ -78,7 +78,6 @@ fn ago(text: &str, now: Instant) -> Option<Instant> {
 }
 
 /// A timestamp in RFC 3339; −1 is `none`.
-#[inline]
 pub fn format(timestamp: Timestamp) -> String {
     let ms = timestamp.0;
     // Years of more than four digits are no real times.

@@ -1,6 +1,4 @@
 //! A record as JSON.
-//!
-//! A release does not optimise this crate. What `consume` calls for each record is generic or `#[inline]`, so its own crate compiles it.
 
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::Header;
@@ -28,7 +26,6 @@ pub struct RecordJson<'a> {
 
 impl<'a> RecordJson<'a> {
     /// Borrows a record that a consumer has read.
-    #[inline]
     pub fn new(record: &'a ConsumedRecord) -> Self {
         Self {
             topic: Some(&record.lane.topic),
@@ -85,7 +82,6 @@ fn entry<M: SerializeMap>(
 }
 
 /// Base64 with padding (RFC 4648).
-#[inline]
 pub fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
