@@ -3,15 +3,17 @@
 //! Each has a topic of its own, which it deletes in the end.
 
 use super::configs::{self, DELETE, SET};
+use super::topics::{assigned, deleted};
 use super::{OK, Tool};
 use crate::client::{To, TopicInfo};
 use crate::machine::rack;
+use crate::workload::reading::LATEST;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::metadata::resource_type::{BROKER, TOPIC};
-use highwater_protocol::messages as wire;
+use highwater_protocol::{Uuid, messages as wire};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -27,7 +29,6 @@ const SECOND_MOVE_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from
 /// Long enough for a healthy cluster to act on new metadata.
 const SETTLING_MS: u64 = 400;
 
-const LATEST: i64 = -1;
 const MAX_TIMESTAMP: i64 = -3;
 
 /// All partitions of a large transaction are known to its coordinator, and all get their marker.
@@ -173,19 +174,11 @@ async fn expect_nearest_replica(tool: &mut Tool, topic: &TopicInfo, follower: i3
 /// Creates a topic that has its only replicas on the broker of this round.
 async fn create(tool: &mut Tool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
     let name = format!("{}-{suffix}", tool.name);
-    let assignments = (0..partitions).map(|partition_index| wire::CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: vec![tool.broker],
-    });
+    let brokers = [tool.broker];
+    let replicas: Vec<_> = (0..partitions).map(|index| (index, &brokers[..])).collect();
     let configs = [("min.insync.replicas", "1"), ("segment.bytes", "65536")]
         .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = wire::CreatableTopic {
-        name: name.clone(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: assignments.collect(),
-        configs: configs.into(),
-    };
+    let topic = wire::CreatableTopic { configs: configs.into(), ..assigned(name.clone(), &replicas) };
     let request = wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, validate_only: false };
     // Version 7 gives the id.
     let created = tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?;
@@ -227,7 +220,7 @@ async fn write(
 }
 
 async fn delete(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
-    let topics = vec![wire::DeleteTopicState { name: Some(topic.name.clone()), ..Default::default() }];
+    let topics = vec![deleted(Some(&topic.name), Uuid::ZERO)];
     let answer = tool
         .ask_in(&wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() }, 6, i16::MAX)
         .await?;

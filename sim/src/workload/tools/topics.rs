@@ -14,7 +14,7 @@ fn placed(name: String, num_partitions: i32, replication_factor: i16) -> wire::C
     wire::CreatableTopic { name, num_partitions, replication_factor, ..Default::default() }
 }
 
-fn assigned(name: String, replicas: &[(i32, &[i32])]) -> wire::CreatableTopic {
+pub(super) fn assigned(name: String, replicas: &[(i32, &[i32])]) -> wire::CreatableTopic {
     let assignments = replicas.iter().map(|(partition_index, brokers)| wire::CreatableReplicaAssignment {
         partition_index: *partition_index,
         broker_ids: brokers.to_vec(),
@@ -33,7 +33,7 @@ fn grown(name: &str, count: i32, replicas: Option<&[&[i32]]>) -> wire::CreatePar
     wire::CreatePartitionsTopic { name: name.into(), count, assignments }
 }
 
-fn deleted(name: Option<&str>, topic_id: Uuid) -> wire::DeleteTopicState {
+pub(super) fn deleted(name: Option<&str>, topic_id: Uuid) -> wire::DeleteTopicState {
     wire::DeleteTopicState { name: name.map(str::to_owned), topic_id }
 }
 
