@@ -9,8 +9,8 @@ use crate::frames::Frames;
 use crate::stream::Stream;
 use bytes::Bytes;
 use highwater_core::sync::{Mutex, MutexGuard};
-use highwater_protocol::messages::ApiVersionsRequest;
-use highwater_protocol::{ApiKey, ErrorCode, Message, Request, decode_response, request_frame};
+use highwater_protocol::messages::{ApiVersionsRequest, SchemaRegistryRequest, SchemaRegistryResponse};
+use highwater_protocol::{ApiKey, EncodeError, ErrorCode, Message, Request, decode_response, request_frame};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
@@ -79,7 +79,8 @@ struct Calls {
 #[derive(Debug)]
 struct Waiting {
     correlation_id: i32,
-    key: ApiKey,
+    /// None for a request that is not Kafka's.
+    key: Option<ApiKey>,
     since: Instant,
     answer: oneshot::Sender<Result<Bytes, ClientError>>,
     /// Held until answered, whether or not the caller still waits.
@@ -169,7 +170,7 @@ impl Connection {
     /// Called under the lock, so that frames and those who wait are in one order.
     fn enqueue(&self, calls: &mut Calls, frame: Bytes, waiting: Option<Waiting>) -> Result<(), ClientError> {
         if let Some(held) = &mut calls.held
-            && !waiting.as_ref().is_some_and(|waiting| is_login(waiting.key))
+            && !waiting.as_ref().is_some_and(|waiting| waiting.key.is_some_and(is_login))
         {
             held.push((frame, waiting));
             return Ok(());
@@ -181,7 +182,7 @@ impl Connection {
     /// Asks in the newest version and, if the broker is older, in the newest of its own (KIP-511).
     async fn negotiate(&self) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let request = ApiVersionsRequest {
-            client_software_name: "highwater".into(),
+            client_software_name: SchemaRegistryRequest::SOFTWARE.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         // An unknown version is answered in version 0, which alone has no more than code and list.
@@ -218,10 +219,39 @@ impl Connection {
 
     /// As [`Connection::begin`], in a version of the caller's choice.
     pub async fn begin_in<R: Request>(&self, request: &R, version: i16) -> Result<Pending<R>, ClientError> {
+        let frame = |correlation_id, client_id: &str| {
+            request_frame(request, version, correlation_id, Some(client_id))
+        };
+        self.begin_frame(Some(R::KEY), version, frame).await
+    }
+
+    /// Calls the REST API of the broker's schema registry, with the rights of this connection's user.
+    ///
+    /// Fails with `UNSUPPORTED_VERSION` if the broker has no registry: it is Kafka, or an older Highwater.
+    #[doc(hidden)]
+    pub async fn schema_registry(
+        &self,
+        request: &SchemaRegistryRequest,
+    ) -> Result<SchemaRegistryResponse, ClientError> {
+        if !self.versions.contains_key(&SchemaRegistryRequest::KEY) {
+            let why = "this broker has no schema registry".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+        }
+        let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
+        let pending: Pending<()> = self.begin_frame(None, SchemaRegistryRequest::VERSION, frame).await?;
+        Ok(SchemaRegistryResponse::from_frame(&pending.frame().await?)?)
+    }
+
+    /// Sends the frame that `encode` makes from a correlation id and the client id.
+    async fn begin_frame<R>(
+        &self,
+        key: Option<ApiKey>,
+        version: i16,
+        encode: impl FnOnce(i32, &str) -> Result<Bytes, EncodeError>,
+    ) -> Result<Pending<R>, ClientError> {
+        let permits = u32::from(!key.is_some_and(is_login));
         let room = self.shared.room.clone();
-        let room =
-            timeout(self.shared.options.request_max, room.acquire_many_owned(u32::from(!is_login(R::KEY))))
-                .await;
+        let room = timeout(self.shared.options.request_max, room.acquire_many_owned(permits)).await;
         let room = room.map_err(|_| ClientError::TimedOut)?;
         let room = room.map_err(|_| self.shared.closed())?;
         let (waiting, answer) = oneshot::channel();
@@ -231,11 +261,10 @@ impl Connection {
                 return Err(error.clone());
             }
             let correlation_id = calls.correlation_id_next;
-            let client_id = Some(self.shared.options.client_id.as_str());
-            let frame = request_frame(request, version, correlation_id, client_id)?;
+            let frame = encode(correlation_id, &self.shared.options.client_id)?;
             calls.correlation_id_next = correlation_id.wrapping_add(1);
             let since = Instant::now();
-            let waiting = Waiting { correlation_id, key: R::KEY, since, answer: waiting, _room: room };
+            let waiting = Waiting { correlation_id, key, since, answer: waiting, _room: room };
             self.enqueue(&mut calls, frame, Some(waiting))?;
         }
         let deadline = Instant::now() + self.shared.options.request_max;
@@ -285,7 +314,8 @@ impl Watch {
     pub(super) fn awaited(&self) -> Option<(ApiKey, Instant)> {
         let shared = self.0.upgrade()?;
         let calls = shared.calls();
-        calls.waiting.front().map(|first| (first.key, first.since))
+        let first = calls.waiting.front()?;
+        Some((first.key?, first.since))
     }
 }
 
@@ -296,7 +326,9 @@ impl<R: Request> Pending<R> {
         let frame = self.frame().await?;
         Ok(decode_response::<R>(&frame, version)?.1)
     }
+}
 
+impl<R> Pending<R> {
     /// Waits for the answer as it came.
     async fn frame(self) -> Result<Bytes, ClientError> {
         match timeout(left_until(self.deadline), self.answer).await {
