@@ -1,0 +1,96 @@
+//! Avro. Texts and verdicts are those of Apache Avro's Java library 1.12, as Confluent's registry calls it.
+
+mod compare;
+mod logical;
+mod model;
+mod normalize;
+mod parse;
+mod path;
+mod print;
+mod resolve;
+mod validate;
+
+use std::collections::BTreeSet;
+
+use self::model::{TypeId, Types};
+use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable, json};
+
+/// A parsed Avro schema. [`Schema`](crate::Schema) describes the methods.
+#[derive(Debug)]
+pub struct AvroSchema {
+    types: Types,
+    root: TypeId,
+    /// The top-level types of the references. The text names them and does not define them.
+    referenced: BTreeSet<TypeId>,
+    text: String,
+}
+
+impl AvroSchema {
+    /// Parses a schema. Like Confluent, it lets invalid defaults and namespaces pass: many registered schemas have them.
+    pub fn parse(text: &str, references: &[Source<'_>]) -> Result<AvroSchema, Invalid> {
+        let schema = AvroSchema::parse_once(text, references)?;
+        // Printing moves a type that is used before its definition, and there its name can mean another type.
+        // A registry must be able to read what it stores.
+        if schema.text != text {
+            AvroSchema::parse_once(&schema.text, references).map_err(|invalid| {
+                Invalid::new(format!(
+                    "the schema is invalid once each type is defined at its first use: {}",
+                    invalid.message
+                ))
+            })?;
+        }
+        Ok(schema)
+    }
+
+    fn parse_once(text: &str, references: &[Source<'_>]) -> Result<AvroSchema, Invalid> {
+        let mut parser = parse::Parser::default();
+        let mut referenced = BTreeSet::new();
+        for source in references {
+            referenced
+                .insert(parser.document(source.text).map_err(|invalid| invalid.in_reference(source.name))?);
+        }
+        let root = parser.document(text)?;
+        AvroSchema::new(parser.finish(), root, referenced)
+    }
+
+    fn new(types: Types, root: TypeId, referenced: BTreeSet<TypeId>) -> Result<AvroSchema, Invalid> {
+        let text = print::text(&types, root, &referenced)?;
+        Ok(AvroSchema { types, root, referenced, text })
+    }
+
+    /// The text as Confluent stores it.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Sorts attributes and aliases. As in Confluent, this also demands valid defaults and names.
+    pub fn normalized(&self) -> Result<AvroSchema, Invalid> {
+        validate::strictly(&self.types)?;
+        AvroSchema::new(normalize::normalized(&self.types), self.root, self.referenced.clone())
+    }
+
+    /// The text on several lines.
+    pub fn pretty(&self) -> String {
+        json::parse(&self.text).map_or_else(|_| self.text.clone(), |json| json.pretty())
+    }
+
+    /// Why this schema cannot read the records of `writer`.
+    pub fn compare(&self, writer: &AvroSchema, direction: Direction) -> Vec<Finding> {
+        compare::findings(self, writer, direction)
+    }
+
+    /// The changes from `earlier` that the rules allow, but that spoil data.
+    pub fn warnings(&self, _earlier: &AvroSchema) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    /// Turns a record into one line of JSON.
+    pub fn decode(&self, _payload: &[u8]) -> Result<String, Undecodable> {
+        Err(Undecodable::new("Avro records are not supported"))
+    }
+
+    /// Turns JSON into a record.
+    pub fn encode(&self, _json: &str, _branch: Option<&str>) -> Result<Vec<u8>, Unencodable> {
+        Err(Unencodable::new("Avro records are not supported"))
+    }
+}

@@ -1,0 +1,90 @@
+//! Prints JSON.
+
+use std::fmt;
+
+use super::{Json, Value};
+
+impl fmt::Display for Json {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = String::new();
+        self.write(&mut out);
+        f.write_str(&out)
+    }
+}
+
+impl Json {
+    /// Appends the value without spaces.
+    pub fn write(&self, out: &mut String) {
+        self.write_indented(out, None);
+    }
+
+    /// The value with a line for each member and item.
+    pub fn pretty(&self) -> String {
+        let mut out = String::new();
+        self.write_indented(&mut out, Some(0));
+        out
+    }
+
+    fn write_indented(&self, out: &mut String, level: Option<usize>) {
+        let inner = level.map(|level| level + 1);
+        match &self.value {
+            Value::Null => out.push_str("null"),
+            Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            Value::Number(number) => out.push_str(number.as_str()),
+            Value::String(text) => write_string(out, text),
+            Value::Array(items) if items.is_empty() => out.push_str("[]"),
+            Value::Object(object) if object.is_empty() => out.push_str("{}"),
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    out.push(if index == 0 { '[' } else { ',' });
+                    break_line(out, inner);
+                    item.write_indented(out, inner);
+                }
+                break_line(out, level);
+                out.push(']');
+            }
+            Value::Object(object) => {
+                for (index, (key, value)) in object.iter().enumerate() {
+                    out.push(if index == 0 { '{' } else { ',' });
+                    break_line(out, inner);
+                    write_string(out, key);
+                    out.push_str(if level.is_some() { ": " } else { ":" });
+                    value.write_indented(out, inner);
+                }
+                break_line(out, level);
+                out.push('}');
+            }
+        }
+    }
+}
+
+fn break_line(out: &mut String, level: Option<usize>) {
+    // Without a bound, a long array deep inside would grow to hundreds of times its size.
+    const INDENTED_LEVELS_MAX: usize = 32;
+    if let Some(level) = level {
+        out.push('\n');
+        out.push_str(&"  ".repeat(level.min(INDENTED_LEVELS_MAX)));
+    }
+}
+
+/// Appends a string in quotes. Like Jackson, it escapes only what JSON demands.
+pub fn write_string(out: &mut String, text: &str) {
+    out.push('"');
+    let mut rest = text;
+    while let Some(plain) = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..0x20)) {
+        out.push_str(&rest[..plain]);
+        match rest.as_bytes()[plain] {
+            b'"' => out.push_str("\\\""),
+            b'\\' => out.push_str("\\\\"),
+            0x08 => out.push_str("\\b"),
+            0x0c => out.push_str("\\f"),
+            b'\n' => out.push_str("\\n"),
+            b'\r' => out.push_str("\\r"),
+            b'\t' => out.push_str("\\t"),
+            control => out.push_str(&format!("\\u{control:04X}")),
+        }
+        rest = &rest[plain + 1..];
+    }
+    out.push_str(rest);
+    out.push('"');
+}

@@ -1,0 +1,22 @@
+//! Schemas of records: Avro, Protobuf and JSON Schema.
+//!
+//! A [`Schema`] is parsed, printed and compared as Confluent's registry does it, and turns records into JSON and back.
+//! The crate has no IO, clock, thread or randomness. Clients choose its input, so [`limits`] bounds time, memory and stack.
+
+#![forbid(unsafe_code)]
+
+pub mod avro;
+mod compatibility;
+mod error;
+pub mod frame;
+mod guid;
+pub mod json;
+mod kind;
+pub mod limits;
+mod schema;
+
+pub use compatibility::{Direction, Finding, Level, check};
+pub use error::{Invalid, Position, Undecodable, Unencodable, UnknownName};
+pub use guid::{Reference, format_guid, guid, parse_guid};
+pub use kind::{Kind, Source};
+pub use schema::Schema;
