@@ -11,6 +11,7 @@ mod error;
 pub mod frame;
 mod guid;
 pub mod json;
+pub mod json_schema;
 mod kind;
 pub mod limits;
 mod schema;

@@ -1,6 +1,7 @@
 //! A schema of any kind. Each method hands on to the kind's own module.
 
 use crate::avro::AvroSchema;
+use crate::json_schema::JsonSchema;
 use crate::{Direction, Finding, Invalid, Kind, Source, Undecodable, Unencodable, limits};
 
 /// A parsed schema, with all that it refers to.
@@ -10,6 +11,7 @@ pub struct Schema(Parsed);
 #[derive(Debug)]
 enum Parsed {
     Avro(AvroSchema),
+    Json(JsonSchema),
 }
 
 impl Schema {
@@ -21,7 +23,7 @@ impl Schema {
 
             Kind::Protobuf => return Err(Invalid::new("Protobuf schemas are not supported")),
 
-            Kind::Json => return Err(Invalid::new("JSON schemas are not supported")),
+            Kind::Json => Parsed::Json(JsonSchema::parse(text, references)?),
         };
         Ok(Schema(parsed))
     }
@@ -30,6 +32,7 @@ impl Schema {
     pub fn kind(&self) -> Kind {
         match &self.0 {
             Parsed::Avro(_) => Kind::Avro,
+            Parsed::Json(_) => Kind::Json,
         }
     }
 
@@ -37,6 +40,7 @@ impl Schema {
     pub fn text(&self) -> &str {
         match &self.0 {
             Parsed::Avro(schema) => schema.text(),
+            Parsed::Json(schema) => schema.text(),
         }
     }
 
@@ -44,6 +48,7 @@ impl Schema {
     pub fn normalized(&self) -> Result<Schema, Invalid> {
         Ok(Schema(match &self.0 {
             Parsed::Avro(schema) => Parsed::Avro(schema.normalized()?),
+            Parsed::Json(schema) => Parsed::Json(schema.normalized()?),
         }))
     }
 
@@ -51,6 +56,7 @@ impl Schema {
     pub fn serialized(&self) -> Option<String> {
         match &self.0 {
             Parsed::Avro(_) => None,
+            Parsed::Json(_) => None,
         }
     }
 
@@ -58,6 +64,7 @@ impl Schema {
     pub fn pretty(&self) -> String {
         match &self.0 {
             Parsed::Avro(schema) => schema.pretty(),
+            Parsed::Json(schema) => schema.pretty(),
         }
     }
 
@@ -75,6 +82,16 @@ impl Schema {
     fn compare(&self, writer: &Schema, direction: Direction) -> Vec<Finding> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.compare(writer, direction),
+            (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, direction),
+            _ => {
+                let (earlier, new) = match direction {
+                    Direction::Backward => (writer.kind(), self.kind()),
+                    Direction::Forward => (self.kind(), writer.kind()),
+                };
+                let problem = format!("the schema's type has changed from {earlier} to {new}");
+                let cure = "use another subject, or set this one's compatibility to NONE";
+                vec![Finding::new("SCHEMA_TYPE_CHANGED", "", problem).with_cure(cure)]
+            }
         }
     }
 
@@ -82,6 +99,8 @@ impl Schema {
     pub fn warnings(&self, earlier: &Schema) -> Vec<Finding> {
         match (&self.0, &earlier.0) {
             (Parsed::Avro(new), Parsed::Avro(earlier)) => new.warnings(earlier),
+            (Parsed::Json(new), Parsed::Json(earlier)) => new.warnings(earlier),
+            _ => Vec::new(),
         }
     }
 
@@ -89,6 +108,7 @@ impl Schema {
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Json(schema) => schema.decode(payload),
         }
     }
 
@@ -96,6 +116,7 @@ impl Schema {
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.encode(json, message),
+            Parsed::Json(schema) => schema.encode(json, message),
         }
     }
 }

@@ -1,0 +1,147 @@
+//! Exact decimal numbers. With floats, 0.3 would be no multiple of 0.1, and the limits of a 64-bit integer would be blurred.
+
+use std::cmp::Ordering;
+use std::fmt;
+
+/// A JSON number: `digits` times ten to the power of `exponent`.
+#[derive(Debug, Clone)]
+pub(super) struct Decimal {
+    written: String,
+    is_negative: bool,
+    /// Without zeros at either end, so zero has none.
+    digits: String,
+    exponent: i64,
+}
+
+impl Decimal {
+    /// Takes a number in JSON's syntax.
+    pub(super) fn new(written: &str) -> Decimal {
+        let (padded, last_place) = split(written);
+        let zeros = padded.len() - padded.trim_end_matches('0').len();
+        let digits = padded.trim_matches('0').to_owned();
+        let exponent = if digits.is_empty() { 0 } else { last_place + zeros as i64 };
+        let is_negative = written.starts_with('-') && !digits.is_empty();
+        Decimal { written: written.to_owned(), is_negative, digits, exponent }
+    }
+
+    /// What Java's `BigDecimal` prints for a number with a fraction or an exponent: `1.50`, `1E+3`, `1E-7`.
+    pub(super) fn as_java_prints(written: &str) -> String {
+        let (digits, exponent) = split(written);
+        let significant = digits.trim_start_matches('0');
+        let sign = if written.starts_with('-') && !significant.is_empty() { "-" } else { "" };
+        let digits = if significant.is_empty() { "0" } else { significant };
+        let first_place = digits.len() as i64 - 1 + exponent;
+        if exponent > 0 || first_place < -6 {
+            let point = if digits.len() > 1 { "." } else { "" };
+            return format!("{sign}{}{point}{}E{first_place:+}", &digits[..1], &digits[1..]);
+        }
+        let decimals = exponent.unsigned_abs() as usize;
+        let padded = format!("{digits:0>width$}", width = decimals + 1);
+        let (whole, fraction) = padded.split_at(padded.len() - decimals);
+        format!("{sign}{whole}{}{fraction}", if decimals > 0 { "." } else { "" })
+    }
+
+    pub(super) fn written(&self) -> &str {
+        &self.written
+    }
+
+    /// One spelling for all numbers of this value.
+    pub(super) fn canonical(&self) -> String {
+        format!("{}0{}e{}", if self.is_negative { "-" } else { "" }, self.digits, self.exponent)
+    }
+
+    pub(super) fn to_f64(&self) -> f64 {
+        self.written.parse().unwrap_or(f64::NAN)
+    }
+
+    pub(super) fn is_zero(&self) -> bool {
+        self.digits.is_empty()
+    }
+
+    pub(super) fn is_integer(&self) -> bool {
+        self.exponent >= 0
+    }
+
+    pub(super) fn compare(&self, other: &Decimal) -> Ordering {
+        match (self.is_negative, other.is_negative) {
+            (false, false) => self.magnitude().cmp(&other.magnitude()),
+            (true, true) => other.magnitude().cmp(&self.magnitude()),
+            (true, false) => Ordering::Less,
+            (false, true) => Ordering::Greater,
+        }
+    }
+
+    /// A key that sorts by absolute value: the place of the first digit, and then the digits.
+    fn magnitude(&self) -> (i64, &str) {
+        if self.is_zero() { (i64::MIN, "") } else { (self.digits.len() as i64 + self.exponent, &self.digits) }
+    }
+
+    /// A divisor of more than 37 significant digits divides only itself and its products with ten.
+    pub(super) fn is_multiple_of(&self, divisor: &Decimal) -> bool {
+        /// The divisor fits 128 bits, so it has fewer factors 2 or 5 than this, and more zeros change nothing.
+        const ZEROS_MAX: i64 = 128;
+        const DIGITS_MAX: usize = 37;
+        if self.is_zero() {
+            return true;
+        }
+        let zeros = self.exponent - divisor.exponent;
+        // The last digit is not zero, so a divisor with a higher last place leaves a rest.
+        if divisor.is_zero() || zeros < 0 {
+            return false;
+        }
+        if divisor.digits.len() > DIGITS_MAX {
+            return self.digits == divisor.digits;
+        }
+        let modulus = divisor.digits.bytes().fold(0, |sum, digit| sum * 10 + u128::from(digit - b'0'));
+        let digits = self.digits.bytes().chain((0..zeros.min(ZEROS_MAX)).map(|_| b'0'));
+        digits.fold(0, |rest, digit| (rest * 10 + u128::from(digit - b'0')) % modulus) == 0
+    }
+}
+
+/// All digits as they are written, and the power of ten of the last one.
+fn split(written: &str) -> (String, i64) {
+    let unsigned = written.trim_start_matches('-');
+    let (mantissa, power) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let extreme = if power.starts_with('-') { i32::MIN } else { i32::MAX };
+    let power = i64::from(power.parse().unwrap_or(extreme));
+    (format!("{whole}{fraction}"), power - fraction.len() as i64)
+}
+
+impl fmt::Display for Decimal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&crate::json::shortened(&self.written))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_ordered_by_value() {
+        let rising =
+            ["-1e30", "-10", "-9.5", "-0.01", "0", "1e-40", "0.1", "0.11", "2", "10", "1e99999999999"];
+        for (i, a) in rising.iter().enumerate() {
+            for (j, b) in rising.iter().enumerate() {
+                assert_eq!(Decimal::new(a).compare(&Decimal::new(b)), i.cmp(&j), "{a} and {b}");
+            }
+        }
+        for (a, b) in [("1", "1.0"), ("-0", "0.00"), ("1500", "1.5E+3"), ("0.05", "5e-2")] {
+            assert_eq!(Decimal::new(a).canonical(), Decimal::new(b).canonical());
+        }
+    }
+
+    #[test]
+    fn multiples_agree_with_integer_arithmetic() {
+        for a in -120_i32..=120 {
+            for b in 1..=50 {
+                let is_multiple =
+                    Decimal::new(&format!("{a}e-1")).is_multiple_of(&Decimal::new(&format!("{b}e-2")));
+                assert_eq!(is_multiple, a * 10 % b == 0, "{a} tenths by {b} hundredths");
+            }
+        }
+        assert!(Decimal::new("1e1000000").is_multiple_of(&Decimal::new("1024")));
+        assert!(!Decimal::new("1e1000000").is_multiple_of(&Decimal::new("3")));
+    }
+}

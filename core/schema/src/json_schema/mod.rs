@@ -1,0 +1,122 @@
+//! JSON Schema, drafts 4 to 2020-12, with the verdicts of Confluent's registry.
+//!
+//! ```text
+//! text -> documents -> load -> model -> compare, rules -> explain     may one schema follow another?
+//!                                    -> warnings                      what do the rules let through?
+//!                                    -> validate                      does a document fit?
+//! ```
+
+mod compare;
+mod decimal;
+mod documents;
+mod explain;
+mod fingerprint;
+mod load;
+mod matching;
+mod model;
+mod pattern;
+mod place;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod uri;
+mod validate;
+mod warnings;
+
+use std::sync::Arc;
+
+use crate::json::{self, Json, Number, Syntax, Value};
+use crate::limits::RECORD_BYTES_MAX;
+use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable};
+use compare::Chains;
+use decimal::Decimal;
+use documents::Documents;
+use model::Model;
+
+/// A parsed JSON schema.
+#[derive(Debug)]
+pub struct JsonSchema {
+    text: String,
+    model: Arc<Model>,
+}
+
+impl JsonSchema {
+    /// Parses a schema. Each `$ref` must lead into the text itself or into one of the references.
+    pub fn parse(text: &str, references: &[Source<'_>]) -> Result<JsonSchema, Invalid> {
+        let root = read(text)?;
+        let mut others = Vec::new();
+        for source in references {
+            others
+                .push((source.name, read(source.text).map_err(|invalid| invalid.in_reference(source.name))?));
+        }
+        let model = load::load(&Documents::new(&root, &others)?)?;
+        Ok(JsonSchema { text: root.to_string(), model: Arc::new(model) })
+    }
+
+    /// The text without spaces, with its keys in their order.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The same schema with the keys of all objects sorted.
+    pub fn normalized(&self) -> Result<JsonSchema, Invalid> {
+        let mut root = read(&self.text)?;
+        root.sort_keys();
+        Ok(JsonSchema { text: root.to_string(), model: Arc::clone(&self.model) })
+    }
+
+    /// The text on several lines.
+    pub fn pretty(&self) -> String {
+        read(&self.text).map_or_else(|_| self.text.clone(), |root| root.pretty())
+    }
+
+    /// Why this schema does not take all documents of `writer`.
+    pub fn compare(&self, writer: &JsonSchema, direction: Direction) -> Vec<Finding> {
+        explain::findings(&writer.model, &self.model, Chains::FirstLink, direction)
+    }
+
+    /// The changes from `earlier` to this schema that the rules allow, but that spoil data.
+    pub fn warnings(&self, earlier: &JsonSchema) -> Vec<Finding> {
+        warnings::warnings(&earlier.model, &self.model)
+    }
+
+    /// The payload on one line. It is not checked against the schema: a record that breaks it is worth seeing.
+    pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        if payload.len() > RECORD_BYTES_MAX {
+            return Err(Undecodable::new(format!("the record has more than {RECORD_BYTES_MAX} bytes")));
+        }
+        let text = str::from_utf8(payload).map_err(|error| {
+            Undecodable::new(format!("the record is not JSON: byte {} is not UTF-8", error.valid_up_to()))
+        })?;
+        match json::parse(text) {
+            Ok(document) => Ok(document.to_string()),
+            Err(invalid) => Err(Undecodable::new(format!("the record is not JSON: {invalid}"))),
+        }
+    }
+
+    /// The document without spaces, if the schema takes it. `format` is not checked: validators disagree about it.
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
+        if let Some(message) = message {
+            let message = json::shortened(message);
+            return Err(Unencodable::new(format!(
+                "a JSON schema has no messages, so `{message}` names none"
+            )));
+        }
+        if json.len() > RECORD_BYTES_MAX {
+            return Err(Unencodable::new(format!("the value has more than {RECORD_BYTES_MAX} bytes")));
+        }
+        let document = json::parse(json)?;
+        validate::validate(&self.model, &document, json.len())?;
+        Ok(document.to_string().into_bytes())
+    }
+}
+
+/// Reads a schema's text as Confluent does, which stops after the first value and reads fractions as `BigDecimal`.
+fn read(text: &str) -> Result<Json, Invalid> {
+    let mut root = json::parse_with(text, Syntax { trailing_text: true, ..Syntax::default() })?;
+    root.replace_numbers(&|number| {
+        let printed = Number::new(&Decimal::as_java_prints(number.as_str()));
+        Value::Number(printed.expect("Java prints a decimal in JSON's syntax"))
+    });
+    Ok(root)
+}

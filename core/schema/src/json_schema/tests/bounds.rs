@@ -1,0 +1,91 @@
+//! Schemas that are deep, long or explosive. A test's thread has the 2 MB of stack that the crate promises to live in.
+
+use super::{codes, json, parse_with, schema, takes};
+use crate::Direction;
+use crate::limits::{DEPTH_MAX, FINDINGS_MAX};
+
+fn join(count: usize, part: impl Fn(usize) -> String) -> String {
+    (0..count).map(part).collect::<Vec<_>>().join(",")
+}
+
+/// Definitions of which each uses the next, by `NEXT` in `link`.
+fn chain(length: usize, link: &str, last: &str) -> String {
+    let links =
+        join(length, |n| format!("'d{n}':{}", link.replace("NEXT", &format!("{{'$ref':'#/d{}'}}", n + 1))));
+    format!("{{'$ref':'#/d0',{links},'d{length}':{last}}}")
+}
+
+#[test]
+fn the_deepest_schema_and_document_fit_the_stack() {
+    let depth = DEPTH_MAX - 1;
+    for (keyword, open, close) in [("items", "[", "]"), ("additionalProperties", "{'a':", "}")] {
+        let nested = |kind| {
+            schema(&format!(
+                "{}{{'type':'{kind}'}}{}",
+                format!("{{'{keyword}':").repeat(depth),
+                "}".repeat(depth)
+            ))
+        };
+        let (integers, numbers) = (nested("integer"), nested("number"));
+        assert_eq!(codes(&numbers, &integers), "TYPE_NARROWED");
+        assert_eq!(integers.normalized().unwrap().warnings(&numbers), []);
+        let document = format!("{}1.5{}", open.repeat(depth), close.repeat(depth));
+        assert!(takes(&numbers, &document) && !takes(&integers, &document));
+    }
+}
+
+#[test]
+fn a_schema_that_only_refers_to_itself_ends() {
+    for text in [
+        "{'$ref':'#'}",
+        "{'anyOf':[{'$ref':'#'}]}",
+        "{'if':{'$ref':'#'}}",
+        "{'dependencies':{'a':{'$ref':'#'}}}",
+    ] {
+        let endless = schema(text);
+        assert_eq!(codes(&endless, &endless), "");
+        assert_eq!(endless.warnings(&endless), []);
+        assert!(
+            endless.encode(&json("{'a':1}"), None).unwrap_err().message.contains("levels deep"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_long_chain_of_definitions_is_compared() {
+    let [earlier, new] = ["number", "integer"]
+        .map(|kind| schema(&chain(5_000, "{'items':NEXT}", &format!("{{'type':'{kind}'}}"))));
+    let findings = new.compare(&earlier, Direction::Backward);
+    assert_eq!(findings[0].code, "TYPE_NARROWED");
+    assert!(findings[0].path.len() < 100);
+}
+
+#[test]
+fn doubling_at_each_level_costs_a_comparison_nothing_and_ends_a_check() {
+    let link = "{'allOf':[NEXT,{'allOf':[NEXT]}]}";
+    let doubling = schema(&chain(60, link, "{}"));
+    assert_eq!(codes(&doubling, &doubling), "");
+    assert!(doubling.encode("1", None).unwrap_err().message.contains("too many steps"));
+}
+
+#[test]
+fn long_lists_of_alternatives_are_matched_or_given_up() {
+    let list = |first: usize, title: &str| {
+        schema(&format!(
+            "{{'oneOf':[{}]}}",
+            join(2_000 - first, |n| format!("{{'const':{},'title':'{title}'}}", n + first))
+        ))
+    };
+    assert_eq!(codes(&list(1, "a"), &list(0, "a")), "");
+    assert_eq!(codes(&list(0, "a"), &list(0, "b")), "");
+    assert_eq!(codes(&list(1, "a"), &list(0, "b")), "TOO_COMPLEX");
+}
+
+#[test]
+fn findings_and_uris_have_limits() {
+    let many = schema(&format!("{{'properties':{{{}}}}}", join(500, |n| format!("'p{n}':false"))));
+    assert_eq!(many.compare(&schema("{'type':'object'}"), Direction::Backward).len(), FINDINGS_MAX);
+    let invalid = parse_with(&format!("{{'$id':'{}'}}", "a".repeat(3_000)), &[]).unwrap_err();
+    assert!(invalid.message.contains("URI has more than"), "{invalid}");
+}

@@ -1,0 +1,150 @@
+//! Seeded properties over generated schemas and documents.
+
+use super::{codes, json, schema, takes};
+use crate::Direction;
+use crate::json_schema::JsonSchema;
+
+/// Xorshift. Two generators with one seed and different `twist`s differ in one choice, and so make similar schemas.
+struct Random {
+    state: u64,
+    choices: usize,
+    twist: usize,
+}
+
+impl Random {
+    fn new(seed: u64, twist: usize) -> Random {
+        Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, choices: 0, twist }
+    }
+
+    fn below(&mut self, end: usize) -> usize {
+        self.state ^= self.state << 13;
+        self.state ^= self.state >> 7;
+        self.state ^= self.state << 17;
+        self.choices += 1;
+        ((self.state >> 32) as usize + usize::from(self.choices == self.twist)) % end
+    }
+
+    fn pick(&mut self, options: &[&str]) -> String {
+        options[self.below(options.len())].to_owned()
+    }
+
+    /// It leaves out `oneOf` and the keywords for which Confluent's rules are known to be too lax.
+    fn schema(&mut self, depth: usize) -> String {
+        let mut inner = || self.schema(depth - 1);
+        let (a, b) = if depth == 0 { Default::default() } else { (inner(), inner()) };
+        match self.below(if depth == 0 { 5 } else { 12 }) {
+            0 => self.pick(&["true", "false", "{'type':'null'}", "{'type':['null','string']}"]),
+            1 => format!(
+                "{{'type':'string'{}}}",
+                self.pick(&["", ",'maxLength':1", ",'minLength':1", ",'enum':['','a']"])
+            ),
+            2 => format!(
+                "{{'type':'integer'{}}}",
+                self.pick(&["", ",'minimum':1", ",'minimum':2", ",'multipleOf':2"])
+            ),
+            3 => format!("{{'type':'number'{}}}", self.pick(&["", ",'maximum':1", ",'exclusiveMaximum':2"])),
+            4 => self.pick(&["{'enum':[1]}", "{'enum':[1,'a']}", "{'type':'array','items':{'$ref':'#'}}"]),
+            5 => format!(
+                "{{'type':'array','items':{a}{}}}",
+                self.pick(&["", ",'maxItems':1", ",'uniqueItems':true"])
+            ),
+            6 => format!(
+                "{{'type':'array','items':[{a}],'additionalItems':{}}}",
+                self.pick(&["true", "false", &b])
+            ),
+            7 => format!("{{'{}':[{a},{b}]}}", self.pick(&["allOf", "anyOf"])),
+            8 => format!("{{'not':{a}}}"),
+            _ => {
+                let more = self.pick(&["", &format!(",'b':{b}")]);
+                let required = self.pick(&["", "'a'"]);
+                let others = self.pick(&["true", "false", "{'type':'integer'}"]);
+                let properties = format!("'properties':{{'a':{a}{more}}},'required':[{required}]");
+                format!("{{'type':'object',{properties},'additionalProperties':{others}}}")
+            }
+        }
+    }
+
+    fn document(&mut self, depth: usize) -> String {
+        match self.below(if depth == 0 { 1 } else { 6 }) {
+            0 | 1 => self.pick(&["null", "0", "1", "2", "1.5", "''", "'a'", "'ab'", "[]", "{}"]),
+            2 => format!("[{}]", self.document(depth - 1)),
+            3 => format!("[{},{}]", self.document(depth - 1), self.document(depth - 1)),
+            4 => format!("{{'a':{}}}", self.document(depth - 1)),
+            _ => format!("{{'a':{},'b':{}}}", self.document(depth - 1), self.document(depth - 1)),
+        }
+    }
+}
+
+#[test]
+fn a_schema_reads_itself_in_each_of_its_spellings() {
+    for seed in 0..300 {
+        let original = schema(&Random::new(seed, 0).schema(3));
+        let respelled = JsonSchema::parse(&original.normalized().unwrap().pretty(), &[]).unwrap();
+        assert_eq!(codes(&original, &respelled), "", "seed {seed}");
+        assert_eq!(respelled.warnings(&original), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_reader_that_may_follow_takes_the_documents_of_the_writer() {
+    let mut checked = 0;
+    for seed in 0..3_000 {
+        let texts = [0, 1 + seed as usize % 16].map(|twist| Random::new(seed, twist).schema(2));
+        let (writer, reader) = (schema(&texts[0]), schema(&texts[1]));
+        if texts[0] == texts[1] || !codes(&writer, &reader).is_empty() {
+            continue;
+        }
+        let mut random = Random::new(seed, 0);
+        for _ in 0..60 {
+            let document = random.document(2);
+            if takes(&writer, &document) {
+                assert!(takes(&reader, &document), "seed {seed}: {texts:?} and {document}");
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 1_000, "only {checked} documents fitted");
+}
+
+#[test]
+fn mutated_schemas_never_panic() {
+    let pieces = [
+        "'$ref':'#/properties/a',",
+        "'$ref':'#%',",
+        "'$id':'../ü#a',",
+        "'pattern':'(?=[a-\\\\d{2,',",
+        "'pattern':'^(?!ü)\\\\p{L}',",
+        "'patternProperties':{'a|':{}},",
+        "'multipleOf':1e-2147483649,",
+        "'oneOf':[],",
+        "'type':[],",
+        "'if':{'$ref':'#'},",
+        "'unevaluatedProperties':false,",
+        "'propertyNames':{'$ref':'#'},",
+        "'maxLength':-1,",
+        "'items':1,",
+        "'",
+        "}",
+    ];
+    let mut parsed = 0;
+    for seed in 0..1_500 {
+        let mut random = Random::new(seed, 0);
+        let original =
+            format!("{{{}'allOf':[{}]}}", random.pick(&["", "MODERN,", "DRAFT4,"]), random.schema(2));
+        let mut text = original.clone();
+        for _ in 0..=random.below(3) {
+            let openings: Vec<usize> = text.match_indices("{'").map(|(at, _)| at + 1).collect();
+            let Some(&at) = openings.get(random.below(openings.len().max(1))) else { break };
+            text.insert_str(at, &random.pick(&pieces));
+        }
+        let Ok(mutant) = JsonSchema::parse(&json(&text), &[]) else { continue };
+        parsed += 1;
+        assert_eq!(codes(&mutant, &mutant), "", "seed {seed}");
+        let original = schema(&original);
+        original.compare(&mutant, Direction::Forward);
+        mutant.compare(&original, Direction::Backward);
+        mutant.warnings(&original);
+        takes(&mutant, &random.document(2));
+    }
+    assert!(parsed > 300, "only {parsed} mutants were schemas");
+}

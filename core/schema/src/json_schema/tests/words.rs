@@ -1,0 +1,107 @@
+use super::schema;
+use crate::{Direction, Finding};
+
+fn sentences(findings: &[Finding]) -> String {
+    findings.iter().map(Finding::to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// Puts a schema at `stops[].city`.
+fn nested(city: &str) -> String {
+    format!(
+        "{{'properties':{{'stops':{{'type':['array','null'],'items':{{'properties':{{'city':{city}}}}}}}}}}}"
+    )
+}
+
+#[test]
+fn findings_speak_of_the_change_that_the_user_made() {
+    for (wide, narrow, narrowed, widened) in [
+        (
+            "{'maxLength':9}",
+            "{'maxLength':5}",
+            "`maxLength` of `stops[].city` went from 9 to 5",
+            "went from 5 to 9",
+        ),
+        ("{'type':'string'}", "{'minLength':1}", "now has `minLength` (1)", "has lost `minLength` (1)"),
+        (
+            "{'type':'string','enum':['a','b']}",
+            "{'type':'string','enum':['a']}",
+            "no longer allows \"b\"",
+            "now allows \"b\"",
+        ),
+        (
+            "{'type':['string','null']}",
+            "{'type':'string'}",
+            "was a string or null and is now a string,",
+            "was a string and is now a string or null",
+        ),
+        (
+            "{'properties':{'a':{}}}",
+            "{'properties':{'a':{}},'required':['a']}",
+            "`stops[].city.a` is now required",
+            "is no longer required",
+        ),
+        (
+            "{'type':'object'}",
+            "{'properties':{'tip':{'type':'null'}}}",
+            "close the object first",
+            "`stops[].city.tip` is gone",
+        ),
+        (
+            "{'additionalProperties':{},'properties':{}}",
+            "{'additionalProperties':{},'properties':{'a':false}}",
+            "is new",
+            "is gone",
+        ),
+    ] {
+        let (wide, narrow) = (schema(&nested(wide)), schema(&nested(narrow)));
+        for (direction, expected) in [(Direction::Backward, narrowed), (Direction::Forward, widened)] {
+            let said = sentences(&narrow.compare(&wide, direction));
+            assert!(
+                said.contains(expected) && said.contains("`stops[].city") && !said.contains('\n'),
+                "{said}"
+            );
+        }
+    }
+}
+
+#[test]
+fn changes_that_pass_and_spoil_data_are_warned_of() {
+    for (earlier, new, expected) in [
+        (
+            "{'type':'string','format':'date'}",
+            "{'type':'string','format':'time'}",
+            "`format` from \"date\" to \"time\"",
+        ),
+        ("{'format':'date'}", "{'anyOf':[{'format':'time'},{'type':'null'}]}", "has changed its `format`"),
+        (
+            "{'connect.parameters':{'scale':'2'}}",
+            "{'connect.parameters':{'scale':'3'}}",
+            "its `connect.parameters`",
+        ),
+        ("{'default':1}", "{'default':2}", "`default` from 1 to 2"),
+        ("{'maxLength':1}", "{'type':'string','maxLength':1}", "had no `type`"),
+        ("{'type':'object'}", "{'required':['a']}", "`properties` does not list it"),
+        (
+            "{'properties':{'a':{}}}",
+            "{'properties':{'a':{'default':1}},'required':['a']}",
+            "in spite of its default",
+        ),
+        ("{'properties':{'a':{}}}", "{'properties':{'b':{}}}", "looks like a new name for `a`"),
+        ("{'type':'object'}", "{'patternProperties':{'a':false}}", "now has `patternProperties`"),
+        ("{'if':{},'then':{}}", "{'if':{},'then':false}", "has changed its `then`"),
+    ] {
+        let (earlier, new) = (schema(&nested(earlier)), schema(&nested(new)));
+        assert_eq!(new.compare(&earlier, Direction::Backward), []);
+        let said = sentences(&new.warnings(&earlier));
+        assert!(said.contains(expected) && said.contains("`stops[].city") && !said.contains('\n'), "{said}");
+        assert_eq!(new.warnings(&new), []);
+    }
+}
+
+#[test]
+fn a_change_behind_two_refs_passes_with_a_warning() {
+    let [earlier, new] = ["string", "null"]
+        .map(|kind| schema(&format!("{{'$ref':'#/a','a':{{'$ref':'#/b'}},'b':{{'type':'{kind}'}}}}")));
+    assert_eq!(new.compare(&earlier, Direction::Backward), []);
+    assert!(sentences(&new.warnings(&earlier)).contains("was a string and is now null"));
+}

@@ -1,0 +1,109 @@
+//! The little of RFC 3986 that `$id` and `$ref` need. A URI is only a name here, and nothing is fetched.
+
+/// The URI without its fragment, and the fragment without its `#`.
+pub(super) fn split_fragment(uri: &str) -> (&str, &str) {
+    uri.split_once('#').unwrap_or((uri, ""))
+}
+
+/// Resolves a reference against a base. Neither has a fragment. The base may be relative or empty, too.
+pub(super) fn resolve(base: &str, reference: &str) -> String {
+    if reference.is_empty() {
+        return base.to_owned();
+    }
+    if !scheme(reference).is_empty() {
+        return reference.to_owned();
+    }
+    if reference.starts_with("//") {
+        return format!("{}{reference}", scheme(base));
+    }
+    let (origin, path) = split_origin(base);
+    if reference.starts_with('/') {
+        return format!("{origin}{}", without_dots(reference));
+    }
+    let folder = match path.rfind('/') {
+        Some(slash) => &path[..=slash],
+        None if origin.contains("//") => "/",
+        None => "",
+    };
+    format!("{origin}{}", without_dots(&format!("{folder}{reference}")))
+}
+
+/// The scheme with its colon, or nothing.
+fn scheme(uri: &str) -> &str {
+    match uri.find([':', '/', '?']) {
+        Some(end) if end > 0 && uri[end..].starts_with(':') => &uri[..=end],
+        _ => "",
+    }
+}
+
+/// The scheme with the host, and the path without the query.
+fn split_origin(uri: &str) -> (&str, &str) {
+    let uri = uri.split_once('?').map_or(uri, |(before, _)| before);
+    let mut end = scheme(uri).len();
+    if let Some(host) = uri[end..].strip_prefix("//") {
+        end += 2 + host.find('/').unwrap_or(host.len());
+    }
+    uri.split_at(end)
+}
+
+fn without_dots(path: &str) -> String {
+    let mut kept: Vec<&str> = Vec::new();
+    for segment in path.split('/') {
+        match (segment, kept.as_slice()) {
+            (".", _) | ("..", [""]) => {}
+            ("..", [.., last]) if *last != ".." => {
+                kept.pop();
+            }
+            _ => kept.push(segment),
+        }
+    }
+    kept.join("/")
+}
+
+/// The key that one segment of a JSON pointer in a fragment stands for (RFC 6901).
+pub(super) fn unescape(segment: &str) -> String {
+    let mut bytes = Vec::with_capacity(segment.len());
+    let mut at = 0;
+    while let Some(&byte) = segment.as_bytes().get(at) {
+        let hex = segment.get(at + 1..at + 3).filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
+        match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
+            Some(escaped) if byte == b'%' => {
+                bytes.push(escaped);
+                at += 3;
+            }
+            _ => {
+                bytes.push(byte);
+                at += 1;
+            }
+        }
+    }
+    String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn references_resolve_against_their_base() {
+        for (base, reference, expected) in [
+            ("", "./place.json", "place.json"),
+            ("", "../place.json", "../place.json"),
+            ("a/b.json", "../c/d.json", "c/d.json"),
+            ("https://x.test", "d.json", "https://x.test/d.json"),
+            ("https://x.test/a/b.json?v=1/2", "d.json", "https://x.test/a/d.json"),
+            ("https://x.test/a/b.json", "../../d.json", "https://x.test/d.json"),
+            ("https://x.test/a/b.json", "/d.json", "https://x.test/d.json"),
+            ("https://x.test/a/b.json", "//y.test/d", "https://y.test/d"),
+            ("https://x.test/a/b.json", "urn:place", "urn:place"),
+            ("urn:rider", "", "urn:rider"),
+        ] {
+            assert_eq!(resolve(base, reference), expected, "{reference} in {base}");
+        }
+    }
+
+    #[test]
+    fn pointers_are_unescaped_once() {
+        assert_eq!(unescape("a~1b~01%20%C3%A9%2541%ü"), "a/b~1 é%41%ü");
+    }
+}
