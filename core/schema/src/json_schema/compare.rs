@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Model, NodeId};
-use super::pattern::{COMPILED_BYTES_MAX, Matcher, Pattern};
+use super::pattern::{Matcher, Pattern};
 use super::rules::{Fault, Judge};
 use crate::limits::{Budget, Exhausted};
 
@@ -134,7 +134,7 @@ impl<'a> Comparison<'a> {
         self.budget.spend(1 + pattern.written.len() / 64)?;
         if !self.matchers.contains_key(pattern.written.as_str()) {
             let matcher = pattern.compile();
-            self.budget.spend(matcher.as_ref().map_or(COMPILED_BYTES_MAX, Matcher::bytes) / 16)?;
+            self.budget.spend(pattern.steps_to_compile(matcher.as_ref()))?;
             self.matchers.insert(&pattern.written, matcher);
         }
         let Some(matcher) = &self.matchers[pattern.written.as_str()] else { return Ok(None) };

@@ -51,7 +51,8 @@ pub(super) struct Located<'j> {
     document: &'j Json,
     /// The nearest schema around it that has an `$id`, or else the document.
     resource: &'j Json,
-    base: Rc<str>,
+    /// The URI that its `$ref`s are resolved against.
+    pub(super) base: Rc<str>,
 }
 
 impl<'j> Located<'j> {

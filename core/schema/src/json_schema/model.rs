@@ -46,8 +46,7 @@ impl Model {
             Shape::String(rules) if !rules.demands_type => "keywords for strings (`format` is one)",
             shape => shape.noun(),
         });
-        let mut nouns: Vec<&str> = nouns.collect();
-        nouns.dedup();
+        let nouns: Vec<&str> = nouns.collect();
         match (combined.is_implied, combined.rule) {
             _ if nouns.is_empty() || combined.parts.len() > PARTS_MAX => shape.noun().to_owned(),
             (true, Rule::All) => nouns.join(" with "),

@@ -11,8 +11,10 @@ use std::sync::OnceLock;
 
 use regex_automata::meta::Regex;
 
-/// The most memory that one compiled expression may take.
-pub(super) const COMPILED_BYTES_MAX: usize = 4 << 20;
+/// The most memory that one compiled pattern may take.
+const COMPILED_BYTES_MAX: usize = 4 << 20;
+/// The longest pattern that is run. The engine expands every class before it looks at the limit above.
+const WRITTEN_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
 pub(super) struct Pattern {
@@ -27,13 +29,18 @@ pub(super) struct Malformed(pub(super) &'static str);
 
 impl Pattern {
     pub(super) fn new(written: &str) -> Result<Pattern, Malformed> {
-        let translated = Translation { rest: written.chars().peekable(), out: String::new() }.run()?;
+        let translated =
+            Translation { rest: written.chars().peekable(), out: String::new(), ignores_case: false }
+                .run()?;
         Ok(Pattern { written: written.to_owned(), translated, compiled: OnceLock::new() })
     }
 
     /// Nothing if it is too large, or needs what the engine lacks.
     pub(super) fn compile(&self) -> Option<Matcher> {
         const LOOK_AHEADS_MAX: usize = 16;
+        if self.written.len() > WRITTEN_BYTES_MAX {
+            return None;
+        }
         let mut matcher = Matcher { expressions: Vec::new() };
         let mut rest = self.translated.strip_prefix('^').unwrap_or("");
         while rest.starts_with("(?=") || rest.starts_with("(?!") {
@@ -51,6 +58,12 @@ impl Pattern {
             matcher.push(&format!("^(?:{rest})"), true)?;
         }
         Some(matcher)
+    }
+
+    /// The steps that compiling it counts for, with what came of that.
+    pub(super) fn steps_to_compile(&self, matcher: Option<&Matcher>) -> usize {
+        128 * self.written.len().min(WRITTEN_BYTES_MAX)
+            + matcher.map_or(COMPILED_BYTES_MAX, Matcher::bytes) / 16
     }
 
     /// Compiles it once and keeps it, for the many documents that are checked against one schema.
@@ -88,13 +101,13 @@ impl Matcher {
     }
 
     /// Its size, with which the work of compiling it and of matching one character grows.
-    pub(super) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.expressions.iter().map(|(regex, _)| regex.memory_usage()).sum()
     }
 
-    /// The steps that a match against this text counts for.
+    /// The steps that a match against this text takes at worst.
     pub(super) fn steps(&self, text: &str) -> usize {
-        1 + text.len().saturating_mul(1 + self.bytes() / 1024) / 16
+        1 + text.len().saturating_mul(1 + self.bytes() / 512)
     }
 
     pub(super) fn is_found_in(&self, text: &str) -> bool {
@@ -105,34 +118,67 @@ impl Matcher {
 struct Translation<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
+    /// Java ignores the case of ASCII letters only. Our engine would visit every character of every class, which takes long.
+    ignores_case: bool,
 }
 
 impl Translation<'_> {
     fn run(mut self) -> Result<String, Malformed> {
-        let mut groups = 0_usize;
+        // For each open group, whether case is ignored after it.
+        let mut groups = Vec::new();
         let mut can_repeat = false;
         while let Some(c) = self.rest.next() {
             match c {
-                '\\' => drop(self.escape()?),
+                '\\' => {
+                    if let Some(c) = self.escape()? {
+                        self.either_case(c);
+                    }
+                }
                 '[' => self.class()?,
                 '(' => {
-                    groups += 1;
-                    self.out.push('(');
-                    self.out.extend(self.rest.next_if_eq(&'?'));
+                    let outside = self.ignores_case;
+                    if self.group() {
+                        groups.push(outside);
+                    }
                 }
                 ')' => {
-                    groups = groups.checked_sub(1).ok_or(Malformed("a `)` closes no group"))?;
+                    self.ignores_case = groups.pop().ok_or(Malformed("a `)` closes no group"))?;
                     self.out.push(')');
                 }
                 '*' | '+' | '?' if !can_repeat => return Err(Malformed("a `*`, `+` or `?` repeats nothing")),
                 '*' | '+' | '?' | '{' => self.repetition(c)?,
                 '^' | '$' | '.' | '|' => self.out.push(c),
-                ']' | '}' => self.literal(c),
-                _ => self.out.push(c),
+                // The flag `x` gives these a meaning.
+                ' ' | '\n' | '#' => self.out.push(c),
+                _ => self.either_case(c),
             }
             can_repeat = !matches!(c, '(' | '|' | '*' | '+' | '?' | '{');
         }
-        if groups > 0 { Err(Malformed("a `(` is not closed")) } else { Ok(self.out) }
+        if groups.is_empty() { Ok(self.out) } else { Err(Malformed("a `(` is not closed")) }
+    }
+
+    /// Follows a `(`. Returns whether a group has begun, which is not so for flags such as `(?i)`.
+    fn group(&mut self) -> bool {
+        if self.rest.next_if_eq(&'?').is_none() {
+            self.out.push('(');
+            return true;
+        }
+        if self.rest.next_if_eq(&'<').is_some() {
+            let name = self.take_while(|c| c.is_ascii_alphanumeric());
+            let is_named = !name.is_empty() && self.rest.next_if_eq(&'>').is_some();
+            self.out.push_str(if is_named { "(" } else { "(?<=" });
+            return true;
+        }
+        let flags = self.take_while(|c| c.is_ascii_alphabetic() || c == '-');
+        let (on, off) = flags.split_once('-').unwrap_or((&flags, ""));
+        self.ignores_case = (self.ignores_case || on.contains('i')) && !off.contains('i');
+        let kept = flags.replace(|c| !"msx-".contains(c), "");
+        let kept = kept.trim_end_matches('-');
+        let end = self.rest.next_if(|c| matches!(c, ')' | ':' | '=' | '!' | '>'));
+        if end != Some(')') || !kept.is_empty() {
+            self.out.push_str(&format!("(?{kept}{}", end.unwrap_or('>')));
+        }
+        end != Some(')')
     }
 
     fn repetition(&mut self, first: char) -> Result<(), Malformed> {
@@ -158,15 +204,15 @@ impl Translation<'_> {
     fn class(&mut self) -> Result<(), Malformed> {
         let mut depth = 0;
         let mut next = Some('[');
-        // The character with which a range could start.
-        let mut previous = None;
         loop {
-            previous = match next.ok_or(Malformed("a `[` is not closed"))? {
+            match next.ok_or(Malformed("a `[` is not closed"))? {
                 '[' => {
                     depth += 1;
                     self.out.push('[');
                     self.out.extend(self.rest.next_if_eq(&'^'));
-                    self.rest.next_if_eq(&']').inspect(|&c| self.literal(c))
+                    if self.rest.next_if_eq(&']').is_some() {
+                        self.members(']')?;
+                    }
                 }
                 ']' => {
                     depth -= 1;
@@ -174,35 +220,41 @@ impl Translation<'_> {
                     if depth == 0 {
                         return Ok(());
                     }
-                    None
                 }
-                '&' if self.rest.next_if_eq(&'&').is_some() => {
-                    self.out.push_str("&&");
-                    None
-                }
-                '-' if previous.is_some() && !matches!(self.rest.peek(), Some(']' | '[') | None) => {
-                    self.out.push('-');
-                    let first = self.rest.next().expect("it was peeked");
-                    if self.member(first)? < previous {
-                        return Err(Malformed("a range of characters ends before it starts"));
-                    }
-                    None
-                }
-                c => self.member(c)?,
-            };
+                '&' if self.rest.next_if_eq(&'&').is_some() => self.out.push_str("&&"),
+                c => self.members(c)?,
+            }
             next = self.rest.next();
         }
     }
 
-    fn member(&mut self, first: char) -> Result<Option<char>, Malformed> {
-        if first == '\\' {
-            return self.escape();
+    /// A character of a class, a range of them, or a named class.
+    fn members(&mut self, start: char) -> Result<(), Malformed> {
+        let Some(first) = self.character(start)? else { return Ok(()) };
+        let mut last = first;
+        let mut ahead = self.rest.clone();
+        if ahead.next() == Some('-')
+            && let Some(end) = ahead.next().filter(|end| !matches!(end, ']' | '['))
+        {
+            self.rest = ahead;
+            let end = self.character(end)?.filter(|&end| end >= first);
+            last = end.ok_or(Malformed("a range of characters ends before it starts"))?;
         }
         self.literal(first);
-        Ok(Some(first))
+        self.out.push('-');
+        self.literal(last);
+        if self.ignores_case {
+            let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
+            self.out.extend(letters.map(other_case));
+        }
+        Ok(())
     }
 
-    /// Follows a backslash. Returns the character if the escape stands for one.
+    fn character(&mut self, first: char) -> Result<Option<char>, Malformed> {
+        if first == '\\' { self.escape() } else { Ok(Some(first)) }
+    }
+
+    /// Follows a backslash. Returns the character if the escape stands for one, and else writes its translation.
     fn escape(&mut self) -> Result<Option<char>, Malformed> {
         let letter = self.rest.next().ok_or(Malformed("it ends with a backslash"))?;
         let character = match letter {
@@ -224,7 +276,6 @@ impl Translation<'_> {
             _ if letter.is_ascii_alphanumeric() => return self.named_escape(letter).map(|()| None),
             _ => letter,
         };
-        self.literal(character);
         Ok(Some(character))
     }
 
@@ -251,7 +302,7 @@ impl Translation<'_> {
                     if c == '\\' && self.rest.next_if_eq(&'E').is_some() {
                         break;
                     }
-                    self.literal(c);
+                    self.either_case(c);
                 }
                 ""
             }
@@ -301,9 +352,23 @@ impl Translation<'_> {
         std::iter::from_fn(|| self.rest.next_if(|&c| is_wanted(c))).collect()
     }
 
+    fn either_case(&mut self, c: char) {
+        if self.ignores_case && c.is_ascii_alphabetic() {
+            self.out.extend(['[', c, other_case(c), ']']);
+        } else if c.is_alphanumeric() {
+            self.out.push(c);
+        } else {
+            self.literal(c);
+        }
+    }
+
     fn literal(&mut self, c: char) {
         write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("a string takes any text");
     }
+}
+
+fn other_case(letter: char) -> char {
+    if letter.is_ascii_lowercase() { letter.to_ascii_uppercase() } else { letter.to_ascii_lowercase() }
 }
 
 #[cfg(test)]
@@ -320,6 +385,8 @@ mod tests {
             (r"^[(|~~-]+]}$", "(|~-]}", "a]}"),
             (r"^\p{Alpha}\p{L}\u00e9\x41$", "aüéA", "üüéA"),
             (r"(?i)^\Qa.b\E$", "A.b", "axb"),
+            (r"^(?<name>(?i:[^a-c]x))ü(?i)ü$", "DXüü", "Bxüü"),
+            (r"^(?i:a)b(?s).$", "Ab\n", "AB\n"),
             (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "-1.5", "-."),
             (r"^(?=.*[)])(?!(x|y))(a|x).*", "a)", "x)"),
         ] {
@@ -340,7 +407,9 @@ mod tests {
 
     #[test]
     fn some_valid_patterns_cannot_be_run() {
-        for pattern in [r"(a)\1", "a(?=b)", "(?<!a)b", "^(?!a)b|c", "((a{1000}){1000}){1000}"] {
+        for pattern in
+            [r"(a)\1", "a(?=b)", "(?<!a)b", "^(?!a)b|c", "((a{1000}){1000}){1000}", &"a".repeat(9_000)]
+        {
             assert!(Pattern::new(pattern).unwrap().compile().is_none(), "{pattern}");
         }
     }

@@ -94,7 +94,10 @@ impl<'a> Validator<'a> {
         const STEPS_PER_FAULT: usize = 4;
         match self.check(id, json) {
             Err(fault) if fault.kind == FaultKind::Unknown => Err(fault),
-            Err(fault) => Ok(self.budget.spend(STEPS_PER_FAULT).map(|()| Err(fault))?),
+            Err(fault) => {
+                self.budget.spend(STEPS_PER_FAULT + fault.message.len() / 16)?;
+                Ok(Err(fault))
+            }
             fitting => Ok(fitting),
         }
     }
@@ -172,9 +175,10 @@ impl<'a> Validator<'a> {
             return Err(fault(FaultKind::Unknown, message));
         };
         if self.paid_patterns.insert(pattern) {
-            self.budget.spend(matcher.bytes() / 32)?;
+            self.budget.spend(pattern.steps_to_compile(Some(matcher)) / 4)?;
         }
-        self.budget.spend(matcher.steps(text))?;
+        // Few matches are of the worst kind, and a long text must pass. Only the writer waits for this check.
+        self.budget.spend(1 + matcher.steps(text) / 16)?;
         Ok(matcher.is_found_in(text))
     }
 
@@ -205,11 +209,7 @@ impl<'a> Validator<'a> {
     fn combined(&mut self, id: NodeId, combined: &'a Combined, json: &'a Json) -> Checked<'a, Evaluated> {
         let mut evaluated = Vec::new();
         let mut fitting = 0;
-        // The alternative that got furthest is probably the one that the user meant.
-        let rank = |fault: &Fault| {
-            (fault.kind != FaultKind::Value || fault.steps.len() != 1, fault.steps.len(), fault.kind)
-        };
-        let mut closest: Option<Box<Fault>> = None;
+        let mut misses = Vec::new();
         for &part in &combined.parts {
             match self.attempt(part, json)? {
                 Ok(more) => {
@@ -218,25 +218,35 @@ impl<'a> Validator<'a> {
                     evaluated.extend(more);
                 }
                 Err(fault) if combined.rule == Rule::All => return Err(fault),
-                Err(fault) => {
-                    let is_wrong_type = fault.kind == FaultKind::Type && fault.steps.is_empty();
-                    if !is_wrong_type && closest.as_ref().is_none_or(|closest| rank(&fault) > rank(closest)) {
-                        closest = Some(fault);
-                    }
-                }
+                Err(fault) => misses.push(*fault),
             }
         }
         match (combined.rule, fitting) {
             (Rule::All, _) | (Rule::Any, 1..) | (Rule::One, 1) => Ok(evaluated),
-            (_, 0) => Err(closest.unwrap_or_else(|| self.no_alternative(id, json))),
+            (_, 0) => Err(self.closest(id, json, misses)),
             _ => refuse(format!(
                 "the value fits {fitting} alternatives of a `oneOf`, and must fit exactly one"
             )),
         }
     }
 
-    fn no_alternative(&self, id: NodeId, json: &Json) -> Box<Fault<'a>> {
-        fault(FaultKind::Type, format!("expected {}, but found {}", self.model.describe(id), json.describe()))
+    /// No alternative fits. The one that got furthest is probably the one that the user meant.
+    fn closest(&self, id: NodeId, json: &Json, mut misses: Vec<Fault<'a>>) -> Box<Fault<'a>> {
+        const AMONG_OTHERS: &str = " (in the closest of several alternatives)";
+        misses.retain(|miss| miss.kind != FaultKind::Type || !miss.steps.is_empty());
+        let has_rivals = misses.len() > 1;
+        let rank = |miss: &Fault| {
+            let has_other_tag = miss.kind == FaultKind::Value && miss.steps.len() == 1;
+            (!has_other_tag, miss.steps.len(), miss.kind)
+        };
+        let Some(mut closest) = misses.into_iter().rev().max_by_key(rank) else {
+            let expected = self.model.describe(id);
+            return fault(FaultKind::Type, format!("expected {expected}, but found {}", json.describe()));
+        };
+        if has_rivals && !closest.message.ends_with(AMONG_OTHERS) {
+            closest.message.push_str(AMONG_OTHERS);
+        }
+        Box::new(closest)
     }
 
     fn array(&mut self, rules: &'a ArrayRules, items: &'a [Json]) -> Checked<'a, Evaluated> {

@@ -38,6 +38,9 @@ pub(super) const NOTED_KEYWORDS: &[(&str, Effect)] = &[
     ("if", Effect::Condition),
     ("then", Effect::Condition),
     ("else", Effect::Condition),
+    ("prefixItems", Effect::Condition),
+    ("dependentRequired", Effect::Condition),
+    ("dependentSchemas", Effect::Condition),
     ("exclusiveMinimum", Effect::Condition),
     ("exclusiveMaximum", Effect::Condition),
 ];

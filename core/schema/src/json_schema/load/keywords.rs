@@ -64,6 +64,14 @@ impl<'j> Located<'j> {
         self.read(keyword, "an integer of at most 2147483647", fitting)
     }
 
+    /// Draft 4 has no boolean schemas. Confluent insists on that only where an array may stand, too.
+    pub(super) fn refuse_flag_in_draft_4(&self, keyword: &str, json: &Json) -> Result<(), Invalid> {
+        if self.draft == Draft::Four && json.as_bool().is_some() {
+            return Err(self.must_be(keyword, "an object or an array in draft 4", json));
+        }
+        Ok(())
+    }
+
     /// The value of `required`, or of one dependency.
     pub(super) fn names(&self, keyword: &str, json: &Json) -> Result<BTreeSet<String>, Invalid> {
         let wrong = |found| self.must_be(keyword, "an array of the names of properties", found);

@@ -56,6 +56,7 @@ impl<'j> Loader<'_, 'j> {
         if let Some(&id) = self.by_address.get(&std::ptr::from_ref(schema.json)) {
             return Ok(id);
         }
+        self.budget.spend(schema.base.len() / 32)?;
         let id = self.push(Node::new(Shape::Anything))?;
         self.by_address.insert(schema.json, id);
         self.unread.push_back((id, schema));
@@ -222,8 +223,12 @@ impl<'j> Loader<'_, 'j> {
         node.has_default = schema.json.get("default").is_some() && !is_old_reference;
         node.is_connect_bytes = schema.json.get("connect.type").and_then(Json::as_str) == Some("bytes");
         for &(keyword, _) in NOTED_KEYWORDS {
-            // Only as flags do the exclusive limits escape the rules.
-            let is_judged = keyword.starts_with("exclusive") && schema.draft != Draft::Four;
+            let is_judged = match keyword {
+                "exclusiveMinimum" | "exclusiveMaximum" => schema.draft != Draft::Four,
+                // Pydantic writes these without a `$schema`, so Confluent reads them as draft 7, which has none of them.
+                "prefixItems" | "dependentRequired" | "dependentSchemas" => schema.draft == Draft::Modern,
+                _ => false,
+            };
             if let Some(value) = schema.json.get(keyword)
                 && !is_judged
             {

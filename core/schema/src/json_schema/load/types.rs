@@ -55,6 +55,13 @@ fn keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     }
 }
 
+/// Whether the schema has this keyword. In the modern drafts, Confluent passes over an empty list of properties.
+fn makes_part(schema: &Located<'_>, keyword: &str) -> bool {
+    let Some(json) = schema.json.get(keyword) else { return false };
+    let is_empty = json.as_object().is_some_and(|object| object.is_empty());
+    !(schema.draft == Draft::Modern && matches!(keyword, "properties" | "patternProperties") && is_empty)
+}
+
 impl<'j> Loader<'_, 'j> {
     /// A part for `type` with the keywords of its types, and one for each other type of which the schema has keywords.
     pub(super) fn typed_parts(&mut self, schema: &Located<'j>) -> Result<Vec<Node>, Invalid> {
@@ -76,7 +83,8 @@ impl<'j> Loader<'_, 'j> {
         }
         for name in ["array", "object", "number", "string"] {
             let is_declared = declared.contains(&name) || (name == "number" && declared.contains(&"integer"));
-            if !is_declared && schema.has_any(keywords(name, schema.draft)) {
+            if !is_declared && keywords(name, schema.draft).iter().any(|keyword| makes_part(schema, keyword))
+            {
                 parts.push(self.typed_part(schema, name, false)?);
             }
         }
@@ -124,6 +132,9 @@ impl<'j> Loader<'_, 'j> {
             contains: None,
         };
         let items = schema.json.get("items");
+        if let Some(items) = items {
+            schema.refuse_flag_in_draft_4("items", items)?;
+        }
         let old_tuple = items.filter(|items| items.as_array().is_some());
         if schema.draft == Draft::Modern {
             if let Some(tuple) = old_tuple {
@@ -205,6 +216,7 @@ impl<'j> Loader<'_, 'j> {
             }
         }
         for (name, json) in schemas {
+            schema.refuse_flag_in_draft_4(name, json)?;
             rules.dependent_schemas.insert(name.to_owned(), self.child(schema, json)?);
         }
         Ok(rules)

@@ -89,3 +89,10 @@ fn findings_and_uris_have_limits() {
     let invalid = parse_with(&format!("{{'$id':'{}'}}", "a".repeat(3_000)), &[]).unwrap_err();
     assert!(invalid.message.contains("URI has more than"), "{invalid}");
 }
+
+#[test]
+fn a_comparison_pays_for_patterns_before_it_runs_them() {
+    let earlier = schema("{'patternProperties':{'[ab]{900}c':{}}}");
+    let new = schema(&format!("{{'properties':{{'{}':{{}}}}}}", "a".repeat(1_000_000)));
+    assert_eq!(codes(&earlier, &new), "TOO_COMPLEX");
+}

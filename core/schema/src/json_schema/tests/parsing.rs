@@ -34,6 +34,7 @@ fn a_refusal_names_the_place_and_the_cause() {
         ("{'multipleOf':0.0}", "`multipleOf` must be greater than zero"),
         ("{'exclusiveMinimum':true}", "unless `$schema` names draft 4"),
         ("{DRAFT4,'exclusiveMinimum':1}", "must be true or false"),
+        ("{DRAFT4,'items':true}", "an object or an array in draft 4"),
         ("{'description':null}", "`description` must be a string"),
         ("{'patternProperties':{'*':{}}}", "the pattern `*` is no regular expression"),
         ("{MODERN,'items':[{}]}", "under `prefixItems`"),

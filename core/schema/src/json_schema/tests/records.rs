@@ -70,7 +70,10 @@ fn a_refusal_names_the_field() {
             "{'stops':[{'town':1}]}",
             "field `stops[0].town`: the schema does not list it, and allows no others",
         ),
-        ("{'pay':{'by':'card'}}", "field `pay.number`: it is required, but missing"),
+        (
+            "{'pay':{'by':'card'}}",
+            "field `pay.number`: it is required, but missing (in the closest of several alternatives)",
+        ),
     ] {
         assert_eq!(ride.encode(&json(document), None).unwrap_err().to_string(), expected);
     }

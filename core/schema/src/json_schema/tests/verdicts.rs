@@ -73,6 +73,7 @@ fn objects() {
             "",
         ),
         ("{'type':'object'}", "{'properties':{'a':{'title':'t'}},'required':['a','b']}", "", ""),
+        ("{MODERN,'properties':{}}", "{'properties':{}}", "TYPE_CHANGED", ""),
         (&none, &optional, "", removed),
         (&none, &closed("'properties':{'a':false}"), "", ""),
         (&none, &required("{'type':'null'}"), added, removed),

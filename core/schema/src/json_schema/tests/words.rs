@@ -88,6 +88,7 @@ fn changes_that_pass_and_spoil_data_are_warned_of() {
         ),
         ("{'properties':{'a':{}}}", "{'properties':{'b':{}}}", "looks like a new name for `a`"),
         ("{'type':'object'}", "{'patternProperties':{'a':false}}", "now has `patternProperties`"),
+        ("{'prefixItems':[{}]}", "{'prefixItems':[false]}", "has changed its `prefixItems`"),
         ("{'if':{},'then':{}}", "{'if':{},'then':false}", "has changed its `then`"),
     ] {
         let (earlier, new) = (schema(&nested(earlier)), schema(&nested(new)));
