@@ -10,6 +10,8 @@ pub const REFERENCES_MAX: usize = 1_000;
 pub const REFERENCES_BYTES_MAX: usize = 16 << 20;
 /// How deeply JSON, types and values nest. A debug build must reach this depth on a stack of 2 MB.
 pub const DEPTH_MAX: usize = 512;
+/// How deeply the records, arrays and maps of an Avro value nest.
+pub const AVRO_VALUE_DEPTH_MAX: usize = 200;
 /// The steps of one parse or comparison. A step is about one lookup in a map.
 pub const STEPS_MAX: u64 = 5_000_000;
 /// How many findings one comparison lists.
@@ -45,6 +47,7 @@ pub fn check_sizes(text: &str, references: &[Source<'_>]) -> Result<(), Invalid>
 pub struct Budget {
     steps_left: u64,
     depth: usize,
+    depth_max: usize,
 }
 
 /// An operation has used up its [`Budget`].
@@ -52,7 +55,7 @@ pub struct Budget {
 pub enum Exhausted {
     /// It took too many steps.
     Steps,
-    /// It went deeper than [`DEPTH_MAX`].
+    /// It went too deep.
     Depth,
 }
 
@@ -65,7 +68,13 @@ impl Default for Budget {
 impl Budget {
     /// A budget of so many steps. The default has [`STEPS_MAX`].
     pub fn new(steps: u64) -> Budget {
-        Budget { steps_left: steps, depth: 0 }
+        Budget { steps_left: steps, depth: 0, depth_max: DEPTH_MAX }
+    }
+
+    /// Allows fewer levels than [`DEPTH_MAX`], for a recursion with large frames.
+    pub fn with_depth_max(self, depth_max: usize) -> Budget {
+        assert!(depth_max <= DEPTH_MAX, "the stack has room for no more");
+        Budget { depth_max, ..self }
     }
 
     /// Pays for work. After one failure, every later call fails too.
@@ -77,7 +86,7 @@ impl Budget {
     /// Pays one step and goes one level down. If this succeeds, [`Budget::leave`] undoes the level.
     pub fn enter(&mut self) -> Result<(), Exhausted> {
         self.spend(1)?;
-        if self.depth == DEPTH_MAX {
+        if self.depth == self.depth_max {
             return Err(Exhausted::Depth);
         }
         self.depth += 1;
@@ -95,7 +104,7 @@ impl std::fmt::Display for Exhausted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Exhausted::Steps => f.write_str("it takes too many steps"),
-            Exhausted::Depth => write!(f, "it nests more than {DEPTH_MAX} levels deep"),
+            Exhausted::Depth => f.write_str("it nests too many levels deep"),
         }
     }
 }

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use super::AvroSchema;
 use super::model::{Enum, Field, Primitive, Record, Shape, Type, TypeId};
 use super::path::Path;
-use super::resolve::{Resolver, Undecided, missing_symbols};
+use super::resolve::{Ambiguity, Resolver, Undecided, missing_symbols};
+use super::{AvroSchema, listed};
 use crate::limits::FINDINGS_MAX;
 use crate::{Direction, Finding};
 
@@ -17,8 +17,8 @@ pub(super) fn findings(reader: &AvroSchema, writer: &AvroSchema, direction: Dire
     match explainer.explain(reader.root, writer.root, &Path::Root) {
         Ok(()) => explainer.findings,
         Err(Undecided::Exhausted(exhausted)) => vec![exhausted.into()],
-        Err(Undecided::Ambiguous { record, field, matches }) => {
-            vec![ambiguous(&record, &field, &matches, direction)]
+        Err(Undecided::Ambiguous(ambiguity)) => {
+            vec![ambiguous(&ambiguity, direction)]
         }
     }
 }
@@ -219,7 +219,7 @@ impl Explainer<'_> {
             return;
         }
         let subject = path.subject();
-        let symbols = listed(&missing);
+        let symbols = listed(missing.into_iter());
         let (problem, cure) = match self.direction {
             Direction::Backward => (
                 format!("{subject} loses {symbols}, which old records may hold"),
@@ -271,7 +271,8 @@ impl Explainer<'_> {
     }
 }
 
-fn ambiguous(record: &str, field: &str, [first, second]: &[String; 2], direction: Direction) -> Finding {
+fn ambiguous(ambiguity: &Ambiguity, direction: Direction) -> Finding {
+    let Ambiguity { record, field, matches: [first, second] } = ambiguity;
     let (problem, cure) = match direction {
         _ if first == second => (
             format!("the field `{field}` of {record} has its own name as an alias"),
@@ -289,15 +290,4 @@ fn ambiguous(record: &str, field: &str, [first, second]: &[String; 2], direction
         ),
     };
     Finding::new("AMBIGUOUS_ALIAS", field, problem).with_cure(cure)
-}
-
-/// "the symbol `A`", or "the symbols `A`, `B` and 7 more".
-pub(super) fn listed(symbols: &[&str]) -> String {
-    const SHOWN_MAX: usize = 8;
-    let shown = symbols[..symbols.len().min(SHOWN_MAX)].join("`, `");
-    match symbols.len() {
-        1 => format!("the symbol `{shown}`"),
-        count if count <= SHOWN_MAX => format!("the symbols `{shown}`"),
-        count => format!("the symbols `{shown}` and {} more", count - SHOWN_MAX),
-    }
 }

@@ -7,8 +7,10 @@ mod normalize;
 mod parse;
 mod path;
 mod print;
+mod record;
 mod resolve;
 mod validate;
+mod warnings;
 
 use std::collections::BTreeSet;
 
@@ -80,17 +82,29 @@ impl AvroSchema {
     }
 
     /// The changes from `earlier` that the rules allow, but that spoil data.
-    pub fn warnings(&self, _earlier: &AvroSchema) -> Vec<Finding> {
-        Vec::new()
+    pub fn warnings(&self, earlier: &AvroSchema) -> Vec<Finding> {
+        warnings::findings(self, earlier)
     }
 
     /// Turns a record into one line of JSON.
-    pub fn decode(&self, _payload: &[u8]) -> Result<String, Undecodable> {
-        Err(Undecodable::new("Avro records are not supported"))
+    pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        record::decode(&self.types, self.root, payload)
     }
 
-    /// Turns JSON into a record.
-    pub fn encode(&self, _json: &str, _branch: Option<&str>) -> Result<Vec<u8>, Unencodable> {
-        Err(Unencodable::new("Avro records are not supported"))
+    /// Turns JSON into a record. `branch` picks a type of a top-level union by its name.
+    pub fn encode(&self, json: &str, branch: Option<&str>) -> Result<Vec<u8>, Unencodable> {
+        record::encode(&self.types, self.root, json, branch)
+    }
+}
+
+/// Names for a message: "`A`, `B`", or the first few "and 7 more".
+fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
+    const SHOWN_MAX: usize = 10;
+    let count = names.len();
+    let shown = names.take(SHOWN_MAX).collect::<Vec<_>>().join("`, `");
+    match count {
+        0 => "none".to_owned(),
+        1..=SHOWN_MAX => format!("`{shown}`"),
+        _ => format!("`{shown}` and {} more", count - SHOWN_MAX),
     }
 }

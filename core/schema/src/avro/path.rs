@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::json::shortened;
+
 #[derive(Clone, Copy)]
 pub(super) enum Path<'a> {
     Root,
@@ -10,6 +12,10 @@ pub(super) enum Path<'a> {
     Items(&'a Path<'a>),
     /// All values of a map.
     Values(&'a Path<'a>),
+    /// One item of an array.
+    Index(&'a Path<'a>, usize),
+    /// One value of a map.
+    Key(&'a Path<'a>, &'a str),
 }
 
 impl Path<'_> {
@@ -35,6 +41,8 @@ impl fmt::Display for Path<'_> {
                 Path::Field(parent, name) => (*parent, format!(".{name}")),
                 Path::Items(parent) => (*parent, "[]".to_owned()),
                 Path::Values(parent) => (*parent, "{}".to_owned()),
+                Path::Index(parent, index) => (*parent, format!("[{index}]")),
+                Path::Key(parent, key) => (*parent, format!("[{:?}]", shortened(key))),
             };
             if steps.len() == STEPS_MAX {
                 f.write_str("..")?;

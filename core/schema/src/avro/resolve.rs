@@ -12,12 +12,16 @@ use crate::limits::{Budget, Exhausted};
 #[derive(Debug)]
 pub(super) enum Undecided {
     Exhausted(Exhausted),
-    /// The name and the aliases of a reader's field match two of the writer's fields.
-    Ambiguous {
-        record: String,
-        field: String,
-        matches: [String; 2],
-    },
+    /// Boxed, because every frame of the recursion holds several results.
+    Ambiguous(Box<Ambiguity>),
+}
+
+/// The name and the aliases of a reader's field match two of the writer's fields.
+#[derive(Debug)]
+pub(super) struct Ambiguity {
+    pub record: String,
+    pub field: String,
+    pub matches: [String; 2],
 }
 
 impl From<Exhausted> for Undecided {
@@ -129,11 +133,11 @@ impl<'a> Resolver<'a> {
         let mut matches =
             std::iter::once(&field.name).chain(&field.aliases).filter_map(|name| writer.field(name));
         match (matches.next(), matches.next()) {
-            (Some(first), Some(second)) => Err(Undecided::Ambiguous {
+            (Some(first), Some(second)) => Err(Undecided::Ambiguous(Box::new(Ambiguity {
                 record: owner.simple_name().to_owned(),
                 field: field.name.clone(),
                 matches: [first.name.clone(), second.name.clone()],
-            }),
+            }))),
             (only, _) => Ok(only),
         }
     }

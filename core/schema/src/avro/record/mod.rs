@@ -1,0 +1,25 @@
+//! Avro's binary records to JSON and back.
+//!
+//! | type | JSON | `encode` also takes |
+//! | --- | --- | --- |
+//! | union | the plain value, or `{"Branch": value}` where that would hide the branch of a record or map | `{"Branch": value}` |
+//! | bytes, fixed | a string with one character for each byte, as in Avro's JSON | |
+//! | float, double | a number, `"NaN"`, `"Infinity"` or `"-Infinity"` | |
+//! | decimal | `"12.30"`, because many readers of JSON would round a number | a number |
+//! | date, time, timestamp | ISO 8601, or the stored number if it is out of range | the stored number |
+//! | uuid, duration | their usual strings | |
+//!
+//! The broker decodes records of any producer, so the crate `apache-avro` is not used. Its version 0.23 builds a tree of
+//! values, which takes 460 MB for a record of 22 bytes that holds arrays of nulls. It refuses records that nest more than
+//! 32 levels deep unless a setting of the whole process is changed, and its debug build alone takes 44 CPU seconds.
+
+mod decimal;
+mod decode;
+mod encode;
+mod scalar;
+mod time;
+mod union;
+mod wire;
+
+pub(super) use decode::decode;
+pub(super) use encode::encode;

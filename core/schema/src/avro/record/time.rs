@@ -1,0 +1,86 @@
+//! Dates, times and durations: between their stored numbers and ISO 8601.
+//!
+//! All arithmetic is on civil times. The range of jiff's `Timestamp` lacks 9999-12-31, which databases use for "never".
+
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+
+use crate::avro::logical::{Logical, TimeUnit};
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+const NANOS_PER_DAY: i128 = 86_400 * NANOS_PER_SECOND;
+
+/// The nanoseconds in one stored unit, and the digits of a second that the unit has.
+fn resolution(logical: Logical) -> Option<(i128, usize)> {
+    match logical {
+        Logical::Date => Some((NANOS_PER_DAY, 0)),
+        Logical::Time(unit) | Logical::Timestamp(unit) | Logical::LocalTimestamp(unit) => Some(match unit {
+            TimeUnit::Millis => (1_000_000, 3),
+            TimeUnit::Micros => (1_000, 6),
+            TimeUnit::Nanos => (1, 9),
+        }),
+        Logical::Decimal { .. } | Logical::BigDecimal | Logical::Uuid | Logical::Duration => None,
+    }
+}
+
+/// `None` if the number is no time of day, or lies outside of the years -9999 to 9999.
+pub(super) fn format(logical: Logical, stored: i64) -> Option<String> {
+    let (unit, digits) = resolution(logical)?;
+    let nanos = i128::from(stored) * unit;
+    let seconds = i64::try_from(nanos / NANOS_PER_SECOND).ok()?;
+    let moment = EPOCH.checked_add(SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32)).ok()?;
+    match logical {
+        Logical::Date => Some(moment.date().to_string()),
+        Logical::Time(_) if (0..NANOS_PER_DAY).contains(&nanos) => {
+            Some(format!("{:.digits$}", moment.time()))
+        }
+        Logical::Timestamp(_) => Some(format!("{moment:.digits$}Z")),
+        Logical::LocalTimestamp(_) => Some(format!("{moment:.digits$}")),
+        _ => None,
+    }
+}
+
+/// `None` if the text has another form, or says more than the type can keep.
+pub(super) fn parse(logical: Logical, text: &str) -> Option<i64> {
+    let (unit, _) = resolution(logical)?;
+    let nanos = if let Logical::Time(_) = logical {
+        // jiff would also take a whole timestamp, and drop its date and offset.
+        if !text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')) {
+            return None;
+        }
+        text.parse::<Time>().ok()?.duration_since(Time::midnight()).as_nanos()
+    } else {
+        let pieces = Pieces::parse(text).ok()?;
+        let offset = pieces.to_numeric_offset();
+        if offset.is_some() != matches!(logical, Logical::Timestamp(_)) {
+            return None;
+        }
+        let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+        let offset_seconds = offset.map_or(0, |offset| offset.seconds());
+        local.duration_since(EPOCH).as_nanos() - i128::from(offset_seconds) * NANOS_PER_SECOND
+    };
+    if nanos % unit == 0 { i64::try_from(nanos / unit).ok() } else { None }
+}
+
+/// Writes months, days and milliseconds as `P1M2DT3.004S`.
+pub(super) fn format_duration(bytes: &[u8; 12]) -> String {
+    let [months, days, millis] = [0, 1, 2].map(|index| u32::from_le_bytes(bytes.as_chunks().0[index]));
+    format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000)
+}
+
+/// The reverse of [`format_duration`].
+pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
+    let (months, rest) = text.strip_prefix('P')?.strip_suffix('S')?.split_once('M')?;
+    let (days, seconds) = rest.split_once("DT")?;
+    let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
+    if fraction.len() > 3 {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    for part in [months, days, &format!("{whole}{fraction:0<3}")] {
+        bytes.extend(part.parse::<u32>().ok()?.to_le_bytes());
+    }
+    Some(bytes)
+}

@@ -1,0 +1,135 @@
+//! Which branch of a union a plain JSON value belongs to, and when a value has to name its branch.
+
+use super::wire::Reader;
+use crate::avro::logical::Logical;
+use crate::avro::model::{Primitive, Record, Shape, Type, TypeId, Types};
+use crate::json::{Json, Number, Object, Value};
+use crate::limits::{Budget, Exhausted};
+
+/// How well a value suits a branch, judged without looking into its members. The best comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    /// The decoder prints this branch in just this way.
+    Exact,
+    /// The value is `{"Branch": ...}`.
+    Tagged,
+    /// The branch takes many such values: a string, a map, or a time that is given as its number.
+    General,
+    /// The value must be converted or completed.
+    Converted,
+    /// The value is rounded, or its characters are taken for bytes.
+    Loose,
+    /// The record lacks so many of the keys. It is tried only for its error message.
+    UnknownKeys(usize),
+}
+
+/// The indexes of the branches that may take the value, best first, each with the JSON to encode.
+pub(super) fn candidates<'a>(
+    types: &Types,
+    branches: &[TypeId],
+    json: &'a Json,
+    budget: &mut Budget,
+) -> Result<Vec<(usize, &'a Json)>, Exhausted> {
+    let members = json.as_object();
+    budget.spend(branches.len() * (1 + members.map_or(0, Object::len)))?;
+    let only_member = members.filter(|members| members.len() == 1).and_then(|members| members.iter().next());
+    let mut found = Vec::new();
+    for (index, &branch) in branches.iter().enumerate() {
+        if let Some(fit) = fit(&types[branch], json) {
+            found.push((fit, index, json));
+        }
+        if let Some((tag, inner)) = only_member
+            && is_named(types, branches, branch, tag)
+        {
+            found.push((Fit::Tagged, index, inner));
+        }
+    }
+    found.sort_by_key(|&(fit, index, _)| (fit, index));
+    Ok(found.into_iter().map(|(_, index, json)| (index, json)).collect())
+}
+
+/// Whether `tag` is the branch's full name, or its simple name while no branch has that as its full name.
+pub(super) fn is_named(types: &Types, branches: &[TypeId], branch: TypeId, tag: &str) -> bool {
+    let has_full_name = |&id: &TypeId| types[id].full_name() == tag;
+    has_full_name(&branch) || (types[branch].simple_name() == tag && !branches.iter().any(has_full_name))
+}
+
+fn fit(branch: &Type, json: &Json) -> Option<Fit> {
+    use Primitive::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
+    use Shape::Primitive as Plain;
+    let is_logical = Logical::of(branch).is_some();
+    Some(match (&json.value, &branch.shape) {
+        (Value::Null, Plain(Null))
+        | (Value::Bool(_), Plain(Boolean))
+        | (Value::Array(_), Shape::Array(_)) => Fit::Exact,
+        (Value::Number(number), Plain(Int | Long)) if !number.is_integer() => Fit::Loose,
+        (Value::Number(_), Plain(Int | Long)) if is_logical => Fit::General,
+        (Value::Number(_), Plain(Int | Long)) => Fit::Exact,
+        (Value::Number(number), Plain(Float)) if !survives_as_float(number) => Fit::Loose,
+        (Value::Number(_), Plain(Float | Double)) => Fit::Converted,
+        (Value::String(_), Shape::Enum(_)) => Fit::Exact,
+        (Value::String(_), Plain(String)) => Fit::General,
+        (Value::String(_) | Value::Number(_), _) if is_logical => Fit::Converted,
+        (Value::String(_), Plain(Float | Double)) => Fit::Converted,
+        (Value::String(_), Plain(Bytes) | Shape::Fixed(_)) => Fit::Loose,
+        (Value::Object(_), Shape::Map(_)) => Fit::General,
+        (Value::Object(members), Shape::Record(record)) => {
+            match members.iter().filter(|(key, _)| record.field(key).is_none()).count() {
+                0 if members.len() == record.fields.len() => Fit::Exact,
+                0 => Fit::Converted,
+                unknown => Fit::UnknownKeys(unknown),
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn survives_as_float(number: &Number) -> bool {
+    let double = number.as_f64();
+    (double as f32).to_string().parse() == Ok(double)
+}
+
+/// Whether the plain value of `branch`, which `ahead` begins with, would pass for that of another branch.
+///
+/// This matters most in a union of events that have the same fields and differ only in their names.
+pub(super) fn needs_tag(
+    types: &Types,
+    branches: &[TypeId],
+    branch: TypeId,
+    mut ahead: Reader<'_>,
+    budget: &mut Budget,
+) -> Result<bool, Exhausted> {
+    let mut other_records =
+        branches.iter().filter(|&&other| other != branch).filter_map(|&other| match &types[other].shape {
+            Shape::Record(record) => Some(record),
+            _ => None,
+        });
+    match &types[branch].shape {
+        Shape::Record(record) => {
+            budget.spend(branches.len())?;
+            for other in other_records {
+                if have_same_fields(record, other, budget)? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        }
+        Shape::Map(_) => {
+            budget.spend(branches.len())?;
+            let first_key = if matches!(ahead.block(), Ok(1..)) { ahead.string().ok() } else { None };
+            let looks_tagged = first_key.is_some_and(|key| {
+                branches.iter().any(|&id| types[id].full_name() == key || types[id].simple_name() == key)
+            });
+            Ok(looks_tagged || other_records.next().is_some())
+        }
+        _ => Ok(false),
+    }
+}
+
+fn have_same_fields(a: &Record, b: &Record, budget: &mut Budget) -> Result<bool, Exhausted> {
+    if a.fields.len() != b.fields.len() {
+        return Ok(false);
+    }
+    budget.spend(a.fields.len())?;
+    Ok(a.places.keys().eq(b.places.keys()))
+}

@@ -1,0 +1,97 @@
+//! Avro's binary encoding of numbers and byte strings.
+
+use std::fmt;
+
+/// Why bytes are not a value.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Malformed {
+    Truncated,
+    NumberTooLarge,
+    NegativeLength,
+    NotUtf8,
+}
+
+impl fmt::Display for Malformed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Malformed::Truncated => "the record ends too early",
+            Malformed::NumberTooLarge => "a number is too large for its type",
+            Malformed::NegativeLength => "a length is negative",
+            Malformed::NotUtf8 => "the string is not UTF-8",
+        })
+    }
+}
+
+/// The bytes that are not yet read. A copy can look ahead.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a>(pub &'a [u8]);
+
+impl<'a> Reader<'a> {
+    pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
+        let (taken, rest) = self.0.split_at_checked(count).ok_or(Malformed::Truncated)?;
+        self.0 = rest;
+        Ok(taken)
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        Ok(self.take(N)?.try_into().expect("`take` returns as many bytes as asked"))
+    }
+
+    /// A zigzag number in groups of seven bits.
+    pub(super) fn long(&mut self) -> Result<i64, Malformed> {
+        let mut zigzag = 0u64;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.array()?;
+            if shift == 63 && byte > 1 {
+                break;
+            }
+            zigzag |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+            }
+        }
+        Err(Malformed::NumberTooLarge)
+    }
+
+    pub(super) fn int(&mut self) -> Result<i32, Malformed> {
+        i32::try_from(self.long()?).map_err(|_| Malformed::NumberTooLarge)
+    }
+
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let length = usize::try_from(self.long()?).map_err(|_| Malformed::NegativeLength)?;
+        self.take(length)
+    }
+
+    pub(super) fn string(&mut self) -> Result<&'a str, Malformed> {
+        str::from_utf8(self.bytes()?).map_err(|_| Malformed::NotUtf8)
+    }
+
+    /// The number of items in the next block of an array or map. Zero ends it.
+    pub(super) fn block(&mut self) -> Result<u64, Malformed> {
+        let count = self.long()?;
+        if count < 0 {
+            // The size of the block in bytes follows, for readers that skip it.
+            self.long()?;
+        }
+        Ok(count.unsigned_abs())
+    }
+}
+
+pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
+    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    while zigzag >= 0x80 {
+        out.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    out.push(zigzag as u8);
+}
+
+/// Writes a length, a count or an index.
+pub(super) fn write_count(out: &mut Vec<u8>, count: usize) {
+    write_long(out, i64::try_from(count).expect("nothing in memory is that long"));
+}
+
+pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_count(out, bytes.len());
+    out.extend_from_slice(bytes);
+}

@@ -1,0 +1,136 @@
+//! Records to JSON and back. The bytes are worked out from the specification.
+
+use super::{holding, parse, quoted, record};
+
+const DECIMAL: &str = "{'type':'bytes','logicalType':'decimal','precision':6,'scale':2}";
+const EVENTS: &str = "[{'type':'record','name':'n.Paid','fields':[{'name':'id','type':'int'}]},
+                      {'type':'record','name':'n.Cancelled','fields':[{'name':'id','type':'int'}]},
+                      {'type':'record','name':'n.Noted','fields':[{'name':'note','type':'string'}]}]";
+
+fn logical(base: &str, name: &str) -> String {
+    format!("{{'type':'{base}','logicalType':'{name}'}}")
+}
+
+#[track_caller]
+fn assert_both_ways(schema: &str, bytes: &[u8], json: &str) {
+    assert_eq!(parse(schema).decode(bytes), Ok(quoted(json)));
+    assert_encodes(schema, json, bytes);
+}
+
+#[track_caller]
+fn assert_encodes(schema: &str, json: &str, bytes: &[u8]) {
+    assert_eq!(parse(schema).encode(&quoted(json), None).as_deref(), Ok(bytes));
+}
+
+#[test]
+fn plain_types() {
+    assert_both_ways("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "-9223372036854775808");
+    assert_both_ways("'float'", &0.1f32.to_le_bytes(), "0.1");
+    assert_both_ways("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'");
+    assert_both_ways("'bytes'", b"\x08a\"\0\xff", r"'a\'\u0000\u00FF'");
+    assert_both_ways("{'type':'map','values':'boolean'}", b"\x02\x04\xc3\xa9\x01\0", "{'é':true}");
+    let array_with_block_sizes =
+        parse("{'type':'array','items':'int'}").decode(b"\x03\x04\x02\x04\x02\x06\0");
+    assert_eq!(array_with_block_sizes.unwrap(), "[1,2,3]");
+}
+
+#[test]
+fn logical_types() {
+    assert_both_ways(DECIMAL, b"\x04\x04\xce", "'12.30'");
+    assert_both_ways(DECIMAL, b"\x02\x80", "'-1.28'");
+    assert_both_ways(DECIMAL, b"\x04\x00\x80", "'1.28'");
+    assert_both_ways(DECIMAL, b"\x02\x00", "'0.00'");
+    assert_both_ways(
+        "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','precision':4}",
+        b"\xff\xff\xfe",
+        "'-2'",
+    );
+    assert_both_ways(&logical("bytes", "big-decimal"), b"\x06\x02\x0f\x02", "'1.5'");
+    assert_both_ways(&logical("int", "date"), b"\x01", "'1969-12-31'");
+    assert_both_ways(&logical("int", "date"), b"\xc0\x82\xe6\x02", "'9999-12-31'");
+    assert_both_ways(&logical("int", "time-millis"), b"\x02", "'00:00:00.001'");
+    assert_both_ways(&logical("int", "time-millis"), b"\x01", "-1");
+    assert_both_ways(&logical("long", "timestamp-micros"), b"\x01", "'1969-12-31T23:59:59.999999Z'");
+    assert_both_ways(&logical("long", "local-timestamp-nanos"), b"\x02", "'1970-01-01T00:00:00.000000001'");
+    let uuid = "'abababab-abab-abab-abab-abababababab'";
+    assert_both_ways("{'type':'fixed','name':'F','size':16,'logicalType':'uuid'}", &[0xab; 16], uuid);
+    let duration = "{'type':'fixed','name':'F','size':12,'logicalType':'duration'}";
+    assert_both_ways(duration, b"\x01\0\0\0\x02\0\0\0\xe9\x03\0\0", "'P1M2DT1.001S'");
+}
+
+#[test]
+fn a_union_shows_its_branch_only_where_the_value_hides_it() {
+    assert_both_ways("['null','float','int']", b"\x04\x0a", "5");
+    assert_both_ways(
+        "['float','double']",
+        &[&[2], &0.123456789012f64.to_le_bytes()[..]].concat(),
+        "0.123456789012",
+    );
+    assert_both_ways(EVENTS, b"\x02\x02", "{'n.Cancelled':{'id':1}}");
+    assert_both_ways(EVENTS, b"\x04\x02x", "{'note':'x'}");
+    let int_or_map = "['int',{'type':'map','values':'int'}]";
+    assert_both_ways(int_or_map, b"\x02\x02\x02k\x02\0", "{'k':1}");
+    assert_both_ways(int_or_map, b"\x02\x02\x06int\x02\0", "{'map':{'int':1}}");
+}
+
+#[test]
+fn encode_takes_what_people_type() {
+    assert_encodes("['null','int','long']", "{'long': 1}", b"\x04\x02");
+    assert_encodes("['int','long']", "4294967296", b"\x02\x80\x80\x80\x80\x20");
+    assert_encodes(EVENTS, "{'Cancelled': {'id': 1}}", b"\x02\x02");
+    assert_eq!(parse(EVENTS).encode("{\"id\": 1}", Some("Cancelled")).unwrap(), b"\x02\x02");
+    assert_encodes("'int'", "5.0", b"\x0a");
+    assert_encodes(DECIMAL, "12.3", b"\x04\x04\xce");
+    assert_encodes(&logical("long", "timestamp-millis"), "'1970-01-01 02:00:00.001+02:00'", b"\x02");
+    assert_encodes(&logical("long", "timestamp-millis"), "1", b"\x02");
+    let optional =
+        format!("{{'name':'a','type':['int','null']}},{{'name':'b','type':{DECIMAL},'default':'1'}}");
+    assert_encodes(&record(&optional), "{}", b"\x02\x021");
+}
+
+#[test]
+fn a_wrong_value_names_its_field() {
+    let list = holding(&format!("{{'type':'array','items':['null',{DECIMAL}]}}"));
+    let decimal = "field `a[0]`: expected a decimal with at most 4 digits before the point and 2 after it";
+    for (schema, json, error) in [
+        (&list, "{'a':[1.234]}", decimal),
+        (&list, "{'a':[12345]}", decimal),
+        (&list, "{'a':['12,50']}", decimal),
+        (&list, "{'a':['£12.50']}", decimal),
+        (&list, "{'a':['']}", decimal),
+        (&list, "{'a':[null,true]}", "field `a[1]`: expected one of [null, bytes], but found true"),
+        (&list, "{}", "field `a`: it is missing, and it has no default"),
+        (&list, "{'A':[]}", "field `A`: the schema has no such field; it has `a`"),
+        (&list, "{a}", "the value is not JSON: line 1, column 2"),
+        (
+            &holding("'int'"),
+            "{'a':2147483648}",
+            "field `a`: expected a whole number of 32 bits, but found 2147483648",
+        ),
+        (
+            &logical("long", "timestamp-millis"),
+            "'2024-05-31T13:45:00'",
+            "expected a timestamp-millis with its offset",
+        ),
+        (&logical("long", "timestamp-millis"), "'2024-05-31T13:45:00.0001Z'", "expected a timestamp-millis"),
+        (&logical("int", "date"), "'2024-05-31T13:45:00'", "expected a date"),
+        (&logical("string", "uuid"), "'7'", "expected a UUID"),
+    ] {
+        let refusal = parse(schema).encode(&quoted(json), None).expect_err(json).to_string();
+        assert!(refusal.starts_with(error), "{refusal}");
+    }
+}
+
+#[test]
+fn wrong_bytes_name_their_field() {
+    let schema = parse(&holding("{'type':'map','values':['boolean','string']}"));
+    for (bytes, error) in [
+        (&b"\x02\x02k\x02\x08ab"[..], "field `a['k']`: the record ends too early"),
+        (b"\x02\x02k\x04", "field `a['k']`: the union has no branch number 2"),
+        (b"\x02\x02k\0\x07", "field `a['k']`: the byte 7 is not a boolean"),
+        (b"\x02\x02\xff", "field `a`: the string is not UTF-8"),
+        (b"\0\0", "the value takes only 1 of the 2 bytes"),
+    ] {
+        assert_eq!(schema.decode(bytes).unwrap_err().to_string(), quoted(error));
+    }
+}
