@@ -397,6 +397,13 @@ AssignmentEpoch,
     ShareRenewalFromNow,
     /// A cell that its last member has left still tries again what has failed (O49).
     ShareRetriesWhenLeft,
+    // -- schemas
+    /// A new version is taken only if the versions, settings and references that it was checked against are still the same.
+    SchemaPlanCurrent,
+    /// The registry says what is missing or latest only while nobody can have been elected in its place.
+    SchemaLease,
+    /// An import takes no id that means, or has meant, another schema.
+    SchemaIdMeansOne,
 }
 
 /// Per-run switches and counters. One run, one thread.

@@ -19,8 +19,8 @@
 //! A [`CoordinatorShard`] runs these steps for one partition of the topic, beside the partition's replica. It knows
 //! nothing of groups, and a coordinator knows nothing of logs, offsets and epochs.
 //!
-//! The kinds are [`group`] for consumer groups, [`share_state`] for what share groups have read, and [`transaction`].
-//! [`registry`] says on which topic each of them lives.
+//! The kinds are [`group`] for consumer groups, [`share_state`] for what share groups have read, [`transaction`], and [`schemas`]
+//! for the schema registry. [`registry`] says on which topic each of them lives.
 //! [`hosted`] has them side by side on one partition, and tells how to add a kind.
 
 pub mod group;
@@ -29,6 +29,7 @@ mod logged;
 mod plan;
 mod question;
 pub mod registry;
+pub mod schemas;
 mod shard;
 pub mod share_state;
 mod timers;

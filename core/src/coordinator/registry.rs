@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use super::group::{GroupConfig, GroupCoordinator};
+use super::schemas::SchemaCoordinator;
 use super::share_state::ShareStateCoordinator;
 use super::transaction::{TransactionConfig, TransactionCoordinator};
 use super::{Coordinators, ShardConfig, partition_for};
 use crate::config::BrokerConfig;
-use crate::ids::{BrokerId, TopicPartition};
+use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::metadata::{MetadataImage, REDRIVES_TOPIC};
 
 /// The topic of the groups: their members and committed offsets.
@@ -21,6 +22,23 @@ pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 /// The topic of transactional ids and their transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic of the schema registry. `_schemas` belongs to those who run Confluent's registry or Karapace on Highwater.
+pub const SCHEMAS_TOPIC: &str = "__schemas";
+
+/// The id of the registry's topic in every cluster. Older releases let users create a topic of the same name, and this id tells the
+/// two apart. It is never needed twice, because the topic cannot be deleted.
+pub const SCHEMAS_TOPIC_ID: TopicId = TopicId(*b"highwaterschemas");
+
+/// The settings of the registry's topic that nobody can change. A lost schema makes all its records unreadable, and a leader that
+/// lacks one would give its id to another.
+pub(crate) const SCHEMAS_FIXED_SETTINGS: [(&str, &str); 5] = [
+    ("cleanup.policy", "compact"),
+    ("compression.type", "producer"),
+    ("highwater.acks.durable", "true"),
+    ("max.message.bytes", "8388608"),
+    ("unclean.leader.election.enable", "false"),
+];
+
 /// The key types of FindCoordinator.
 pub mod key_type {
     /// The key is a group's id.
@@ -29,6 +47,8 @@ pub mod key_type {
     pub const TRANSACTION: i8 = 1;
     /// The key names the state of a share group.
     pub const SHARE: i8 = 2;
+    /// Our own, far above Kafka's. No client finds the schema registry by it: every node answers for the registry.
+    pub const SCHEMAS: i8 = i8::MAX;
 }
 
 /// All topics that are there for the cluster itself.
@@ -36,12 +56,14 @@ pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[
     InternalTopic::Coordinated(&OFFSETS),
     InternalTopic::Coordinated(&SHARE_STATE),
     InternalTopic::Coordinated(&TRANSACTIONS),
+    InternalTopic::Coordinated(&SCHEMAS),
     InternalTopic::Open(REDRIVES_TOPIC),
 ];
 
 /// Where groups are coordinated.
 pub const OFFSETS: CoordinatorTopic = CoordinatorTopic {
     name: OFFSETS_TOPIC,
+    id: None,
     key_type: key_type::GROUP,
     replication_factor_setting: "offsets.topic.replication.factor",
     settings: |BrokerConfig { offsets, .. }| {
@@ -57,6 +79,7 @@ pub const OFFSETS: CoordinatorTopic = CoordinatorTopic {
 /// Where the states of share groups are kept.
 pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
     name: SHARE_STATE_TOPIC,
+    id: None,
     key_type: key_type::SHARE,
     replication_factor_setting: "share.coordinator.state.topic.replication.factor",
     settings: |BrokerConfig { share, .. }| {
@@ -75,6 +98,7 @@ pub const SHARE_STATE: CoordinatorTopic = CoordinatorTopic {
 /// Where transactions are coordinated.
 pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
     name: TRANSACTIONS_TOPIC,
+    id: None,
     key_type: key_type::TRANSACTION,
     replication_factor_setting: "transaction.state.log.replication.factor",
     settings: |BrokerConfig { transactions, .. }| {
@@ -91,6 +115,22 @@ pub const TRANSACTIONS: CoordinatorTopic = CoordinatorTopic {
     kinds: &[Kind::Transaction],
 };
 
+/// Where the schema registry keeps its state.
+pub const SCHEMAS: CoordinatorTopic = CoordinatorTopic {
+    name: SCHEMAS_TOPIC,
+    id: Some(SCHEMAS_TOPIC_ID),
+    key_type: key_type::SCHEMAS,
+    replication_factor_setting: "offsets.topic.replication.factor",
+    settings: |BrokerConfig { offsets, .. }| {
+        let mut configs = Vec::from(SCHEMAS_FIXED_SETTINGS.map(|(name, value)| (name, value.to_owned())));
+        configs.push(("segment.bytes", offsets.topic_segment_bytes.to_string()));
+        // Where there are fewer replicas, all of them are enough.
+        configs.push(("min.insync.replicas", "2".to_owned()));
+        TopicSettings { partitions: 1, replication_factor: offsets.topic_replication_factor, configs }
+    },
+    kinds: &[Kind::Schemas],
+};
+
 /// A row of [`INTERNAL_TOPICS`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum InternalTopic {
@@ -104,6 +144,14 @@ impl InternalTopic {
     /// The internal topic of this name.
     pub(crate) fn named(name: &str) -> Option<Self> {
         INTERNAL_TOPICS.iter().copied().find(|topic| topic.name() == name)
+    }
+
+    /// The internal topic that an existing topic is. A user's topic may have the name of one that a later release has added.
+    pub(crate) fn of(name: &str, id: TopicId) -> Option<Self> {
+        Self::named(name).filter(|topic| match topic {
+            Self::Coordinated(topic) => topic.id.is_none_or(|own| own == id),
+            Self::Open(_) => true,
+        })
     }
 
     /// The topic's name.
@@ -125,6 +173,8 @@ impl InternalTopic {
 pub struct CoordinatorTopic {
     /// The topic's name.
     pub name: &'static str,
+    /// Its id, if that is the same in every cluster. A topic of this name with another id is a user's.
+    pub id: Option<TopicId>,
     /// The [`key_type`] by which FindCoordinator asks for its coordinators.
     pub key_type: i8,
     /// The broker's setting that says how many replicas it is to have.
@@ -142,9 +192,14 @@ impl CoordinatorTopic {
         })
     }
 
+    /// Those whose coordinators FindCoordinator finds. Their names were never open to users.
+    pub fn findable() -> impl Iterator<Item = &'static Self> {
+        Self::all().filter(|topic| topic.key_type != key_type::SCHEMAS)
+    }
+
     /// The topic that coordinates keys of this type.
     pub fn of_key_type(key_type: i8) -> Option<&'static Self> {
-        Self::all().find(|topic| topic.key_type == key_type)
+        Self::findable().find(|topic| topic.key_type == key_type)
     }
 
     /// The settings with which it is created.
@@ -193,6 +248,7 @@ enum Kind {
     Group,
     ShareState,
     Transaction,
+    Schemas,
 }
 
 /// What the coordinators of a topic are set to.
@@ -227,6 +283,7 @@ pub fn coordinators_of<H: 'static>(
         Kind::Transaction => {
             hosted.with(TransactionCoordinator::new(transaction, append_bytes_max), shard.clone())
         }
+        Kind::Schemas => hosted.with(SchemaCoordinator::new(append_bytes_max), shard.clone()),
     })
 }
 
@@ -242,10 +299,11 @@ mod tests {
             ("__consumer_offsets", (true, true), (true, false)),
             ("__share_group_state", (true, true), (false, true)),
             ("__transaction_state", (true, true), (false, false)),
+            ("__schemas", (true, true), (false, false)),
             ("__dlq_redrives", (true, false), (false, false)),
             ("__orders", (false, false), (false, false)),
         ] {
-            assert_eq!((is_internal(name), is_closed(name)), internal_and_closed, "{name}");
+            assert_eq!((is_internal(name), is_closed(name, SCHEMAS_TOPIC_ID)), internal_and_closed, "{name}");
             let hosted = coordinators_of::<()>(name, CoordinatorConfig::default);
             let (groups, states) = (hosted.get::<GroupCoordinator>(), hosted.get::<ShareStateCoordinator>());
             assert_eq!((groups.is_some(), states.is_some()), groups_and_states, "{name}");
@@ -254,7 +312,7 @@ mod tests {
 
     #[test]
     fn each_topic_has_a_key_type_of_its_own_and_names_a_real_setting() {
-        for topic in CoordinatorTopic::all() {
+        for topic in CoordinatorTopic::findable() {
             assert_eq!(
                 CoordinatorTopic::of_key_type(topic.key_type).map(|found| found.name),
                 Some(topic.name)

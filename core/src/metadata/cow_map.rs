@@ -110,13 +110,21 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().map(|(k, v)| (k, v)))
     }
 
+    /// The entry of the highest key.
+    pub(crate) fn last(&self) -> Option<(&K, &V)> {
+        self.chunks.last()?.last().map(|(key, value)| (key, value))
+    }
+
     /// All values in the order of their keys.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 
     /// The entries from `key` on, in the order of their keys.
-    pub(crate) fn iter_from<Q: Ord + ?Sized>(&self, key: &Q) -> impl Iterator<Item = (&K, &V)>
+    pub(crate) fn iter_from<Q: Ord + ?Sized>(
+        &self,
+        key: &Q,
+    ) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V, Q>
     where
         K: Borrow<Q>,
     {

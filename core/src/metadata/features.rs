@@ -21,5 +21,8 @@ pub(crate) const FORMAT_CLIENT_METRICS: i16 = 2;
 /// The level from which on there are [ACLs, SCRAM credentials and delegation tokens](crate::security::Security).
 pub const FORMAT_SECURITY: i16 = 3;
 
+/// The level from which on there is a [schema registry](crate::coordinator::schemas). An older node would lead its topic without it.
+pub const FORMAT_SCHEMAS: i16 = 4;
+
 /// The newest level that this release knows.
-pub const FORMAT_NEWEST: i16 = FORMAT_SECURITY;
+pub const FORMAT_NEWEST: i16 = FORMAT_SCHEMAS;

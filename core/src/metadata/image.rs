@@ -2,12 +2,13 @@
 
 use super::cow_map::CowMap;
 use super::failures::{Failures, Health};
-use super::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH};
+use super::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS};
 use super::records::{
     BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, at,
 };
 use super::topic_name::collision_key;
 use crate::config::{BrokerConfig, ConfigMap, Layers, ShareGroupConfig, TopicConfig};
+use crate::coordinator::registry::InternalTopic;
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use crate::security::Security;
 use crate::sorted::SortedMap;
@@ -25,6 +26,11 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// Whether it is there for the cluster itself, and no matter of its users.
+    pub fn is_internal(&self) -> bool {
+        InternalTopic::of(&self.name, self.id).is_some()
+    }
+
     /// How many partitions it has.
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).expect("partition indexes are i32")
@@ -172,6 +178,11 @@ impl MetadataImage {
     /// Whether every node reads settings of clients' metrics, so that they may be written (see [`FORMAT_FEATURE`]).
     pub(crate) fn takes_client_metrics(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
+    }
+
+    /// Whether every node can run the schema registry, so that its topic may be created (see [`FORMAT_FEATURE`]).
+    pub fn takes_schemas(&self) -> bool {
+        self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
     /// The first producer id that is not given out.

@@ -1,6 +1,7 @@
 //! Which names a topic may have.
 
 use crate::coordinator::registry::InternalTopic;
+use crate::ids::TopicId;
 use std::fmt;
 
 /// The longest name of a topic, in bytes.
@@ -12,14 +13,14 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Where `highwater dlq redrive` remembers which dead letters were sent back. Clients write it.
 pub const REDRIVES_TOPIC: &str = "__dlq_redrives";
 
-/// Whether this topic is there for the cluster itself, and no matter of its users.
+/// Whether this is the name of a topic that is there for the cluster itself. Of a topic that exists, ask [`super::Topic::is_internal`].
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::named(name).is_some()
 }
 
 /// Whether clients only read this topic.
-pub fn is_closed(name: &str) -> bool {
-    InternalTopic::named(name).is_some_and(InternalTopic::is_closed)
+pub fn is_closed(name: &str, id: TopicId) -> bool {
+    InternalTopic::of(name, id).is_some_and(InternalTopic::is_closed)
 }
 
 /// Why a topic cannot have a name.

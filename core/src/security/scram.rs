@@ -94,6 +94,12 @@ impl Credential {
         Self::new(hash, salt.to_vec(), iterations, &hash.salted_password(&password.0, salt, iterations))
     }
 
+    /// Whether it was made of this password.
+    pub(super) fn is_of(&self, hash: Hash, password: &[u8]) -> bool {
+        let salted = hash.salted_password(password, &self.salt, self.iterations);
+        Self::new(hash, self.salt.clone(), self.iterations, &salted).stored_key == self.stored_key
+    }
+
     /// One that no password fits, in the shape of `like`.
     pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], like: Option<&Self>) -> Self {
         let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);

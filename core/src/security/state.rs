@@ -39,6 +39,12 @@ impl Security {
         self.credentials.get(&(hash, user.to_owned())).map_or((decoy, false), |real| (real.clone(), true))
     }
 
+    /// Whether a SCRAM user has this password, which HTTP's Basic login sends as it is. Takes milliseconds, also for an unknown user.
+    pub fn has_password(&self, hash: Hash, user: &str, password: &str) -> bool {
+        let (credential, is_known) = self.credential(hash, user);
+        credential.is_of(hash, password.as_bytes()) && is_known
+    }
+
     pub(crate) fn replay(&mut self, record: &SecurityRecord) {
         match record.clone() {
             SecurityRecord::Acl(acl, is_present) => Arc::make_mut(&mut self.acls).set(&acl, is_present),

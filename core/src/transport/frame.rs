@@ -56,11 +56,15 @@ pub enum FrameKind {
     ShareStateReply = 9,
     /// A message between the coordinator of a transaction and the leader of one of its partitions.
     Transaction = 10,
+    /// A client's call of the schema registry, for the node that can answer it.
+    Schemas = 11,
+    /// That node's answer.
+    SchemasReply = 12,
 }
 
 impl FrameKind {
     /// Every kind that handlers see.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -71,6 +75,8 @@ impl FrameKind {
         Self::ShareState,
         Self::ShareStateReply,
         Self::Transaction,
+        Self::Schemas,
+        Self::SchemasReply,
     ];
 
     /// The kind of a code, if this build knows it.
@@ -87,6 +93,8 @@ impl FrameKind {
             8 => Self::ShareState,
             9 => Self::ShareStateReply,
             10 => Self::Transaction,
+            11 => Self::Schemas,
+            12 => Self::SchemasReply,
             _ => return None,
         })
     }
@@ -110,6 +118,8 @@ impl FrameKind {
             Self::ShareState => "share_state",
             Self::ShareStateReply => "share_state_reply",
             Self::Transaction => "transaction",
+            Self::Schemas => "schemas",
+            Self::SchemasReply => "schemas_reply",
         }
     }
 }

@@ -15,6 +15,7 @@ mod quorum;
 mod registration;
 mod replica;
 mod replication;
+mod schemas;
 mod security;
 mod sessions;
 mod share;

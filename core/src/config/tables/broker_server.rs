@@ -54,6 +54,9 @@ definitions! {
     "highwater.peer.listener", String, Some("127.0.0.1:0"), Valid::Any, High, ReadOnly, Implemented,
         "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Whoever reaches \
          it can act as a node, unless highwater.peer.tls is required.";
+    "highwater.schemas.listener", String, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "HOST:PORT at which the node serves the schema registry over HTTP, by habit at port 8081. If it \
+         is not set, or none, the node has no such port, and commands can only read schemas through it.";
     "highwater.time.slice.us", Long, Some("100"), Valid::Between(0, 100_000), Low, ReadOnly, Implemented,
         "Time slice in microseconds that the threads for requests ask of Linux 6.12 and later. With a \
          short one they wake sooner on a busy machine, and get no more CPU time. The kernel gives at \

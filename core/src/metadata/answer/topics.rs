@@ -144,7 +144,7 @@ impl Reply<'_> {
             error_code: ErrorCode::None,
             name: Some(topic.name.to_string()),
             topic_id: Uuid(topic.id.0),
-            is_internal: topic_name::is_internal(&topic.name),
+            is_internal: topic.is_internal(),
             partitions: topic
                 .partitions
                 .iter()
@@ -274,7 +274,7 @@ impl Page<'_> {
             error_code: ErrorCode::None,
             name: Some(name.to_owned()),
             topic_id: Uuid(topic.id.0),
-            is_internal: topic_name::is_internal(name),
+            is_internal: topic.is_internal(),
             partitions,
             topic_authorized_operations: TOPIC_OPERATIONS,
         });

@@ -153,8 +153,11 @@ impl Controller {
         let after = change(&Before { resource: &resource, set, layers: &layers })?;
         check_sizes(&after)?;
         match &resource {
-            ConfigResource::Topic(_) => validate_topic(&layers, &after)
-                .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?,
+            ConfigResource::Topic(id) => {
+                super::schemas_topic::check_settings(*id, set, &after)?;
+                validate_topic(&layers, &after)
+                    .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+            }
             ConfigResource::Group(_) => group_settings::validate(&layers, &after)
                 .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?,
             ConfigResource::ClientMetrics(_) => client_metrics::validate(&after)?,

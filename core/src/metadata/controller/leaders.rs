@@ -4,6 +4,7 @@
 use super::changes::BrokersAfter;
 use super::election::Election;
 use super::{Controller, Plan, PlanContext};
+use crate::coordinator::registry::SCHEMAS_TOPIC_ID;
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, Record, at};
@@ -104,6 +105,9 @@ impl Controller {
         if !is_needed {
             return Err(ErrorCode::ElectionNotNeeded);
         }
+        if election == Election::Unclean && topic.id == SCHEMAS_TOPIC_ID {
+            return Err(ErrorCode::PolicyViolation);
+        }
         let after = self.change_partition(context, brokers, (topic, PartitionIndex(index)), before, |c| {
             c.election(election)
         });
@@ -175,6 +179,10 @@ fn message_of(code: ErrorCode, topic: &str, partition: i32) -> Option<String> {
         ErrorCode::PreferredLeaderNotAvailable => {
             "The first replica cannot lead now: it is not in sync, or its broker is not running.".to_owned()
         }
+        ErrorCode::PolicyViolation => format!(
+            "{topic} has no unclean elections: a replica that lacks a schema would give its id to another. Start a broker that \
+             was in sync."
+        ),
         _ => "None of the replicas can lead now.".to_owned(),
     };
     Some(message)

@@ -20,6 +20,7 @@ mod liveness;
 mod partitions;
 mod quotas;
 mod reassignment;
+mod schemas_topic;
 mod sessions;
 mod tokens;
 mod topics;

@@ -51,6 +51,7 @@ impl Controller {
 
     fn plan_more_partitions(&self, wanted: &CreatePartitionsTopic) -> Result<Vec<Record>, ApiError> {
         let topic = self.latest.topic(&wanted.name).ok_or_else(unknown_topic)?;
+        super::schemas_topic::check_more_partitions(topic.id)?;
         let have = topic.partition_count();
         let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
         if wanted.count == have {

@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::{ApiError, Controller, Plan, PlanContext, duplicates};
+use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic};
 use crate::config::{
     BROKER, BrokerConfig, ConfigMap, ConfigSource, Definition, Layers, TOPIC, validate_topic,
 };
@@ -39,7 +39,8 @@ impl Controller {
                 }
                 Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
-                self.plan_topic(context, topic, *id, &mut planned)
+                schemas_topic::check_name_is_free(&self.latest, &topic.name)
+                    .and_then(|()| self.plan_topic(context, topic, *id, &mut planned))
             };
             results.push(result.unwrap_or_else(|refusal| CreatableTopicResult {
                 name: topic.name.clone(),
@@ -162,6 +163,7 @@ impl Controller {
             }
             Some(name) => {
                 let topic = self.latest.topic(name).ok_or_else(unknown_topic)?;
+                schemas_topic::check_deletion(topic.id)?;
                 if mentions.ids.contains(&Uuid(topic.id.0)) {
                     return invalid("The request names this topic by its id as well.");
                 }
@@ -171,6 +173,7 @@ impl Controller {
                 let topic = self.latest.topic_by_id(TopicId(wanted.topic_id.0)).ok_or_else(|| {
                     ApiError::new(ErrorCode::UnknownTopicId, "There is no topic with this id.")
                 })?;
+                schemas_topic::check_deletion(topic.id)?;
                 if mentions.repeated.contains(&(Some(&*topic.name), Uuid::ZERO)) {
                     return invalid("The request also names this topic by its name, and more than once.");
                 }

@@ -8,7 +8,6 @@ use crate::api::doors::Operation::Delete;
 use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering};
 use highwater_core::ids::Offset;
-use highwater_core::metadata::is_internal;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -20,13 +19,14 @@ pub(super) fn handle(call: Call<'_>, request: DeleteRecordsRequest) {
     let pending = Gathering::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for (t, topic) in request.topics.iter().enumerate() {
+        let is_internal = call.metadata().image().topic(&topic.name).is_some_and(|topic| topic.is_internal());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (p, asked) in topic.partitions.iter().enumerate() {
             let found = call.partition(Delete, TopicRef::Name(&topic.name), asked.partition_index);
             let done = match found {
                 Err(code) => Some(Err(code)),
                 // The broker's own state is not a client's to cut.
-                Ok(_) if is_internal(&topic.name) => Some(Err(ErrorCode::InvalidTopicException)),
+                Ok(_) if is_internal => Some(Err(ErrorCode::InvalidTopicException)),
                 Ok(partition) => partition.delete_records(Offset(asked.offset), || {
                     pending.expect_one();
                     let pending = pending.clone();

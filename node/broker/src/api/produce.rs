@@ -13,6 +13,7 @@ use crate::requests::gathering::{Answer, Gathering};
 use bytes::Bytes;
 use highwater_core::batch::{BatchError, Rules, ValidBatch};
 use highwater_core::client::producer::DISK_IS_FULL;
+use highwater_core::coordinator::registry::SCHEMAS_TOPIC_ID;
 use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::ids::BrokerId;
 use highwater_core::quota::QuotaKind;
@@ -120,7 +121,10 @@ fn prepare(
 ) -> Result<(Arc<Partition>, ValidBatch), BatchRejection> {
     let found = call.partition(Write, asked.topic, asked.partition.index);
     let partition = found.map_err(BatchRejection::Code)?;
-    if highwater_core::metadata::is_closed(partition.topic()) && call.caller.name() != ADMIN_CLIENT_ID {
+    let topic_id = partition.id().topic_id;
+    // Kafka lets its own tools write internal topics. A record of theirs would keep the schema registry from loading.
+    let is_kafkas_tool = || call.caller.name() == ADMIN_CLIENT_ID && topic_id != SCHEMAS_TOPIC_ID;
+    if highwater_core::metadata::is_closed(partition.topic(), topic_id) && !is_kafkas_tool() {
         return Err(BatchRejection::Code(ErrorCode::InvalidTopicException));
     }
     if !partition.has_room() {

@@ -24,6 +24,8 @@ pub enum Port {
     Page,
     /// Metrics and health, on the page's port.
     Metrics,
+    /// The schema registry.
+    Schemas,
 }
 
 impl fmt::Display for Port {
@@ -33,6 +35,7 @@ impl fmt::Display for Port {
             Self::Nodes => f.write_str("the listener for nodes"),
             Self::Page => f.write_str("the page"),
             Self::Metrics => f.write_str("metrics and health"),
+            Self::Schemas => f.write_str("the schema registry"),
         }
     }
 }
@@ -77,9 +80,14 @@ pub struct Doors {
     pub nodes: NodeDoor,
     /// Whether the page stays shut without a password, also to this machine.
     pub page_needs_password: bool,
+    /// Whether the schema registry answers only to users with a password, a token or a certificate.
+    pub schemas_need_login: bool,
     /// Whether some client must log in, or ACLs limit what clients do.
     limits_clients: bool,
 }
+
+/// The listener whose `ssl` settings the schema registry's port has.
+pub const SCHEMAS_LISTENER: &str = "SCHEMAS";
 
 const EVERYTHING: &str = "everything";
 
@@ -104,7 +112,17 @@ impl Doors {
         };
         rows.push(node_door(config, &nodes));
         rows.extend(admin_doors(config, page_needs_password));
-        Self { rows, nodes, page_needs_password, limits_clients: has_acls || listeners_that_ask > 0 }
+        // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
+        let schemas_need_login =
+            listeners_that_ask > 0 || (config.listeners.is_empty() && page_needs_password);
+        rows.extend(schemas_door(config, schemas_need_login));
+        Self {
+            rows,
+            nodes,
+            page_needs_password,
+            schemas_need_login,
+            limits_clients: has_acls || listeners_that_ask > 0,
+        }
     }
 
     /// The row of a port, if the node has it.
@@ -152,6 +170,7 @@ fn how_to_close(port: &Port) -> String {
             format!("whoever reaches it may do everything: set {TLS}=required or {LOGIN}=required")
         }
         Port::Page | Port::Metrics => "set highwater.admin.password".to_owned(),
+        Port::Schemas => format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no rights"),
     }
 }
 
@@ -169,6 +188,32 @@ fn proof_of_clients(settings: ListenerSettings<'_>) -> Option<String> {
 }
 
 fn client_door(fixed: &ConfigMap, listener: &super::Listener, proof: Option<String>) -> DoorRow {
+    let has_tls = ListenerSettings::fixed(fixed, &listener.name).protocol().has_tls;
+    door_of_users(fixed, Port::Clients(listener.name.clone()), listener.bind.to_string(), has_tls, proof)
+}
+
+fn schemas_door(config: &NodeConfig, needs_login: bool) -> Option<DoorRow> {
+    let fixed = &config.fixed;
+    let address = config.schemas.as_ref()?.to_string();
+    let has_tls = fixed.get("highwater.schemas.tls").is_some_and(|value| value == "true");
+    let needs_certificate =
+        has_tls && ListenerSettings::fixed(fixed, SCHEMAS_LISTENER).client_auth() == ClientAuth::Required;
+    let proof = if needs_certificate {
+        Some("clients with a trusted certificate".to_owned())
+    } else {
+        needs_login.then(|| "the users of the listeners, with a password or a token".to_owned())
+    };
+    Some(door_of_users(fixed, Port::Schemas, address, has_tls, proof))
+}
+
+/// A door behind which each user has its own rights.
+fn door_of_users(
+    fixed: &ConfigMap,
+    port: Port,
+    address: String,
+    has_tls: bool,
+    proof: Option<String>,
+) -> DoorRow {
     let authorizer = Authorizer::of(fixed);
     let stranger = Subject { principal: ANONYMOUS, host: Ipv4Addr::UNSPECIFIED.into() };
     let stranger_reads = authorizer.as_ref().is_none_or(|authorizer| {
@@ -181,9 +226,9 @@ fn client_door(fixed: &ConfigMap, listener: &super::Listener, proof: Option<Stri
         Some(_) => "by ACLs",
     };
     DoorRow {
-        port: Port::Clients(listener.name.clone()),
-        address: listener.bind.to_string(),
-        has_tls: ListenerSettings::fixed(fixed, &listener.name).protocol().has_tls,
+        port,
+        address,
+        has_tls,
         is_open: proof.is_none() && stranger_reads,
         who: proof.unwrap_or_else(|| format!("anybody, as {ANONYMOUS}")),
         rights,

@@ -23,7 +23,7 @@ pub mod text;
 mod toml_file;
 
 pub use address::{CLIENT_PORT, HostPort};
-pub use doors::{DoorRow, Doors, Port};
+pub use doors::{DoorRow, Doors, Port, SCHEMAS_LISTENER};
 pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
 pub use listeners::Listener;
 pub use loader::Loader;
@@ -106,6 +106,8 @@ pub struct NodeConfig {
     pub admin_password: Option<String>,
     /// `highwater.admin.write`
     pub admin_may_write: bool,
+    /// `highwater.schemas.listener`
+    pub schemas: Option<HostPort>,
     /// `highwater.peer.listener`
     pub peer: HostPort,
     /// `highwater.peer.advertised.listener`
@@ -161,6 +163,7 @@ impl Loader {
         self.checked(security::check_secrets(&fixed));
         let data_dir = self.checked(data_dir(&fixed));
         let admin = self.checked(admin_listener(&fixed));
+        let schemas = self.checked(schemas_listener(&fixed));
         let voters = self.checked(quorum::voters(&fixed));
         let own = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
         let peer = self.checked(peer(&fixed, &origins, own));
@@ -204,6 +207,7 @@ impl Loader {
                 .filter(|password| !password.is_empty())
                 .map(str::to_owned),
             admin_may_write: effective(&fixed, "highwater.admin.write") == Some("true"),
+            schemas: schemas.expect(all),
             peer,
             peer_advertised,
             voters: voters.expect(all),
@@ -344,6 +348,15 @@ fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, String> {
         Some(text) if text.is_empty() || text.eq_ignore_ascii_case("none") => Ok(AdminListener::None),
         Some(_) => Ok(host_port(fixed, SETTING)?.map_or(AdminListener::None, AdminListener::At)),
     }
+}
+
+/// Where the schema registry is opened, if anywhere.
+pub(crate) fn schemas_listener(fixed: &ConfigMap) -> Result<Option<HostPort>, String> {
+    const SETTING: &str = "highwater.schemas.listener";
+    if fixed.get(SETTING).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
+        return Ok(None);
+    }
+    host_port(fixed, SETTING)
 }
 
 /// Where other nodes connect, and where they are told to: as set, else as Kafka's settings say of controllers.

@@ -13,10 +13,10 @@ use crate::upkeep::checkpoints::Checkpoints;
 use crate::view::View;
 use following::{Following, OpenedSum};
 use highwater_core::config::TopicConfig;
-use highwater_core::coordinator::coordinators_of;
 use highwater_core::coordinator::group::{DeletedTopic, GroupCoordinator, GroupRequest};
 use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateRequest};
+use highwater_core::coordinator::{Coordinators, coordinators_of};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{Changes, METADATA_TOPIC, MetadataImage, PartitionState, Replicas, Topic};
 use highwater_core::sync::Mutex;
@@ -175,6 +175,14 @@ impl LocalReplicas {
         sum: &mut OpenedSum,
     ) {
         let broker_config = self.view.broker_config();
+        let coordinators = || {
+            if !topic.is_internal() {
+                return Coordinators::default();
+            }
+            coordinators_of(&topic.name, || {
+                crate::partition::settings::coordinator_config(&broker_config, config)
+            })
+        };
         let open = |keeps_damaged| {
             let opening = Opening {
                 data_dir: &self.data_dir,
@@ -185,9 +193,7 @@ impl LocalReplicas {
                 config: config.clone(),
                 broker_config: broker_config.clone(),
                 snapshot: self.checkpoints.get(id),
-                coordinators: coordinators_of(&topic.name, || {
-                    crate::partition::settings::coordinator_config(&broker_config, config)
-                }),
+                coordinators: coordinators(),
                 keeps_damaged,
             };
             opening.open()

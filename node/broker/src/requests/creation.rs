@@ -114,7 +114,7 @@ impl Creations {
         let is_controller_known = self.controller.active_controller().is_some();
         let patience = if is_controller_known { PATIENCE } else { Duration::ZERO };
         let (mut new, until) = self.begin(self.shell.clock.mono(), patience, names, &waiting);
-        for topic in CoordinatorTopic::all() {
+        for topic in CoordinatorTopic::findable() {
             if let Some(at) = new.iter().position(|name| name == topic.name) {
                 new.swap_remove(at);
                 self.ask_for_internal_topic(&(client.0, NODE, client.2.clone()), topic);

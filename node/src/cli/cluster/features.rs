@@ -25,6 +25,7 @@ const BROUGHT: &[(&str, i16, &str)] = &[
     (FORMAT_FEATURE, 1, "brokers report a failed log, and another replica leads"),
     (FORMAT_FEATURE, 2, "settings of client metrics (KIP-714) are kept"),
     (FORMAT_FEATURE, 3, "ACLs, SCRAM users and delegation tokens"),
+    (FORMAT_FEATURE, 4, "the schema registry"),
     (SHARE_VERSION, 1, "share groups (KIP-932), which work on a topic as on a queue"),
     (TRANSACTION_VERSION, 1, "transactions (KIP-98)"),
     (TRANSACTION_VERSION, 2, "a new producer epoch for each transaction (KIP-890)"),

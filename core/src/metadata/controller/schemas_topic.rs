@@ -1,0 +1,50 @@
+//! What nobody may do to the schema registry's topic. A user's older topic of the same name has another id, and is not concerned.
+
+use super::ApiError;
+use crate::config::ConfigMap;
+use crate::coordinator::registry::{SCHEMAS_FIXED_SETTINGS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use crate::ids::TopicId;
+use crate::metadata::MetadataImage;
+use highwater_protocol::ErrorCode;
+
+/// Keeps the name for the registry, from the level on that has one.
+pub(super) fn check_name_is_free(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
+    if name != SCHEMAS_TOPIC || !image.takes_schemas() || image.topic(name).is_some() {
+        return Ok(());
+    }
+    let message = format!(
+        "The name {SCHEMAS_TOPIC} is reserved: the schema registry creates this topic for its first schema."
+    );
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+pub(super) fn check_deletion(topic: TopicId) -> Result<(), ApiError> {
+    if topic != SCHEMAS_TOPIC_ID {
+        return Ok(());
+    }
+    let message = format!(
+        "{SCHEMAS_TOPIC} cannot be deleted: records need its schemas, and their ids would be given again."
+    );
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+pub(super) fn check_more_partitions(topic: TopicId) -> Result<(), ApiError> {
+    if topic != SCHEMAS_TOPIC_ID {
+        return Ok(());
+    }
+    let message = format!("{SCHEMAS_TOPIC} has one partition, so that one leader gives all ids.");
+    Err(ApiError::new(ErrorCode::InvalidPartitions, message))
+}
+
+pub(super) fn check_settings(topic: TopicId, before: &ConfigMap, after: &ConfigMap) -> Result<(), ApiError> {
+    if topic != SCHEMAS_TOPIC_ID {
+        return Ok(());
+    }
+    match SCHEMAS_FIXED_SETTINGS.iter().find(|(name, _)| before.get(*name) != after.get(*name)) {
+        Some((name, value)) => {
+            let message = format!("{SCHEMAS_TOPIC} keeps {name}={value}: the schema registry relies on it.");
+            Err(ApiError::new(ErrorCode::InvalidConfig, message))
+        }
+        None => Ok(()),
+    }
+}
