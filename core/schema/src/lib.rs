@@ -14,6 +14,7 @@ pub mod json;
 pub mod json_schema;
 mod kind;
 pub mod limits;
+pub mod protobuf;
 mod schema;
 
 pub use compatibility::{Direction, Finding, Level, check};

@@ -2,6 +2,7 @@
 
 use crate::avro::AvroSchema;
 use crate::json_schema::JsonSchema;
+use crate::protobuf::ProtobufSchema;
 use crate::{Direction, Finding, Invalid, Kind, Source, Undecodable, Unencodable, limits};
 
 /// A parsed schema, with all that it refers to.
@@ -11,6 +12,7 @@ pub struct Schema(Parsed);
 #[derive(Debug)]
 enum Parsed {
     Avro(AvroSchema),
+    Protobuf(ProtobufSchema),
     Json(JsonSchema),
 }
 
@@ -20,9 +22,7 @@ impl Schema {
         limits::check_sizes(text, references)?;
         let parsed = match kind {
             Kind::Avro => Parsed::Avro(AvroSchema::parse(text, references)?),
-
-            Kind::Protobuf => return Err(Invalid::new("Protobuf schemas are not supported")),
-
+            Kind::Protobuf => Parsed::Protobuf(ProtobufSchema::parse(text, references)?),
             Kind::Json => Parsed::Json(JsonSchema::parse(text, references)?),
         };
         Ok(Schema(parsed))
@@ -32,6 +32,7 @@ impl Schema {
     pub fn kind(&self) -> Kind {
         match &self.0 {
             Parsed::Avro(_) => Kind::Avro,
+            Parsed::Protobuf(_) => Kind::Protobuf,
             Parsed::Json(_) => Kind::Json,
         }
     }
@@ -40,6 +41,7 @@ impl Schema {
     pub fn text(&self) -> &str {
         match &self.0 {
             Parsed::Avro(schema) => schema.text(),
+            Parsed::Protobuf(schema) => schema.text(),
             Parsed::Json(schema) => schema.text(),
         }
     }
@@ -48,6 +50,7 @@ impl Schema {
     pub fn normalized(&self) -> Result<Schema, Invalid> {
         Ok(Schema(match &self.0 {
             Parsed::Avro(schema) => Parsed::Avro(schema.normalized()?),
+            Parsed::Protobuf(schema) => Parsed::Protobuf(schema.normalized()?),
             Parsed::Json(schema) => Parsed::Json(schema.normalized()?),
         }))
     }
@@ -56,6 +59,7 @@ impl Schema {
     pub fn serialized(&self) -> Option<String> {
         match &self.0 {
             Parsed::Avro(_) => None,
+            Parsed::Protobuf(schema) => Some(schema.serialized()),
             Parsed::Json(_) => None,
         }
     }
@@ -64,6 +68,7 @@ impl Schema {
     pub fn pretty(&self) -> String {
         match &self.0 {
             Parsed::Avro(schema) => schema.pretty(),
+            Parsed::Protobuf(schema) => schema.pretty(),
             Parsed::Json(schema) => schema.pretty(),
         }
     }
@@ -82,6 +87,7 @@ impl Schema {
     fn compare(&self, writer: &Schema, direction: Direction) -> Vec<Finding> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.compare(writer, direction),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.compare(writer, direction),
             (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, direction),
             _ => {
                 let (earlier, new) = match direction {
@@ -99,6 +105,7 @@ impl Schema {
     pub fn warnings(&self, earlier: &Schema) -> Vec<Finding> {
         match (&self.0, &earlier.0) {
             (Parsed::Avro(new), Parsed::Avro(earlier)) => new.warnings(earlier),
+            (Parsed::Protobuf(new), Parsed::Protobuf(earlier)) => new.warnings(earlier),
             (Parsed::Json(new), Parsed::Json(earlier)) => new.warnings(earlier),
             _ => Vec::new(),
         }
@@ -108,6 +115,7 @@ impl Schema {
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(payload),
             Parsed::Json(schema) => schema.decode(payload),
         }
     }
@@ -116,6 +124,7 @@ impl Schema {
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Unencodable> {
         match &self.0 {
             Parsed::Avro(schema) => schema.encode(json, message),
+            Parsed::Protobuf(schema) => schema.encode(json, message),
             Parsed::Json(schema) => schema.encode(json, message),
         }
     }

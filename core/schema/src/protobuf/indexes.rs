@@ -1,0 +1,94 @@
+//! The message indexes before a record. They say which message of the file it is: its place among the
+//! top-level messages, then among the messages in that one, and so on. A count comes first, and all numbers are
+//! zigzag varints. A single zero stands for the first message.
+
+use super::ProtobufSchema;
+use super::types::{MessageId, Types};
+use super::wire::{Reader, Writer, unzigzag, zigzag};
+use crate::json::shortened;
+use crate::{Undecodable, Unencodable};
+
+const NO_MESSAGE: &str = "the schema declares no message";
+
+/// The message that the indexes name, and the bytes behind them.
+pub(super) fn read<'a>(
+    schema: &ProtobufSchema,
+    payload: &'a [u8],
+) -> Result<(MessageId, &'a [u8]), Undecodable> {
+    let mut reader = Reader(payload);
+    let mut next = || match reader.varint().map(unzigzag).map(usize::try_from) {
+        Ok(Ok(number)) => Ok(number),
+        _ => Err(Undecodable::new("the record does not begin with message indexes")),
+    };
+    let count = next()?;
+    let mut choices = schema.record_messages();
+    let mut message = *choices.first().ok_or_else(|| Undecodable::new(NO_MESSAGE))?;
+    for level in 0..count {
+        let index = next()?;
+        let Some(chosen) = choices.get(index) else {
+            let within = if level == 0 { "the schema" } else { &schema.types.message(message).name.full };
+            let problem =
+                format!("the record names the message with index {index}, which {within} does not have");
+            return Err(Undecodable::new(problem));
+        };
+        message = *chosen;
+        choices = &schema.types.message(message).nested;
+    }
+    Ok((message, reader.0))
+}
+
+/// The message with this name, and its indexes.
+pub(super) fn write(
+    schema: &ProtobufSchema,
+    name: Option<&str>,
+) -> Result<(MessageId, Vec<u8>), Unencodable> {
+    let first = *schema.record_messages().first().ok_or_else(|| Unencodable::new(NO_MESSAGE))?;
+    let (message, indexes) = match name {
+        Some(name) => find(schema, name)?,
+        None => (first, vec![0]),
+    };
+    let mut writer = Writer::default();
+    if indexes == [0] {
+        writer.varint(0);
+    } else {
+        writer.varint(zigzag(indexes.len() as i64));
+        indexes.iter().for_each(|index| writer.varint(zigzag(*index as i64)));
+    }
+    Ok((message, writer.0))
+}
+
+/// Takes a full name, a name without the package, or the last part of a name if only one message has it.
+fn find(schema: &ProtobufSchema, name: &str) -> Result<(MessageId, Vec<usize>), Unencodable> {
+    const LISTED_MAX: usize = 20;
+    let mut all = Vec::new();
+    list(&schema.types, schema.record_messages(), &[], &mut all);
+    let name_of = |id: MessageId| &schema.types.message(id).name;
+    let wanted = name.trim_start_matches('.');
+    let exact = all.iter().find(|(id, _)| name_of(*id).full == wanted || name_of(*id).local() == wanted);
+    let similar: Vec<_> = all.iter().filter(|(id, _)| name_of(*id).simple() == wanted).collect();
+    let problem = match (exact, &similar[..]) {
+        (Some(found), _) | (None, &[found]) => return Ok(found.clone()),
+        (None, []) => "no message",
+        (None, _) => "several messages",
+    };
+    let mut names: Vec<_> = all.iter().take(LISTED_MAX).map(|(id, _)| name_of(*id).local()).collect();
+    if all.len() > LISTED_MAX {
+        names.push("...");
+    }
+    Err(Unencodable::new(format!(
+        "the schema has {problem} `{}`: use one of {}",
+        shortened(name),
+        names.join(", ")
+    )))
+}
+
+fn list(types: &Types, messages: &[MessageId], outer: &[usize], all: &mut Vec<(MessageId, Vec<usize>)>) {
+    for (index, id) in messages.iter().enumerate() {
+        let message = types.message(*id);
+        if !message.is_map_entry {
+            let indexes = [outer, &[index]].concat();
+            all.push((*id, indexes.clone()));
+            list(types, &message.nested, &indexes, all);
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Makes a layer of types from files: declares their names, and then resolves the types of their fields.
+//!
+//! Like Confluent's registry, it finds a type in every reference and built-in file, imported or not, and lets
+//! an import be missing as long as no field needs it. It refuses what would make a record ambiguous.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::ast::{self, FieldType, File, Label, Mistake, NUMBER_MAX, Reserved, Syntax, TypeName, join};
+use super::scanner::check_length;
+use super::types::{EnumId, EnumType, Field, MessageId, MessageType, Name, Type, Types, search_steps};
+use super::well_known::WellKnown;
+use super::wire::WireType;
+use crate::limits::Budget;
+
+/// Adds files to a layer. A mistake comes with the place of its file in `files`.
+pub(super) fn link(mut types: Types, files: &[(&str, &File)]) -> Result<Types, (usize, Mistake)> {
+    let mut budget = Budget::default();
+    let mut declared = Vec::new();
+    for (place, (name, file)) in files.iter().enumerate() {
+        let mut linker = Linker::new(&mut types, &mut budget, name, file);
+        let messages = linker.declare(&file.package, &file.messages, &file.enums);
+        let messages = messages.map_err(|mistake| (place, mistake))?;
+        types.files.insert((*name).to_owned(), messages.clone());
+        declared.push(messages);
+    }
+    for (place, ((name, file), ids)) in files.iter().zip(&declared).enumerate() {
+        Linker::new(&mut types, &mut budget, name, file)
+            .define_file(ids)
+            .map_err(|mistake| (place, mistake))?;
+    }
+    for place in 0..types.messages.len() {
+        let message = &types.messages[place];
+        if message.is_map_entry && types.map_entry(message.fields[1].value_type).is_some() {
+            let file =
+                files.iter().position(|(name, _)| **name == *message.name.file).expect("it has a file");
+            return Err((
+                file,
+                Mistake::new(format!("the value of the map entry `{}` is a map entry", message.name.full)),
+            ));
+        }
+        types.messages[place].well_known = WellKnown::of(&types, message);
+    }
+    Ok(types)
+}
+
+struct Linker<'a> {
+    types: &'a mut Types,
+    budget: &'a mut Budget,
+    file: &'a File,
+    file_name: Arc<str>,
+    /// The full names of the types that this file has declared so far.
+    declared: BTreeSet<String>,
+}
+
+impl<'a> Linker<'a> {
+    fn new(types: &'a mut Types, budget: &'a mut Budget, file_name: &str, file: &'a File) -> Self {
+        Self { types, budget, file, file_name: file_name.into(), declared: BTreeSet::new() }
+    }
+
+    fn name(&mut self, scope: &str, name: &str, at: usize) -> Result<Name, Mistake> {
+        let full = join(scope, name);
+        check_length(&full, at)?;
+        // A short declaration can have a long full name, which takes memory.
+        self.budget.spend(8 + full.len() / 8)?;
+        Ok(Name { full, package_length: self.file.package.len(), file: self.file_name.clone() })
+    }
+
+    fn add_message(&mut self, name: Name) -> MessageId {
+        let id = MessageId(self.types.first_message + self.types.messages.len());
+        self.types.messages.push(MessageType {
+            name,
+            fields: Vec::new(),
+            oneofs: Vec::new(),
+            reserved: Vec::new(),
+            nested: Vec::new(),
+            is_map_entry: false,
+            well_known: None,
+        });
+        id
+    }
+
+    fn message_mut(&mut self, id: MessageId) -> &mut MessageType {
+        &mut self.types.messages[id.0 - self.types.first_message]
+    }
+
+    fn publish(&mut self, full_name: &str, of: Type, at: usize) -> Result<(), Mistake> {
+        if !self.declared.insert(full_name.to_owned()) {
+            return Err(Mistake::at(at, format!("`{full_name}` is declared twice")));
+        }
+        self.types.by_name.insert(full_name.to_owned(), of);
+        Ok(())
+    }
+
+    fn declare(
+        &mut self,
+        scope: &str,
+        messages: &[ast::Message],
+        enums: &[ast::Enum],
+    ) -> Result<Vec<MessageId>, Mistake> {
+        let mut ids = Vec::new();
+        for message in messages {
+            let name = self.name(scope, &message.name, message.at)?;
+            let full_name = name.full.clone();
+            let id = self.add_message(name);
+            self.publish(&full_name, Type::Message(id), message.at)?;
+            let nested = self.declare(&full_name, &message.messages, &message.enums)?;
+            self.message_mut(id).nested = nested;
+            ids.push(id);
+        }
+        for enumeration in enums {
+            let name = self.name(scope, &enumeration.name, enumeration.at)?;
+            let id = EnumId(self.types.first_enum + self.types.enums.len());
+            self.publish(&name.full, Type::Enum(id), enumeration.at)?;
+            self.types.enums.push(EnumType { name, values: enum_values(enumeration)? });
+        }
+        Ok(ids)
+    }
+
+    fn define_file(&mut self, ids: &[MessageId]) -> Result<(), Mistake> {
+        let file = self.file;
+        for (message, id) in file.messages.iter().zip(ids) {
+            self.define_message(message, *id)?;
+        }
+        self.define_extensions(&file.package, &file.extends)?;
+        for method in file.services.iter().flat_map(|service| &service.methods) {
+            self.resolve_message(&file.package, &method.request.message, method.at)?;
+            self.resolve_message(&file.package, &method.response.message, method.at)?;
+        }
+        Ok(())
+    }
+
+    fn define_message(&mut self, message: &ast::Message, id: MessageId) -> Result<(), Mistake> {
+        let scope = self.message_mut(id).name.full.clone();
+        let mut members: Vec<_> = message.fields.iter().map(|field| (field, None)).collect();
+        let mut oneof_names = BTreeSet::new();
+        for (place, oneof) in message.oneofs.iter().enumerate() {
+            if !oneof_names.insert(&oneof.name) {
+                return Err(Mistake::at(message.at, format!("`{scope}` has two oneofs `{}`", oneof.name)));
+            }
+            members.extend(oneof.fields.iter().map(|field| (field, Some(place))));
+        }
+        let fields = self.fields(&scope, members)?;
+        if message.is_map_entry() && !are_key_and_value(&fields) {
+            let problem = format!("the map entry `{scope}` must have the fields `key = 1` and `value = 2`");
+            return Err(Mistake::at(message.at, problem));
+        }
+        let defined = self.message_mut(id);
+        defined.fields = fields;
+        defined.is_map_entry = message.is_map_entry();
+        defined.oneofs = message.oneofs.iter().map(|oneof| oneof.name.clone()).collect();
+        for reserved in message.reserved.iter().flatten() {
+            if let Reserved::Numbers(range) = reserved {
+                defined.reserved.push(*range);
+            }
+        }
+        for (nested, id) in message.messages.iter().zip(defined.nested.clone()) {
+            self.define_message(nested, id)?;
+        }
+        self.define_extensions(&scope, &message.extends)
+    }
+
+    fn define_extensions(&mut self, scope: &str, extends: &[ast::Extend]) -> Result<(), Mistake> {
+        for extend in extends {
+            let extendee = self.resolve_message(scope, &extend.extendee, extend.at)?;
+            for written in &extend.fields {
+                let full_name = self.name(scope, &written.name, written.at)?.full;
+                let mut field = self.field(scope, written, None)?;
+                field.name = format!("[{full_name}]");
+                field.omits_zero = false;
+                self.types.extensions_by_name.insert(full_name, (extendee, field.number));
+                self.types.extensions.insert((extendee, field.number), field);
+            }
+        }
+        Ok(())
+    }
+
+    /// The fields of a message, each given with the place of its oneof.
+    fn fields(
+        &mut self,
+        scope: &str,
+        mut members: Vec<(&ast::Field, Option<usize>)>,
+    ) -> Result<Vec<Field>, Mistake> {
+        members.sort_by_key(|(field, _)| (field.number, field.at));
+        let mut names = BTreeSet::new();
+        let mut fields: Vec<Field> = Vec::with_capacity(members.len());
+        for (written, oneof) in members {
+            let field = self.field(scope, written, oneof)?;
+            let Field { name, number, .. } = &field;
+            if let Some(other) = fields.last().filter(|other| other.number == *number) {
+                let problem =
+                    format!("`{}` and `{name}` of `{scope}` both have the number {number}", other.name);
+                return Err(Mistake::at(written.at, problem));
+            }
+            if !names.insert(name.clone()) {
+                return Err(Mistake::at(written.at, format!("`{scope}` has two fields `{name}`")));
+            }
+            fields.push(field);
+        }
+        Ok(fields)
+    }
+
+    fn field(&mut self, scope: &str, field: &ast::Field, oneof: Option<usize>) -> Result<Field, Mistake> {
+        if !(1..=NUMBER_MAX).contains(&field.number) {
+            let problem = format!("the number of `{}` must be from 1 to {NUMBER_MAX}", field.name);
+            return Err(Mistake::at(field.at, problem));
+        }
+        let mut label = field.label;
+        let value_type = match &field.field_type {
+            FieldType::Single(name) => self.resolve(scope, name, field.at)?,
+            FieldType::Map(key, value) => {
+                label = Some(Label::Repeated);
+                let value = self.resolve(scope, value, field.at)?;
+                let name = self.name(scope, &ast::map_entry_name(&field.name), field.at)?;
+                let id = self.add_message(name);
+                let entry = self.message_mut(id);
+                entry.fields =
+                    vec![entry_field("key", 1, Type::Scalar(*key)), entry_field("value", 2, value)];
+                entry.is_map_entry = true;
+                Type::Message(id)
+            }
+            FieldType::Group(members) => {
+                let name = self.name(scope, &field.name, field.at)?;
+                let id = self.add_message(name);
+                let fields = self.fields(scope, members.iter().map(|member| (member, None)).collect())?;
+                self.message_mut(id).fields = fields;
+                Type::Message(id)
+            }
+        };
+        let is_proto3 = self.file.syntax == Some(Syntax::Proto3);
+        let is_message = matches!(value_type, Type::Message(_));
+        let is_number = value_type.wire_type() != WireType::Bytes;
+        let option = |name| ast::standard_option(&field.options, name);
+        let name = if field.is_group() { field.name.to_ascii_lowercase() } else { field.name.clone() };
+        Ok(Field {
+            json_name: option("json_name").map_or_else(|| ast::camel_case(&name), str::to_owned),
+            name,
+            number: field.number,
+            label,
+            value_type,
+            oneof,
+            default: option("default").map(str::to_owned),
+            is_group: field.is_group(),
+            is_packed: is_number && option("packed").map_or(is_proto3, |packed| packed == "true"),
+            omits_zero: is_proto3 && label.is_none() && oneof.is_none() && !is_message,
+        })
+    }
+
+    fn resolve(&mut self, scope: &str, name: &TypeName, at: usize) -> Result<Type, Mistake> {
+        match name {
+            TypeName::Scalar(scalar) => Ok(Type::Scalar(*scalar)),
+            TypeName::Named(name) => self.resolve_name(scope, name, at),
+        }
+    }
+
+    fn resolve_message(&mut self, scope: &str, name: &str, at: usize) -> Result<MessageId, Mistake> {
+        match self.resolve_name(scope, name, at)? {
+            Type::Message(id) => Ok(id),
+            _ => Err(Mistake::at(at, format!("`{name}` is an enum, but a message must stand here"))),
+        }
+    }
+
+    fn resolve_name(&mut self, scope: &str, name: &str, at: usize) -> Result<Type, Mistake> {
+        self.budget.spend(search_steps(scope, name))?;
+        self.types.resolve(scope, name).ok_or_else(|| self.unknown(name, at))
+    }
+
+    fn unknown(&self, name: &str, at: usize) -> Mistake {
+        let mut problem = format!("the type `{name}` is not declared");
+        if let Some(import) = self.file.imports.iter().find(|import| self.types.file(&import.path).is_none())
+        {
+            problem += &format!(", and the schema has no reference for its import {:?}", import.path);
+        }
+        Mistake::at(at, problem)
+    }
+}
+
+fn enum_values(enumeration: &ast::Enum) -> Result<Vec<(i32, String)>, Mistake> {
+    let mut names = BTreeSet::new();
+    let mut values = Vec::with_capacity(enumeration.values.len());
+    for value in &enumeration.values {
+        if !names.insert(&value.name) {
+            return Err(Mistake::at(
+                value.at,
+                format!("`{}` has two values `{}`", enumeration.name, value.name),
+            ));
+        }
+        values.push((value.number, value.name.clone()));
+    }
+    values.sort_by_key(|value| value.0);
+    Ok(values)
+}
+
+fn are_key_and_value(fields: &[Field]) -> bool {
+    let [key, value] = fields else { return false };
+    let is_plain = |field: &Field, name: &str, number: i32| {
+        field.name == name && field.number == number && !field.is_repeated() && !field.is_group
+    };
+    let has_key_type = matches!(key.value_type, Type::Scalar(scalar) if scalar.is_map_key());
+    has_key_type && is_plain(key, "key", 1) && is_plain(value, "value", 2)
+}
+
+fn entry_field(name: &str, number: i32, value_type: Type) -> Field {
+    Field {
+        name: name.to_owned(),
+        json_name: name.to_owned(),
+        number,
+        label: None,
+        value_type,
+        oneof: None,
+        default: None,
+        is_group: false,
+        is_packed: false,
+        omits_zero: false,
+    }
+}

@@ -1,0 +1,297 @@
+//! `normalize=true`: one spelling for all texts and descriptors of a schema. Names become full names, the
+//! entries of a descriptor become maps again, and what has no order is sorted. Messages keep their order,
+//! because records name them by their place.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use super::ast::{
+    Enum, Extend, Extensions, Field, FieldType, File, Label, Message, Mistake, Range, Reserved, Setting,
+    Syntax, TypeName, Value, join,
+};
+use super::types::{Type, Types, search, search_steps};
+use super::{print, too_large};
+use crate::limits::{Budget, SCHEMA_BYTES_MAX};
+
+/// `types` are those that were linked from `file`.
+pub(super) fn normalize(file: &mut File, types: &Types) -> Result<(), Mistake> {
+    let mut normalizer = Normalizer { types, written: 0, budget: Budget::default() };
+    let scope = file.package.clone();
+    if file.syntax == Some(Syntax::Proto2) {
+        file.syntax = None;
+    }
+    file.imports.sort();
+    file.imports.dedup();
+    normalizer.options(&scope, &mut file.options)?;
+    normalizer.declared_types(&scope, &mut file.messages, &mut file.enums)?;
+    normalizer.extends(&scope, &mut file.extends)?;
+    for service in &mut file.services {
+        normalizer.options(&scope, &mut service.options)?;
+        for method in &mut service.methods {
+            method.request.message = normalizer.full_name(&scope, &method.request.message)?;
+            method.response.message = normalizer.full_name(&scope, &method.response.message)?;
+            normalizer.options(&scope, &mut method.options)?;
+        }
+    }
+    Ok(())
+}
+
+struct Normalizer<'a> {
+    types: &'a Types,
+    /// The bytes of the names and numbers written so far. They can be far longer than those that they replace.
+    written: usize,
+    budget: Budget,
+}
+
+impl Normalizer<'_> {
+    fn counted(&mut self, text: String) -> Result<String, Mistake> {
+        self.written += text.len();
+        if self.written > SCHEMA_BYTES_MAX { Err(too_large()) } else { Ok(text) }
+    }
+
+    fn resolve(&self, scope: &str, name: &str) -> Type {
+        self.types.resolve(scope, name).expect("the linker has resolved every name of this file")
+    }
+
+    fn type_name(&mut self, of: Type) -> Result<TypeName, Mistake> {
+        if let Type::Scalar(scalar) = of {
+            return Ok(TypeName::Scalar(scalar));
+        }
+        let name = self.types.name(of).expect("only scalars have no name");
+        Ok(TypeName::Named(self.counted(format!(".{}", name.full))?))
+    }
+
+    fn full_name(&mut self, scope: &str, name: &str) -> Result<String, Mistake> {
+        Ok(self.type_name(self.resolve(scope, name))?.text().to_owned())
+    }
+
+    fn declared_types(
+        &mut self,
+        scope: &str,
+        messages: &mut Vec<Message>,
+        enums: &mut [Enum],
+    ) -> Result<(), Mistake> {
+        messages.retain(|message| !message.is_map_entry());
+        for message in messages {
+            self.message(&join(scope, &message.name), message)?;
+        }
+        for enumeration in enums {
+            let scope = join(scope, &enumeration.name);
+            sort_reserved(&mut enumeration.reserved);
+            self.options(&scope, &mut enumeration.options)?;
+            enumeration.values.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
+            for value in &mut enumeration.values {
+                self.options(&scope, &mut value.options)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn message(&mut self, scope: &str, message: &mut Message) -> Result<(), Mistake> {
+        sort_reserved(&mut message.reserved);
+        self.options(scope, &mut message.options)?;
+        self.fields(scope, &mut message.fields)?;
+        message.oneofs.retain(|oneof| !oneof.fields.is_empty());
+        for oneof in &mut message.oneofs {
+            self.options(scope, &mut oneof.options)?;
+            self.fields(scope, &mut oneof.fields)?;
+        }
+        message.oneofs.sort_by_key(|oneof| oneof.fields[0].number);
+        for mut statement in take(&mut message.extensions) {
+            self.options(scope, &mut statement.options)?;
+            for range in statement.ranges {
+                // Each range gets its own copy of the options.
+                self.counted(print::options(&statement.options))?;
+                let ranges = vec![Range::new(range.first, range.last())];
+                message.extensions.push(Extensions { ranges, options: statement.options.clone() });
+            }
+        }
+        message.extensions.sort_by_key(|statement| statement.ranges[0].first);
+        self.extends(scope, &mut message.extends)?;
+        self.declared_types(scope, &mut message.messages, &mut message.enums)
+    }
+
+    /// Joins the blocks that extend the same message.
+    fn extends(&mut self, scope: &str, extends: &mut Vec<Extend>) -> Result<(), Mistake> {
+        let mut places = BTreeMap::new();
+        for mut extend in take(extends).into_iter().filter(|extend| !extend.fields.is_empty()) {
+            extend.extendee = self.full_name(scope, &extend.extendee)?;
+            let place = *places.entry(extend.extendee.clone()).or_insert(extends.len());
+            match extends.get_mut(place) {
+                Some(earlier) => earlier.fields.append(&mut extend.fields),
+                None => extends.push(extend),
+            }
+        }
+        extends.iter_mut().try_for_each(|extend| self.fields(scope, &mut extend.fields))
+    }
+
+    fn fields(&mut self, scope: &str, fields: &mut [Field]) -> Result<(), Mistake> {
+        fields.sort_by_key(|field| field.number);
+        for field in fields {
+            self.options(scope, &mut field.options)?;
+            match &mut field.field_type {
+                FieldType::Group(members) => self.fields(scope, members)?,
+                FieldType::Single(TypeName::Scalar(_)) | FieldType::Map(_, TypeName::Scalar(_)) => {}
+                FieldType::Map(_, TypeName::Named(name)) => *name = self.full_name(scope, name)?,
+                FieldType::Single(TypeName::Named(name)) => {
+                    let resolved = self.resolve(scope, name);
+                    let entry =
+                        self.types.map_entry(resolved).map(|(key, value)| (key.value_type, value.value_type));
+                    if let (Some((Type::Scalar(key), value)), Some(Label::Repeated)) = (entry, field.label) {
+                        field.field_type = FieldType::Map(key, self.type_name(value)?);
+                        field.label = None;
+                    } else {
+                        field.field_type = FieldType::Single(self.type_name(resolved)?);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The full name of an extension, and whether it is repeated.
+    fn extension(&mut self, scope: &str, name: &str) -> Result<Option<(String, bool)>, Mistake> {
+        self.budget.spend(search_steps(scope, name))?;
+        Ok(search(scope, name, |full_name| {
+            let (_, field) = self.types.extension_named(full_name)?;
+            Some((full_name.to_owned(), field.is_repeated()))
+        }))
+    }
+
+    /// Sorts options by name. A custom option whose declaration is known gets its full name, and its parts
+    /// become one value.
+    fn options(&mut self, scope: &str, options: &mut Vec<Setting>) -> Result<(), Mistake> {
+        let mut by_name: BTreeMap<String, Vec<Setting>> = BTreeMap::new();
+        let mut single = BTreeSet::new();
+        for mut option in take(options) {
+            if option.is_custom
+                && let Some((full_name, is_repeated)) = self.extension(scope, &option.name)?
+            {
+                option.value = option.whole_value();
+                option.path.clear();
+                option.name = self.counted(full_name)?;
+                if !is_repeated {
+                    single.insert(option.name.clone());
+                }
+            }
+            by_name.entry(option.name.clone()).or_default().push(option);
+        }
+        for (name, mentions) in by_name {
+            if single.contains(&name) {
+                options.push(merge(mentions));
+            } else {
+                options.extend(mentions);
+            }
+        }
+        for option in options {
+            match &mut option.value {
+                // This list keeps its brackets even around one item.
+                Value::List(items) => items.iter_mut().try_for_each(|item| self.value(scope, item))?,
+                value => self.value(scope, value)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn value(&mut self, scope: &str, value: &mut Value) -> Result<(), Mistake> {
+        match value {
+            Value::Text(_) => {}
+            Value::Word(word) => {
+                if let Some(number) = decimal(word) {
+                    *word = self.counted(number)?;
+                }
+            }
+            Value::List(items) => {
+                items.iter_mut().try_for_each(|item| self.value(scope, item))?;
+                if items.len() == 1 {
+                    *value = items.remove(0);
+                }
+            }
+            Value::Map(entries) => {
+                let mut sorted = BTreeMap::new();
+                for (mut key, mut value) in take(entries) {
+                    if matches!(&value, Value::List(items) if items.is_empty()) {
+                        continue;
+                    }
+                    let extension = key.strip_prefix('[').and_then(|key| key.strip_suffix(']'));
+                    if let Some(name) = extension
+                        && let Some((full_name, _)) = self.extension(scope, name)?
+                    {
+                        key = self.counted(format!("[{full_name}]"))?;
+                    }
+                    self.value(scope, &mut value)?;
+                    sorted.entry(key).or_insert(value);
+                }
+                entries.extend(sorted);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes one option of several with the same name. Messages add up, and any other value replaces what came
+/// before it.
+fn merge(mut mentions: Vec<Setting>) -> Setting {
+    let mut merged = mentions.pop().expect("the name comes from a mention");
+    let Value::Map(last) = &mut merged.value else { return merged };
+    let mut maps = vec![take(last)];
+    while let Some(Setting { value: Value::Map(entries), .. }) = mentions.pop() {
+        maps.push(entries);
+    }
+    let mut by_key: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for (key, value) in maps.into_iter().rev().flatten() {
+        by_key.entry(key).or_default().push(value);
+    }
+    for (key, mut values) in by_key {
+        if values.len() == 1 {
+            last.push((key, values.remove(0)));
+        } else {
+            let mut seen = BTreeSet::new();
+            let items =
+                values.into_iter().flat_map(Value::into_items).filter(|item| seen.insert(item.clone()));
+            last.push((key, Value::List(items.collect())));
+        }
+    }
+    merged
+}
+
+/// Gives each range and name a statement of its own: the ranges first, by number.
+fn sort_reserved(statements: &mut Vec<Vec<Reserved>>) {
+    let mut all: Vec<_> = take(statements).into_iter().flatten().collect();
+    all.sort_by_cached_key(|reserved| match reserved {
+        Reserved::Numbers(range) => (range.first, print::range(*range)),
+        Reserved::Name(name) => (i32::MAX, name.clone()),
+    });
+    statements.extend(all.into_iter().map(|reserved| match reserved {
+        Reserved::Numbers(range) => vec![Reserved::Numbers(Range::new(range.first, range.last()))],
+        name @ Reserved::Name(_) => vec![name],
+    }));
+}
+
+/// A number as Java's `DecimalFormat` prints it for Confluent: without an exponent, and with at most three
+/// digits behind the point.
+fn decimal(word: &str) -> Option<String> {
+    let (sign, digits) = word.strip_prefix('-').map_or(("", word), |digits| ("-", digits));
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    if let Some(hex) = digits.strip_prefix("0x").or(digits.strip_prefix("0X")) {
+        return Some(format!("{sign}{}", u128::from_str_radix(hex, 16).ok()?));
+    }
+    if digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        let radix = if digits.starts_with('0') { 8 } else { 10 };
+        return Some(format!("{sign}{}", u128::from_str_radix(digits, radix).ok()?));
+    }
+    let digits = digits.strip_suffix(['f', 'F']).unwrap_or(digits);
+    let mut number = digits.parse::<f64>().ok().filter(|number| number.is_finite())?;
+    // Java takes a float where that has the same digits, and then prints the digits of its exact value.
+    let float = number as f32;
+    if float.to_string() == number.to_string() {
+        number = float.into();
+    }
+    if number.fract() == 0.0 {
+        return Some(format!("{sign}{number}"));
+    }
+    let rounded = format!("{sign}{number:.3}");
+    Some(rounded.trim_end_matches('0').trim_end_matches('.').to_owned())
+}

@@ -1,0 +1,21 @@
+//! Tests of Protobuf through the methods of `Schema`.
+
+mod changes;
+mod properties;
+mod records;
+mod texts;
+
+use crate::{Invalid, Kind, Schema, Source};
+
+fn parse(text: &str, references: &[(&str, &str)]) -> Result<Schema, Invalid> {
+    let references: Vec<_> = references.iter().map(|&(name, text)| Source { name, text }).collect();
+    Schema::parse(Kind::Protobuf, text, &references)
+}
+
+fn schema(text: &str) -> Schema {
+    parse(text, &[]).unwrap_or_else(|invalid| panic!("{invalid}\n{text}"))
+}
+
+fn proto3(body: &str) -> Schema {
+    schema(&format!("syntax = \"proto3\";\n{body}"))
+}

@@ -1,0 +1,305 @@
+//! Changes that the rules of compatibility allow, but that lose values or change their meaning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ast::{Label, Scalar};
+use super::compare::{Walk, is_label_refused, path, type_change};
+use super::types::{EnumId, Field, MessageId, MessageType, Type, Types};
+use super::{OWN_FILE, ProtobufSchema};
+use crate::Finding;
+use crate::json::shortened;
+use crate::limits::Exhausted;
+
+pub(super) fn findings(old: &ProtobufSchema, new: &ProtobufSchema) -> Vec<Finding> {
+    let mut search =
+        Search { old: &old.types, new: &new.types, walk: Walk::default(), enums: BTreeSet::new() };
+    let result = search.run(old.messages_of(OWN_FILE), new.messages_of(OWN_FILE));
+    search.walk.finish(result)
+}
+
+struct Search<'a> {
+    old: &'a Types,
+    new: &'a Types,
+    /// In its pairs the old message comes first.
+    walk: Walk,
+    /// The pairs of enums that have been compared.
+    enums: BTreeSet<(EnumId, EnumId)>,
+}
+
+impl Search<'_> {
+    fn run(&mut self, old: &[MessageId], new: &[MessageId]) -> Result<(), Exhausted> {
+        self.declared_messages(old, new)?;
+        // The enums at the top of a file may be meant for the files that import it.
+        for (place, enumeration) in self.new.enums.iter().enumerate() {
+            if let Some(Type::Enum(old)) = self.old.by_name.get(&enumeration.name.full) {
+                self.enumeration(*old, EnumId(self.new.first_enum + place))?;
+            }
+        }
+        while let Some((old, new)) = self.walk.waiting.pop_front() {
+            let old = self.old.message(old);
+            let new = self.new.message(new);
+            self.walk.budget.spend(old.fields.len() + new.fields.len())?;
+            self.fields(old, new)?;
+            self.joined_oneofs(old, new);
+            self.declared_messages(&old.nested, &new.nested)?;
+        }
+        Ok(())
+    }
+
+    fn declared_messages(&mut self, old: &[MessageId], new: &[MessageId]) -> Result<(), Exhausted> {
+        self.walk.budget.spend(1 + old.len() + new.len())?;
+        // Only a descriptor declares the entries of maps, so they do not count as neighbours.
+        let old = old.iter().filter(|id| !self.old.message(**id).is_map_entry).enumerate();
+        let old: BTreeMap<_, _> =
+            old.map(|(index, id)| (self.old.message(*id).name.simple(), (index, *id))).collect();
+        let mut moved = None;
+        for (index, id) in new.iter().filter(|id| !self.new.message(**id).is_map_entry).enumerate() {
+            let name = &self.new.message(*id).name;
+            let Some(&(old_index, old_id)) = old.get(name.simple()) else { continue };
+            self.walk.visit((old_id, *id));
+            if old_index != index && moved.is_none() {
+                moved = Some((name.local(), old_index, index));
+            }
+        }
+        if let Some((name, old_index, index)) = moved {
+            let problem = format!(
+                "the message `{name}` moves from index {old_index} to {index}, so a producer that has the old file \
+                 and uses the latest version labels its records as another message"
+            );
+            self.walk.report(
+                "MESSAGE_MOVED",
+                name,
+                problem,
+                "keep the order, and add new messages at the end".into(),
+            );
+        }
+        Ok(())
+    }
+
+    fn fields(&mut self, old: &MessageType, new: &MessageType) -> Result<(), Exhausted> {
+        let old_numbers: BTreeMap<_, _> =
+            old.fields.iter().map(|field| (&field.name, field.number)).collect();
+        for field in &new.fields {
+            let Field { name, number, .. } = field;
+            let path = path(new, name);
+            let before = old.field(*number);
+            self.walk.budget.spend(old.reserved.len())?;
+            if let Some(old_number) = old_numbers.get(name).filter(|old_number| *old_number != number) {
+                let problem = format!(
+                    "the field `{path}` changes its number from {old_number} to {number}, so it loses its values in old records"
+                );
+                self.walk.report(
+                    "FIELD_NUMBER_CHANGED",
+                    &path,
+                    problem,
+                    format!("keep the number {old_number}"),
+                );
+            } else if let Some(before) = before.filter(|before| before.name != *name) {
+                let problem = format!(
+                    "the field `{path}` has the number {number} of `{}`, and gets its values from old records",
+                    before.name
+                );
+                let cure = format!("unless it is only renamed, give it a new number and reserve {number}");
+                self.walk.report("FIELD_NAME_CHANGED", &path, problem, cure);
+            } else if before.is_none()
+                && old.reserved.iter().any(|range| (range.first..=range.last()).contains(number))
+            {
+                let problem = format!(
+                    "the field `{path}` has the reserved number {number}, and gets the values of a removed field from old records"
+                );
+                self.walk.report(
+                    "RESERVED_NUMBER_USED",
+                    &path,
+                    problem,
+                    "give it a number that no field has had".into(),
+                );
+            }
+            if let Some(before) = before {
+                let is_compared =
+                    old.oneof_of(before) == new.oneof_of(field) && !before.is_group && !field.is_group;
+                self.field(&path, before, field, is_compared)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `is_compared` says whether the verdict looks at this field. What it refuses needs no warning.
+    fn field(&mut self, path: &str, old: &Field, new: &Field, is_compared: bool) -> Result<(), Exhausted> {
+        let change = type_change((self.old, old.value_type), (self.new, new.value_type));
+        if change.is_some() || old.is_group != new.is_group {
+            if !is_compared {
+                let describe = |types: &Types, field: &Field| {
+                    format!(
+                        "{}{}",
+                        if field.is_group { "the group " } else { "" },
+                        types.describe(field.value_type)
+                    )
+                };
+                let problem = format!(
+                    "the field `{path}` changes from {} to {}, so its values in old records are lost or misread",
+                    describe(self.old, old),
+                    describe(self.new, new)
+                );
+                self.walk.report("FIELD_TYPE_CHANGED", path, problem, new_number(new));
+            }
+            return Ok(());
+        }
+        if let (Some(old_entry), Some(new_entry)) =
+            (self.old.map_entry(old.value_type), self.new.map_entry(new.value_type))
+        {
+            self.values(path, new, old_entry.0.value_type, new_entry.0.value_type)?;
+            return self.values(path, new, old_entry.1.value_type, new_entry.1.value_type);
+        }
+        if !(is_compared && is_label_refused(old, new)) {
+            self.label(path, old, new);
+        }
+        if old.default != new.default {
+            let [old, new] = [old, new].map(|field| {
+                field.default.as_deref().map_or("none".into(), |text| format!("`{}`", shortened(text)))
+            });
+            let problem = format!(
+                "the default of `{path}` changes from {old} to {new}, also for old records that lack the field"
+            );
+            self.walk.report("FIELD_DEFAULT_CHANGED", path, problem, "keep the default".into());
+        }
+        self.values(path, new, old.value_type, new.value_type)
+    }
+
+    fn label(&mut self, path: &str, old: &Field, new: &Field) {
+        let (code, problem, cure) = if old.is_repeated() && !new.is_repeated() {
+            let effect =
+                if old.is_packed { "old records lose its values" } else { "old records keep only one value" };
+            ("FIELD_NO_LONGER_REPEATED", format!("is no longer repeated, so {effect}"), new_number(new))
+        } else if !old.is_repeated() && new.is_repeated() {
+            let effect =
+                if new.is_packed { "old readers lose its values" } else { "old readers keep only one value" };
+            ("FIELD_NOW_REPEATED", format!("becomes repeated, so {effect}"), new_number(new))
+        } else if !old.is_required() && new.is_required() {
+            (
+                "FIELD_NOW_REQUIRED",
+                "becomes required, so old records that lack it cannot be read".into(),
+                "keep it optional".into(),
+            )
+        } else if old.is_required() && !new.is_required() {
+            (
+                "FIELD_NO_LONGER_REQUIRED",
+                "is no longer required, so old readers refuse new records that lack it".into(),
+                "keep it required".into(),
+            )
+        } else if old.label == Some(Label::Optional) && new.omits_zero {
+            (
+                "FIELD_PRESENCE_LOST",
+                "is no longer optional, so readers cannot tell an empty value from none".into(),
+                "keep it optional".into(),
+            )
+        } else {
+            return;
+        };
+        self.walk.report(code, path, format!("the field `{path}` {problem}"), cure);
+    }
+
+    /// Compares two types that read each other's bytes.
+    fn values(&mut self, path: &str, field: &Field, old: Type, new: Type) -> Result<(), Exhausted> {
+        let (code, effect) = match (old, new) {
+            (Type::Message(old), Type::Message(new)) => {
+                self.walk.visit((old, new));
+                return Ok(());
+            }
+            (Type::Enum(old), Type::Enum(new)) => return self.enumeration(old, new),
+            (Type::Scalar(Scalar::Bytes), Type::Scalar(Scalar::String)) => {
+                ("FIELD_BYTES_TO_STRING", "old records whose bytes are not UTF-8 cannot be read")
+            }
+            _ => {
+                let (Some(written), Some(read)) = (self.written_bounds(old), bounds(new)) else {
+                    return Ok(());
+                };
+                if written.0 < 0 && read.0 == 0 && read.1 > 1 {
+                    ("FIELD_SIGN_LOST", "negative values in old records turn into large ones")
+                } else if written.0 < read.0 || written.1 > read.1 {
+                    ("FIELD_NARROWED", "values in old records that do not fit are read as other values")
+                } else {
+                    return Ok(());
+                }
+            }
+        };
+        let [old, new] = [self.old.describe(old), self.new.describe(new)];
+        let problem = format!("the field `{path}` changes from {old} to {new}, so {effect}");
+        self.walk.report(code, path, problem, format!("keep {old}, or {}", new_number(field)));
+        Ok(())
+    }
+
+    /// The least and the greatest value that old writers could write.
+    fn written_bounds(&self, of: Type) -> Option<(i128, i128)> {
+        let Type::Enum(id) = of else { return bounds(of) };
+        let values = &self.old.enumeration(id).values;
+        Some((values.first()?.0.into(), values.last()?.0.into()))
+    }
+
+    fn enumeration(&mut self, old: EnumId, new: EnumId) -> Result<(), Exhausted> {
+        if !self.enums.insert((old, new)) {
+            return Ok(());
+        }
+        let old = self.old.enumeration(old);
+        let new = self.new.enumeration(new);
+        self.walk.budget.spend(old.values.len() + new.values.len())?;
+        let new_numbers: BTreeMap<_, _> = new.values.iter().map(|(number, name)| (name, number)).collect();
+        for (number, name) in &old.values {
+            let (code, problem, cure) = match (new_numbers.get(name), new.name_of(*number)) {
+                (Some(same), _) if *same == number => continue,
+                (Some(other), _) => (
+                    "ENUM_CONST_NUMBER_CHANGED",
+                    format!(
+                        "changes its number from {number} to {other}, so old records change their meaning"
+                    ),
+                    format!("keep the number {number}"),
+                ),
+                // Another name of the same number has stayed.
+                (None, Some(other)) if old.name_of(*number) == Some(other) => continue,
+                (None, Some(other)) => (
+                    "ENUM_CONST_CHANGED",
+                    format!("gives its number {number} to `{other}`, which old records then hold"),
+                    format!("unless it is only renamed, give `{other}` a new number"),
+                ),
+                (None, None) => (
+                    "ENUM_CONST_REMOVED",
+                    format!("is removed, so old records hold the number {number} without a name"),
+                    "keep it, and mark it as deprecated".to_owned(),
+                ),
+            };
+            let path = format!("{}.{name}", new.name.local());
+            self.walk.report(code, &path, format!("the value `{path}` {problem}"), cure);
+        }
+        Ok(())
+    }
+
+    /// Fields of different oneofs could be set together.
+    fn joined_oneofs(&mut self, old: &MessageType, new: &MessageType) {
+        let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for field in &new.fields {
+            let origin = old.field(field.number).and_then(|before| old.oneof_of(before));
+            if let (Some(oneof), Some(origin)) = (new.oneof_of(field), origin) {
+                origins.entry(oneof).or_default().insert(origin);
+            }
+        }
+        for (oneof, _) in origins.iter().filter(|(_, origins)| origins.len() > 1) {
+            let path = path(new, oneof);
+            let problem = format!(
+                "the oneof `{path}` joins fields of several oneofs, so old records keep only one of them"
+            );
+            self.walk.report("ONEOFS_JOINED", &path, problem, "keep the oneofs apart".into());
+        }
+    }
+}
+
+fn bounds(of: Type) -> Option<(i128, i128)> {
+    match of {
+        Type::Scalar(Scalar::Bool) => Some((0, 1)),
+        Type::Scalar(scalar) => scalar.bounds(),
+        Type::Enum(_) => Scalar::Int32.bounds(),
+        Type::Message(_) => None,
+    }
+}
+
+fn new_number(field: &Field) -> String {
+    format!("give the field a new number and reserve {}", field.number)
+}

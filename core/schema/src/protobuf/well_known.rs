@@ -1,0 +1,137 @@
+//! Google's types that have a form of their own in JSON.
+
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
+use jiff::{SignedDuration, civil};
+
+use super::ast::camel_case;
+use super::types::{MessageType, Type, Types};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum WellKnown {
+    Any,
+    Timestamp,
+    Duration,
+    FieldMask,
+    /// Any JSON value.
+    Value,
+    /// `Struct`, `ListValue` and the wrappers of scalars, which look like their only field.
+    Wrapper,
+}
+
+/// Each type with its fields, which are numbered from 1.
+const SHAPES: [(&str, &str, WellKnown); 16] = [
+    ("Any", "string; bytes", WellKnown::Any),
+    ("Timestamp", "int64; int32", WellKnown::Timestamp),
+    ("Duration", "int64; int32", WellKnown::Duration),
+    ("FieldMask", "repeated string", WellKnown::FieldMask),
+    ("Value", "NullValue; double; string; bool; Struct; ListValue", WellKnown::Value),
+    ("Struct", "repeated map<string, Value>", WellKnown::Wrapper),
+    ("ListValue", "repeated Value", WellKnown::Wrapper),
+    ("DoubleValue", "double", WellKnown::Wrapper),
+    ("FloatValue", "float", WellKnown::Wrapper),
+    ("Int64Value", "int64", WellKnown::Wrapper),
+    ("UInt64Value", "uint64", WellKnown::Wrapper),
+    ("Int32Value", "int32", WellKnown::Wrapper),
+    ("UInt32Value", "uint32", WellKnown::Wrapper),
+    ("BoolValue", "bool", WellKnown::Wrapper),
+    ("StringValue", "string", WellKnown::Wrapper),
+    ("BytesValue", "bytes", WellKnown::Wrapper),
+];
+const PACKAGE: &str = "google.protobuf.";
+
+impl WellKnown {
+    /// A reference may declare these types anew. They keep their form in JSON if they keep their fields.
+    pub(super) fn of(types: &Types, message: &MessageType) -> Option<Self> {
+        let name = message.name.full.strip_prefix(PACKAGE)?;
+        let (_, shape, well_known) = SHAPES.iter().find(|shape| shape.0 == name)?;
+        let mut fields = Vec::new();
+        for (number, field) in (1..).zip(&message.fields) {
+            if field.number != number {
+                return None;
+            }
+            let label = if field.is_repeated() { "repeated " } else { "" };
+            fields.push(format!("{label}{}", types.describe(field.value_type).replace(PACKAGE, "")));
+        }
+        (fields.join("; ") == *shape).then_some(*well_known)
+    }
+}
+
+/// Whether JSON's `null` is a value of this type. For other types it means that a field is not set.
+pub(super) fn holds_null(types: &Types, of: Type) -> bool {
+    match of {
+        Type::Scalar(_) => false,
+        Type::Enum(id) => types.enumeration(id).name.full.strip_prefix(PACKAGE) == Some("NullValue"),
+        Type::Message(id) => types.message(id).well_known == Some(WellKnown::Value),
+    }
+}
+
+const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+const NANOS_MAX: i32 = 999_999_999;
+/// From the year 1 to the year 9999.
+const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+/// 10,000 years.
+const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
+
+pub(super) fn format_timestamp(seconds: i64, nanos: i32) -> Option<String> {
+    if !TIMESTAMP_SECONDS.contains(&seconds) || !(0..=NANOS_MAX).contains(&nanos) {
+        return None;
+    }
+    let time = EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;
+    Some(format!("{time}{}Z", fraction(nanos.unsigned_abs())))
+}
+
+pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i32)> {
+    let pieces = Pieces::parse(text).ok()?;
+    let time = pieces.time()?;
+    let whole = pieces.date().at(time.hour(), time.minute(), time.second(), 0);
+    let seconds = whole.duration_since(EPOCH).as_secs() - i64::from(pieces.to_numeric_offset()?.seconds());
+    TIMESTAMP_SECONDS.contains(&seconds).then_some((seconds, time.subsec_nanosecond()))
+}
+
+pub(super) fn format_duration(seconds: i64, nanos: i32) -> Option<String> {
+    let signs_agree = seconds.signum() * i64::from(nanos.signum()) >= 0;
+    if !signs_agree
+        || seconds.unsigned_abs() > DURATION_SECONDS_MAX
+        || !(-NANOS_MAX..=NANOS_MAX).contains(&nanos)
+    {
+        return None;
+    }
+    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+    Some(format!("{sign}{}{}s", seconds.unsigned_abs(), fraction(nanos.unsigned_abs())))
+}
+
+pub(super) fn parse_duration(text: &str) -> Option<(i64, i32)> {
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
+    let text = text.strip_suffix('s')?;
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    if fraction.len() > 9 || !seconds.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let seconds = seconds.parse::<u64>().ok().filter(|seconds| *seconds <= DURATION_SECONDS_MAX)?;
+    let nanos: i32 = format!("{fraction:0<9}").parse().ok()?;
+    Some((i64::from(sign) * seconds as i64, sign * nanos))
+}
+
+/// None, three, six or nine digits.
+fn fraction(nanos: u32) -> String {
+    let digits = format!(".{nanos:09}");
+    if nanos == 0 { String::new() } else { digits.trim_end_matches("000").to_owned() }
+}
+
+/// A path of a field mask as JSON has it, unless that would not turn back into the path.
+pub(super) fn format_mask_path(path: &str) -> Option<String> {
+    let camel = camel_case(path);
+    (!path.is_empty() && !path.contains(',') && parse_mask_path(&camel) == path).then_some(camel)
+}
+
+pub(super) fn parse_mask_path(camel: &str) -> String {
+    let mut path = String::new();
+    for letter in camel.chars() {
+        if letter.is_ascii_uppercase() {
+            path.push('_');
+        }
+        path.push(letter.to_ascii_lowercase());
+    }
+    path
+}
