@@ -2,6 +2,7 @@
 
 mod avro;
 mod frames;
+mod fuzz_targets;
 mod json;
 mod levels;
 mod random;
