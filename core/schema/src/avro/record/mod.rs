@@ -2,7 +2,7 @@
 //!
 //! | type | JSON | `encode` also takes |
 //! | --- | --- | --- |
-//! | union | the plain value, or `{"Branch": value}` where that would hide the branch of a record or map | `{"Branch": value}` |
+//! | union | the plain value, or `{"Branch": value}` where it would be misread as another branch | `{"Branch": value}` |
 //! | bytes, fixed | a string with one character for each byte, as in Avro's JSON | |
 //! | float, double | a number, `"NaN"`, `"Infinity"` or `"-Infinity"` | |
 //! | decimal | `"12.30"`, because many readers of JSON would round a number | a number |

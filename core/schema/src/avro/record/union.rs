@@ -17,8 +17,10 @@ enum Fit {
     General,
     /// The value must be converted or completed.
     Converted,
-    /// The value is rounded, or its characters are taken for bytes.
+    /// A number is taken for a decimal or an integer, or characters are taken for bytes.
     Loose,
+    /// A float keeps only some of the digits.
+    Rounded,
     /// The record lacks so many of the keys. It is tried only for its error message.
     UnknownKeys(usize),
 }
@@ -65,11 +67,12 @@ fn fit(branch: &Type, json: &Json) -> Option<Fit> {
         (Value::Number(number), Plain(Int | Long)) if !number.is_integer() => Fit::Loose,
         (Value::Number(_), Plain(Int | Long)) if is_logical => Fit::General,
         (Value::Number(_), Plain(Int | Long)) => Fit::Exact,
-        (Value::Number(number), Plain(Float)) if !survives_as_float(number) => Fit::Loose,
+        (Value::Number(number), Plain(Float)) if !survives_as_float(number) => Fit::Rounded,
         (Value::Number(_), Plain(Float | Double)) => Fit::Converted,
         (Value::String(_), Shape::Enum(_)) => Fit::Exact,
         (Value::String(_), Plain(String)) => Fit::General,
-        (Value::String(_) | Value::Number(_), _) if is_logical => Fit::Converted,
+        (Value::String(_), _) if is_logical => Fit::Converted,
+        (Value::Number(_), _) if is_logical => Fit::Loose,
         (Value::String(_), Plain(Float | Double)) => Fit::Converted,
         (Value::String(_), Plain(Bytes) | Shape::Fixed(_)) => Fit::Loose,
         (Value::Object(_), Shape::Map(_)) => Fit::General,
@@ -99,31 +102,39 @@ pub(super) fn needs_tag(
     mut ahead: Reader<'_>,
     budget: &mut Budget,
 ) -> Result<bool, Exhausted> {
-    let mut other_records =
-        branches.iter().filter(|&&other| other != branch).filter_map(|&other| match &types[other].shape {
-            Shape::Record(record) => Some(record),
-            _ => None,
-        });
-    match &types[branch].shape {
-        Shape::Record(record) => {
-            budget.spend(branches.len())?;
-            for other in other_records {
-                if have_same_fields(record, other, budget)? {
+    let chosen = &types[branch];
+    let mut others = branches.iter().filter(|&&other| other != branch).map(|&other| &types[other]);
+    budget.spend(branches.len())?;
+    Ok(match (&chosen.shape, Logical::of(chosen)) {
+        (Shape::Record(record), _) => {
+            for other in others {
+                if let Shape::Record(other) = &other.shape
+                    && have_same_fields(record, other, budget)?
+                {
                     return Ok(true);
                 }
             }
-            Ok(false)
+            false
         }
-        Shape::Map(_) => {
-            budget.spend(branches.len())?;
+        (Shape::Map(_), _) => {
             let first_key = if matches!(ahead.block(), Ok(1..)) { ahead.string().ok() } else { None };
-            let looks_tagged = first_key.is_some_and(|key| {
+            let is_tag = |key| {
                 branches.iter().any(|&id| types[id].full_name() == key || types[id].simple_name() == key)
-            });
-            Ok(looks_tagged || other_records.next().is_some())
+            };
+            first_key.is_some_and(is_tag) || others.any(|other| matches!(other.shape, Shape::Record(_)))
         }
-        _ => Ok(false),
-    }
+        (Shape::Primitive(Primitive::Bytes) | Shape::Fixed(_), None) => others.any(prints_as_string),
+        // A date is also a local timestamp, and a decimal fits one with another scale.
+        (_, Some(_)) => others.any(|other| Logical::of(other).is_some()),
+        _ => false,
+    })
+}
+
+fn prints_as_string(branch: &Type) -> bool {
+    let is_text_or_bytes = branch.is(Primitive::String) || branch.is(Primitive::Bytes);
+    is_text_or_bytes
+        || matches!(branch.shape, Shape::Enum(_) | Shape::Fixed(_))
+        || Logical::of(branch).is_some()
 }
 
 fn have_same_fields(a: &Record, b: &Record, budget: &mut Budget) -> Result<bool, Exhausted> {

@@ -68,6 +68,11 @@ fn a_union_shows_its_branch_only_where_the_value_hides_it() {
     );
     assert_both_ways(EVENTS, b"\x02\x02", "{'n.Cancelled':{'id':1}}");
     assert_both_ways(EVENTS, b"\x04\x02x", "{'note':'x'}");
+    assert_both_ways(&format!("[{DECIMAL},'float']"), &[&[2], &1.5f32.to_le_bytes()[..]].concat(), "1.5");
+    assert_both_ways("['null','bytes']", b"\x02\x02x", "'x'");
+    assert_both_ways("['string','bytes']", b"\x02\x02x", "{'bytes':'x'}");
+    let times = format!("[{},{}]", logical("long", "local-timestamp-millis"), logical("int", "date"));
+    assert_both_ways(&times, b"\x02\x02", "{'int':'1970-01-02'}");
     let int_or_map = "['int',{'type':'map','values':'int'}]";
     assert_both_ways(int_or_map, b"\x02\x02\x02k\x02\0", "{'k':1}");
     assert_both_ways(int_or_map, b"\x02\x02\x06int\x02\0", "{'map':{'int':1}}");
