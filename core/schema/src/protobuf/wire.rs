@@ -4,6 +4,10 @@ use std::fmt;
 
 use super::ast::NUMBER_MAX;
 
+/// How many groups may stand directly inside each other. A group has no length, so a reader passes over its
+/// bytes once for each group around them.
+const GROUP_DEPTH_MAX: usize = 8;
+
 /// The value of a field as it stands on the wire.
 #[derive(Clone, Copy)]
 pub(super) enum Raw<'a> {
@@ -48,6 +52,7 @@ pub(super) enum Malformed {
     LongVarint,
     Tag,
     Group,
+    DeepGroups,
 }
 
 impl fmt::Display for Malformed {
@@ -57,6 +62,7 @@ impl fmt::Display for Malformed {
             Self::LongVarint => "a number is longer than ten bytes",
             Self::Tag => "a field has a number or a wire type that Protobuf does not allow",
             Self::Group => "a group ends that has not begun",
+            Self::DeepGroups => return write!(f, "groups are nested more than {GROUP_DEPTH_MAX} deep"),
         })
     }
 }
@@ -129,12 +135,13 @@ impl<'a> Reader<'a> {
     /// Finds the end of a group. It counts the groups inside and does not recurse into them.
     fn group(&mut self, number: i32) -> Result<Raw<'a>, Malformed> {
         let start = self.0;
-        let mut open = 0_usize;
+        let mut depth = 1;
         loop {
             let content = &start[..start.len() - self.0.len()];
             match self.tag()? {
-                (_, WireType::GroupStart) => open += 1,
-                (_, WireType::GroupEnd) if open > 0 => open -= 1,
+                (_, WireType::GroupStart) if depth == GROUP_DEPTH_MAX => return Err(Malformed::DeepGroups),
+                (_, WireType::GroupStart) => depth += 1,
+                (_, WireType::GroupEnd) if depth > 1 => depth -= 1,
                 (ended, WireType::GroupEnd) if ended == number => return Ok(Raw::Group(content)),
                 (_, wire_type) => _ = self.value(wire_type)?,
             }

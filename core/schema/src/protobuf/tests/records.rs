@@ -208,8 +208,9 @@ fn deep_records_are_refused_without_a_crash() {
         assert_eq!(schema.encode(&schema.decode(&deepest).unwrap(), None).unwrap(), deepest);
         assert!(schema.decode(&nested(2_000, wrap)).unwrap_err().message.contains("nested more than"));
     }
-    let groups = payload(&format!("{}{}", "63".repeat(5_000), "64".repeat(5_000)));
-    assert!(schema.decode(&groups).unwrap_err().message.contains("nested more than"));
+    let groups = |depth| payload(&format!("{}{}", "63".repeat(depth), "64".repeat(depth)));
+    assert!(schema.decode(&groups(8)).is_ok());
+    assert_eq!(schema.decode(&groups(9)).unwrap_err().message, "groups are nested more than 8 deep");
     let lists = format!(r#"{{"doc":{{"a":{}{}}}}}"#, "[".repeat(400), "]".repeat(400));
     assert!(schema.encode(&lists, None).unwrap_err().message.contains("nested more than"));
 }
