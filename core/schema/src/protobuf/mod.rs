@@ -49,6 +49,7 @@ const NAME_BYTES_MAX: usize = 1024;
 /// How deeply the messages of a record nest. Protobuf's own libraries have the same limit.
 const RECORD_DEPTH_MAX: usize = 100;
 
+const EMPTY: &str = "the schema is empty";
 const NO_EDITIONS: &str = "Protobuf's editions are not supported: use `syntax = \"proto3\";` or \"proto2\"";
 
 /// A parsed Protobuf schema. [`Schema`](crate::Schema) describes the methods.
@@ -83,6 +84,10 @@ impl ProtobufSchema {
     }
 
     fn link(document: &Document<'_>, text: String, below: Arc<Types>) -> Result<ProtobufSchema, Invalid> {
+        // Nothing is left of a file with only comments, and an empty text could not be parsed again.
+        if text.is_empty() {
+            return Err(Invalid::new(EMPTY));
+        }
         let file = &document.file;
         let types = link::link(Types::above(below), &[(OWN_FILE, file)]);
         let types = types.map_err(|(_, mistake)| document.invalid(mistake))?;
@@ -109,6 +114,9 @@ impl ProtobufSchema {
     }
 
     /// Spells out type names, and sorts fields, options and imports.
+    ///
+    /// As in Confluent, `default` and `json_name` are sorted among a field's options, although `parse` puts them
+    /// last. So the normal text is not always the text that parsing it gives.
     pub fn normalized(&self) -> Result<ProtobufSchema, Invalid> {
         let invalid = |mistake: Mistake| Invalid::new(format!("in its normal form, {}", mistake.message));
         let mut file = self.file();
@@ -168,7 +176,7 @@ impl<'a> Document<'a> {
             return Ok(Self { file, text: Some(text) });
         };
         if bytes.is_empty() {
-            return Err(Invalid::new("the schema is empty"));
+            return Err(Invalid::new(EMPTY));
         }
         Ok(Self { file: descriptor::read(&bytes).map_err(|mistake| locate(mistake, None))?, text: None })
     }

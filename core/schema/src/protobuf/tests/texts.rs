@@ -208,7 +208,21 @@ fn a_mistake_has_its_line_and_column() {
         in_reference.starts_with("in the reference `n.proto`: line 1, column 13: in proto2"),
         "{in_reference}"
     );
-    assert_eq!(parse(" \n", &[]).unwrap_err().message, "the schema is empty");
+}
+
+#[test]
+fn an_empty_text_is_never_stored() {
+    for text in ["", " \n", "// only a comment", ";"] {
+        assert_eq!(parse(text, &[]).unwrap_err().message, "the schema is empty");
+    }
+    assert_eq!(schema("syntax = 'proto2';").normalized().unwrap_err().message, "the schema is empty");
+}
+
+#[test]
+fn only_the_normal_form_sorts_the_default_among_the_options() {
+    let sent = schema("message M { optional int32 a = 1 [default = 1, deprecated = true]; }");
+    assert!(sent.text().contains("deprecated = true,\n    default = 1\n"));
+    assert!(sent.normalized().unwrap().text().contains("default = 1,\n    deprecated = true\n"));
 }
 
 fn descriptor_of_nested_messages(name: &str, depth: usize) -> String {
@@ -236,7 +250,7 @@ fn nesting_has_a_limit() {
         [
             format!("{}{}", "message M {".repeat(depth), "}".repeat(depth)),
             format!("{}{option}{}", "message M {".repeat(NESTING_MAX), "}".repeat(NESTING_MAX)),
-            format!("option (a){} = 1;", ".a".repeat(depth)),
+            format!("option (a){} = 1; message M {{}}", ".a".repeat(depth)),
             descriptor_of_nested_messages("M", depth),
         ]
     };
