@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::API_TABLE;
+use highwater_protocol::messages::SchemaRegistryRequest;
 
 /// One API with the versions that are served and advertised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,11 +73,14 @@ impl ApiTable {
     /// The answer to an ApiVersions request in a version not served: version 0 with the full list, so that
     /// the client can choose again (KIP-511).
     pub(crate) fn unsupported_version_answer(&self, correlation_id: i32) -> Bytes {
-        let mut answer = BytesMut::with_capacity(10 + 6 * self.ranges.len());
+        // Only our own clients are told of our own request.
+        let listed =
+            Vec::from_iter(self.ranges.iter().filter(|range| range.api_key != SchemaRegistryRequest::KEY));
+        let mut answer = BytesMut::with_capacity(10 + 6 * listed.len());
         answer.put_i32(correlation_id);
         answer.put_i16(UNSUPPORTED_VERSION);
-        answer.put_i32(i32::try_from(self.ranges.len()).expect("one range per 16-bit key"));
-        for range in &self.ranges {
+        answer.put_i32(i32::try_from(listed.len()).expect("one range per 16-bit key"));
+        for range in listed {
             answer.put_i16(range.api_key);
             answer.put_i16(range.advertised_min);
             answer.put_i16(range.version_max);

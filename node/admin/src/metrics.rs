@@ -70,6 +70,7 @@ impl Collector for Metrics {
             page.lags(&self.lags)?;
             page.share_groups(node)?;
             page.transactions(node)?;
+            page.schemas(node)?;
             page.disk(node)?;
         }
         Ok(())
@@ -367,6 +368,24 @@ impl Page<'_> {
         }
         let help = "Rebalances of the groups that this broker coordinates";
         self.counters("highwater_group_rebalances", help, "group", highest(rebalances).0)
+    }
+
+    /// Only the leader of the schema registry tells how much it holds.
+    fn schemas(&mut self, node: &Node) -> fmt::Result {
+        let responses =
+            node.schemas().responses().into_iter().map(|(status, count)| (status.to_string(), count));
+        let help = "Requests that the schema registry has answered on this node";
+        self.counters("highwater_schema_requests", help, "status", responses)?;
+        let Some(counts) = node.schemas().counts() else { return Ok(()) };
+        let help = "Subjects of the schema registry that this broker leads, without deleted ones";
+        self.gauge("highwater_schema_subjects", help, as_gauge(counts.subjects))?;
+        let states = [("live", counts.versions), ("deleted", counts.deleted_versions)];
+        self.gauges(
+            "highwater_schema_versions",
+            "Versions in the schema registry that this broker leads",
+            "state",
+            states,
+        )
     }
 
     /// The open transactions that this broker coordinates. While a coordinator loads they are unknown, and left out.

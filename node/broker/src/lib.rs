@@ -33,6 +33,8 @@ pub mod requests;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod runtime;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod schemas;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod security;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod share;

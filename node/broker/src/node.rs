@@ -26,6 +26,7 @@ use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
 use crate::runtime::turns::{Bounds, Turns};
+use crate::schemas::Schemas;
 use crate::security::NodeSecurity;
 use crate::share::Shares;
 use crate::start::founding::{Foundation, new_cluster_id};
@@ -75,6 +76,7 @@ pub struct Node {
     creations: Arc<Creations>,
     throttles: Arc<Throttles>,
     security: Arc<NodeSecurity>,
+    schemas: Arc<Schemas>,
     counters: Arc<Counters>,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
@@ -170,8 +172,10 @@ impl Node {
                 seed,
             );
             let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
+            let security = NodeSecurity::new(view.clone(), counters.clone());
             Self {
                 me: me.clone(),
+                schemas: Schemas::new(&shell, &view, &controller, &membership, &security, seed),
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
                     view.clone(),
@@ -191,7 +195,7 @@ impl Node {
                 presence: Presence::default(),
                 scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
-                security: NodeSecurity::new(view.clone(), counters.clone()),
+                security,
                 random: AtomicU64::new(seed),
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
@@ -404,6 +408,11 @@ impl Node {
         &self.security
     }
 
+    /// The schema registry.
+    pub const fn schemas(&self) -> &Arc<Schemas> {
+        &self.schemas
+    }
+
     /// Client quotas.
     pub const fn throttles(&self) -> &Arc<Throttles> {
         &self.throttles
@@ -519,6 +528,7 @@ impl Node {
     /// directory is marked clean. Blocks. Clients must be gone, or going.
     pub fn shutdown(&self) -> Result<(), LogError> {
         self.replication.stop();
+        self.schemas.stop();
         for partition in self.registry().all() {
             partition.resign();
         }

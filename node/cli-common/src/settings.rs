@@ -50,6 +50,9 @@ pub struct SettingsArgs {
     /// Let the page send records
     #[arg(long)]
     pub admin_write: bool,
+    /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub schemas: Option<String>,
     /// The id of this node [default: the id in its data directory, or 1]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
@@ -95,6 +98,9 @@ fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
     }
     if args.admin_write {
         loader = loader.flag("--admin-write", "highwater.admin.write", "true");
+    }
+    if let Some(address) = &args.schemas {
+        loader = loader.flag("--schemas", "highwater.schemas.listener", address);
     }
     if let Some(address) = &args.peer_listen {
         loader = loader.flag("--peer-listen", "highwater.peer.listener", address);

@@ -1,7 +1,7 @@
 //! A node's certificates, account and OAuth keys: read at the start, and again when they change.
 
 use crate::node_login::NodeLogin;
-use highwater_broker::config::{Demand, HostPort, NodeConfig, Port};
+use highwater_broker::config::{Demand, HostPort, NodeConfig, Port, SCHEMAS_LISTENER};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::Node;
 use highwater_broker::view::View;
@@ -66,6 +66,8 @@ pub struct Keys {
     pub(crate) weaker_controllers: Option<(Vec<HostPort>, SecurityProtocol)>,
     /// TLS of the admin port.
     pub admin: Option<Arc<Certified>>,
+    /// TLS of the schema registry's port.
+    pub schemas: Option<Arc<Certified>>,
     bearers: Vec<(String, Arc<Jwks>)>,
 }
 
@@ -109,6 +111,10 @@ impl Keys {
         keys.login = NodeLogin::of(config);
         keys.weaker_controllers = door.of_controllers.map(|protocol| (addresses, protocol));
         keys.admin = Self::of_admin(config)?;
+        if config.doors.row(&Port::Schemas).is_some_and(|door| door.has_tls) {
+            keys.schemas =
+                Some(Certified::load(config, "the schema registry", SCHEMAS_LISTENER, Role::Listener)?);
+        }
         Ok(keys)
     }
 
@@ -119,7 +125,11 @@ impl Keys {
     }
 
     fn certified(&self) -> impl Iterator<Item = &Arc<Certified>> {
-        self.listeners.values().chain(self.peers.iter().map(|(_, peers)| peers)).chain(&self.admin)
+        self.listeners
+            .values()
+            .chain(self.peers.iter().map(|(_, peers)| peers))
+            .chain(&self.admin)
+            .chain(&self.schemas)
     }
 
     /// When the first of the certificates expires, in seconds since 1970.

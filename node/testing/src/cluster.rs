@@ -3,7 +3,7 @@
 use crate::nodes::host::Host;
 use crate::sweep::{Link, Report};
 use crate::trouble::plan::Origin;
-use crate::{Error, Options, Setup, World};
+use crate::{Error, Options, Setup, World, registry};
 use highwater_core::sync::Mutex;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -16,6 +16,7 @@ use std::{fmt, io, thread};
 pub struct Cluster {
     world: World,
     proxies: Host,
+    schema_registry: String,
     runner: Option<Link>,
     failed_test: Mutex<Option<String>>,
     tells_unmet: bool,
@@ -36,12 +37,19 @@ impl Cluster {
     pub fn start_from(mut setup: Setup) -> Result<Self, Error> {
         let runner = Link::open(&mut setup)?;
         let proxies = Host::start("hw-proxies".to_owned())?;
+        let access = setup.access.clone();
         let world = proxies.wait_for(World::start(setup, Ipv4Addr::LOCALHOST.into()))?;
+        let schema_registry = proxies.wait_for(registry::open(world.clone(), access))?;
         // `cargo test` gives each test a thread with its name.
         if let Some(test) = thread::current().name().filter(|name| *name != "main") {
             world.begin_test(test);
         }
-        Ok(Self { world, proxies, runner, failed_test: Mutex::default(), tells_unmet: true })
+        Ok(Self { world, proxies, schema_registry, runner, failed_test: Mutex::default(), tells_unmet: true })
+    }
+
+    /// For `schema.registry.url`. The address stays the same when nodes die.
+    pub fn schema_registry(&self) -> &str {
+        &self.schema_registry
     }
 
     /// For `highwater test`, which tells of troubles that met no request by itself.

@@ -25,6 +25,8 @@ mod nodes;
 mod options;
 mod proxy;
 #[cfg(not(madsim))]
+mod registry;
+#[cfg(not(madsim))]
 mod runner;
 mod service;
 mod setup;

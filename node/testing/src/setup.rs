@@ -32,7 +32,7 @@ const SHORT_WAITS: [(&str, &str); 12] = [
 ];
 
 /// The beginnings of settings that a test cluster decides for itself.
-const OWN_SETTINGS: [&str; 10] = [
+const OWN_SETTINGS: [&str; 11] = [
     "listener",
     "advertised.",
     "sasl.",
@@ -43,6 +43,7 @@ const OWN_SETTINGS: [&str; 10] = [
     "process.roles",
     "highwater.admin.",
     "highwater.peer.",
+    "highwater.schemas.",
 ];
 
 /// What a test cluster starts with. Begin with `Setup::default()` or [`Setup::read`], and set the fields.
@@ -173,6 +174,8 @@ impl Setup {
         let loader =
             settings.iter().fold(Loader::new(), |loader, (name, value)| loader.flag("settings", name, value));
         let mut fixed = loader.finish().map_err(Error::new)?.fixed;
+        // The cluster has one port for all its nodes. The setting lets each of them take changes of schemas.
+        fixed.insert("highwater.schemas.listener".to_owned(), "127.0.0.1:0".to_owned());
         self.access.add_settings(&mut fixed);
         Ok(fixed)
     }

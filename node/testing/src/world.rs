@@ -336,7 +336,7 @@ impl World {
     }
 }
 
-async fn listen(ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), Error> {
+pub(crate) async fn listen(ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), Error> {
     let wanted = SocketAddr::new(ip, port);
     let failed = |error| Error(format!("the cluster cannot listen on {wanted}: {error}"));
     let listener = TcpListener::bind(wanted).await.map_err(failed)?;

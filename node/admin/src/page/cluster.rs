@@ -6,7 +6,7 @@ use super::viewer::{ANSWER_MAX, Viewer};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, TopicId};
-use highwater_core::metadata::{BrokerState, MetadataImage, is_internal};
+use highwater_core::metadata::{BrokerState, MetadataImage};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use std::collections::VecDeque;
@@ -199,7 +199,7 @@ impl Snapshot {
             for (id, flow) in &mut self.flows {
                 let Some(earlier) = before.topics.get(id) else { continue };
                 flow.records_per_second = per_second(totals.topics[id], *earlier, seconds);
-                if !self.image.topic_by_id(*id).is_some_and(|topic| is_internal(&topic.name)) {
+                if !self.image.topic_by_id(*id).is_some_and(|topic| topic.is_internal()) {
                     point.records_per_second += flow.records_per_second;
                 }
             }

@@ -2,7 +2,7 @@
 //! it is looked at.
 
 use highwater_core::ids::BrokerId;
-use highwater_core::metadata::{MetadataImage, is_internal};
+use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Sums {
     pub(super) fn of(image: &MetadataImage) -> Self {
         let mut sums = Self::default();
         for topic in image.topics() {
-            if is_internal(&topic.name) {
+            if topic.is_internal() {
                 sums.internal_partitions += topic.partitions.len();
             } else {
                 sums.topics += 1;

@@ -6,7 +6,7 @@ use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::ids::{BrokerId, PartitionIndex};
-use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic, is_internal};
+use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::groups::lag::Lag;
 use highwater_report::sought::Sought;
@@ -114,7 +114,7 @@ impl View for Topics {
         let readers = groups.as_deref().map(readers).unwrap_or_default();
         let none = Flow::default();
         let shown = |topic: &&Arc<Topic>| {
-            self.window.finds(&topic.name) && (self.window.internal || !is_internal(&topic.name))
+            self.window.finds(&topic.name) && (self.window.internal || !topic.is_internal())
         };
         let mut topics: Vec<_> = cluster.image.topics().filter(shown).collect();
         let flow = |topic: &Topic| cluster.flows.get(&topic.id).unwrap_or(&none);
@@ -138,7 +138,7 @@ impl View for Topics {
             let (offline, under_replicated) = trouble(topic);
             TopicRow {
                 name: topic.name.to_string(),
-                internal: is_internal(&topic.name),
+                internal: topic.is_internal(),
                 partitions: topic.partition_count(),
                 replicas: topic.partitions.values().map(|state| state.replicas.len()).max().unwrap_or(0),
                 records_per_second: flow(topic).records_per_second,

@@ -73,7 +73,7 @@ impl Access {
         let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
             return Ok(());
         };
-        rights.report(self.request, operation, resource);
+        rights.report(self.request.name(), operation, resource);
         Err(resource.0.refusal())
     }
 

@@ -22,6 +22,7 @@ mod produce;
 mod producers;
 mod quorum;
 mod quotas;
+mod schemas;
 mod security;
 mod share;
 mod starting;
@@ -47,7 +48,7 @@ use highwater_net_tcp::{
     ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, LoginPhase, ReplyQueue, Request, RequestHeader,
     Requests, Service, Sift,
 };
-use highwater_protocol::messages::ApiVersionsRequest;
+use highwater_protocol::messages::{ApiVersionsRequest, SchemaRegistryRequest};
 use highwater_protocol::{
     ApiKey, ErrorCode, Features, Reader, RequestBody, ResponseHeader, api_versions_response,
 };
@@ -183,10 +184,32 @@ pub struct NodeService {
 impl NodeService {
     /// A service in front of `node`.
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, table: Arc::new(ApiTable::served()) }
+        let kafkas = ApiTable::served();
+        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([schemas::RANGE]));
+        Self { node, table: Arc::new(table) }
+    }
+
+    /// The one request that is not Kafka's.
+    fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
+        let received_at = request.received_at + self.node.clock().skipped();
+        if let Some(session) = &mut conn.state.session
+            && let Some(refusal) = session.refusal("SchemaRegistry", received_at)
+        {
+            return replies.reply(request.slot, refusal);
+        }
+        schemas::handle(
+            self.node.schemas(),
+            conn.state.principal.clone(),
+            conn.info.peer.ip(),
+            request,
+            replies,
+        );
     }
 
     fn handle_one(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
+        if request.header.api_key == SchemaRegistryRequest::KEY {
+            return self.handle_schemas(conn, request, replies);
+        }
         let Request { slot, header, body, received_at, .. } = request;
         // The connection has stamped it by the machine's clock.
         let received_at = received_at + self.node.clock().skipped();
@@ -299,6 +322,9 @@ impl Service for NodeService {
     }
 
     fn holds_back(&self, api_key: i16) -> HoldsBack {
+        if api_key == SchemaRegistryRequest::KEY {
+            return HoldsBack::Everybody;
+        }
         ApiKey::from_code(api_key).map_or(HoldsBack::Nobody, holds_back)
     }
 
@@ -453,6 +479,7 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
 /// ApiVersions (18): what is served, and who asks (KIP-511).
 fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
     let version = call.responder.version();
+    let is_ours = request.client_software_name == SchemaRegistryRequest::SOFTWARE;
     if version >= 3 {
         let (name, software_version) = (request.client_software_name, request.client_software_version);
         if !is_software_name(&name) || !is_software_name(&software_version) {
@@ -462,7 +489,11 @@ fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
         }
         call.conn.state.software = Some((name, software_version));
     }
-    call.responder.send(&api_versions_response(version, &call.broker.features()));
+    let mut answer = api_versions_response(version, &call.broker.features());
+    if is_ours {
+        answer.api_keys.push(schemas::ADVERTISED);
+    }
+    call.responder.send(&answer);
 }
 
 /// What Kafka takes for a client's name or version: it becomes a metric's label.

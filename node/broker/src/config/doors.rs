@@ -113,8 +113,7 @@ impl Doors {
         rows.push(node_door(config, &nodes));
         rows.extend(admin_doors(config, page_needs_password));
         // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
-        let schemas_need_login =
-            listeners_that_ask > 0 || (config.listeners.is_empty() && page_needs_password);
+        let schemas_need_login = listeners_that_ask > 0;
         rows.extend(schemas_door(config, schemas_need_login));
         Self {
             rows,

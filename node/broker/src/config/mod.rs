@@ -163,7 +163,12 @@ impl Loader {
         self.checked(security::check_secrets(&fixed));
         let data_dir = self.checked(data_dir(&fixed));
         let admin = self.checked(admin_listener(&fixed));
-        let schemas = self.checked(schemas_listener(&fixed));
+        let mut schemas = self.checked(schemas_listener(&fixed));
+        if !roles.broker && matches!(schemas, Some(Some(_))) {
+            self.warnings
+                .push("highwater.schemas.listener has no effect: only brokers serve the registry".to_owned());
+            schemas = Some(None);
+        }
         let voters = self.checked(quorum::voters(&fixed));
         let own = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
         let peer = self.checked(peer(&fixed, &origins, own));

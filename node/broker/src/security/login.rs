@@ -89,28 +89,36 @@ impl Session {
                 let why = "SaslAuthenticate came without a SaslHandshake before it";
                 reply(header, &refusal(ErrorCode::IllegalSaslState, why.to_owned())).then_close(why)
             }
-            (Stage::Open(_), _) if self.standing.as_ref().is_some_and(|standing| standing.is_revoked()) => {
-                let who = quoted(self.proven().map_or("", |proven| &proven.principal));
-                Reply::close(format!("the account with which {who} has logged in was removed"))
-            }
-            (Stage::Open(Some(end)), _) if end <= received_at => {
-                let who = quoted(self.proven().map_or("", |proven| &proven.principal));
-                Reply::close(format!(
-                    "the session of {who} has expired, and the client has not logged in again"
-                ))
-            }
-            (stage @ Stage::Open(_), _) | (stage @ Stage::New, ApiKey::ApiVersions) => {
+            (stage, _) => {
+                let passes = matches!(stage, Stage::New) && key == ApiKey::ApiVersions;
                 self.stage = stage;
-                return None;
-            }
-            (Stage::New, _) => Reply::close(format!(
-                "{key} came without a login, and this listener has SASL: check the client's security.protocol"
-            )),
-            (Stage::Proving(_) | Stage::Over, _) => {
-                Reply::close(format!("{key} came before the login was complete"))
+                if passes {
+                    return None;
+                }
+                self.refusal(key.name(), received_at)?
             }
         };
         Some((reply, Duration::ZERO))
+    }
+
+    /// The end of the connection, unless it is logged in and may send a request of this name.
+    pub(crate) fn refusal(&mut self, request: &str, received_at: Instant) -> Option<Reply> {
+        let who = || quoted(self.proven().map_or("", |proven| &proven.principal));
+        let why = match self.stage {
+            Stage::Open(_) if self.standing.as_ref().is_some_and(|standing| standing.is_revoked()) => {
+                format!("the account with which {} has logged in was removed", who())
+            }
+            Stage::Open(Some(end)) if end <= received_at => {
+                format!("the session of {} has expired, and the client has not logged in again", who())
+            }
+            Stage::Open(_) => return None,
+            Stage::New => format!(
+                "{request} came without a login, and this listener has SASL: check the client's security.protocol"
+            ),
+            Stage::Proving(_) | Stage::Over => format!("{request} came before the login was complete"),
+        };
+        self.stage = Stage::Over;
+        Some(Reply::close(why))
     }
 
     fn shake_hands(&mut self, header: ResponseHeader, body: &Bytes) -> Reply {

@@ -1,11 +1,13 @@
 //! A node's side of logins and ACLs. The decisions are in [`highwater_core::security`].
 
 mod attempts;
+mod http;
 mod login;
 mod revocation;
 mod rights;
 
 pub use attempts::Attempts;
+pub use http::HttpCredentials;
 pub(crate) use login::Session;
 pub(crate) use rights::Rights;
 
@@ -40,6 +42,7 @@ pub struct NodeSecurity {
     attempts: Mutex<Attempts>,
     refusals: Mutex<Notices<String>>,
     logged_in: Mutex<LoggedIn>,
+    passwords: Mutex<http::KnownPasswords>,
     has_warned_of_acls: AtomicBool,
 }
 
@@ -54,6 +57,7 @@ impl NodeSecurity {
             attempts: Mutex::default(),
             refusals: Mutex::default(),
             logged_in: Mutex::default(),
+            passwords: Mutex::default(),
             has_warned_of_acls: AtomicBool::new(false),
         });
         security.warn_of_ignored_acls();

@@ -5,7 +5,6 @@ use highwater_core::planted;
 use highwater_core::security::{Acls, Authorizer, Operation, Resource, ResourceType, Subject};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_protocol::ApiKey;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -69,7 +68,7 @@ impl Rights {
     }
 
     /// Counts a refusal, and logs it unless the same one was logged lately.
-    pub(crate) fn report(&self, request: ApiKey, operation: Operation, resource: Resource<'_>) {
+    pub(crate) fn report(&self, request: &str, operation: Operation, resource: Resource<'_>) {
         let NodeSecurity { view, counters, refusals, .. } = &*self.security;
         counters.access_denials.fetch_add(1, Relaxed);
         let what = format!(
@@ -81,6 +80,6 @@ impl Rights {
         let Some(suppressed) = refusals.lock().are_due(view.clock().mono(), what.clone()) else { return };
         let image = view.image();
         let why = self.authorizer.decide(&image.security().acls, self.subject(), operation, resource);
-        tracing::warn!(request = request.name(), suppressed, "access denied: {what}; {why}");
+        tracing::warn!(request, suppressed, "access denied: {what}; {why}");
     }
 }

@@ -8,7 +8,7 @@
 //! ```
 
 use super::super::serve::PAGE_PORTS_BEHIND;
-use highwater_broker::config::Loader;
+use highwater_broker::config::{CLIENT_PORT, Loader};
 use highwater_core::config::{BROKER, Class};
 use highwater_report::CliError;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,11 @@ const VOTERS_MAX: u16 = 5;
 
 /// How far the ports on which nodes talk to each other lie behind those of clients.
 const PEER_PORTS_BEHIND: u16 = 100;
+
+/// How far the ports of the schema registry lie behind those of clients. The ports behind 8081 belong to Kafka's REST proxy and to
+/// Kafka Connect, so only the node on Kafka's own port gets the registry's usual one.
+const SCHEMAS_PORTS_BEHIND: u16 = 705;
+const SCHEMAS_PORT: u16 = 8081;
 
 const HOST: &str = "127.0.0.1";
 
@@ -140,6 +145,11 @@ impl Layout {
             // A node that comes back has its page where browsers look for it.
             words.extend(["--page-port".into(), page.to_string().into()]);
         }
+        let schemas =
+            if port == CLIENT_PORT { Some(SCHEMAS_PORT) } else { port.checked_add(SCHEMAS_PORTS_BEHIND) };
+        if let Some(schemas) = schemas {
+            words.extend(["--schemas-port".into(), schemas.to_string().into()]);
+        }
         if let Some(parent) = self.parent {
             words.extend(["--parent".into(), parent.to_string().into()]);
         }
@@ -156,7 +166,7 @@ impl Layout {
         Ok(words)
     }
 
-    /// Three replicas of which two must have a record, as far as there are nodes, where nothing else is said.
+    /// Three replicas of which two must have a record, as far as there are nodes, and a schema registry, where nothing else is said.
     fn defaults(&self) -> Result<Vec<String>, CliError> {
         let mut loader = Loader::new();
         if let Some(config) = &self.config {
@@ -178,7 +188,11 @@ impl Layout {
         ];
         let has_effect = |name: &str| BROKER.definition(name).is_some_and(|d| d.class == Class::Implemented);
         let unsaid = defaults.iter().filter(|(name, _)| has_effect(name) && !said.contains_key(*name));
-        Ok(unsaid.map(|(name, value)| format!("{name}={value}")).collect())
+        let mut settings: Vec<String> = unsaid.map(|(name, value)| format!("{name}={value}")).collect();
+        if !said.contains_key("highwater.schemas.listener") {
+            settings.push(format!("highwater.schemas.listener={HOST}:0"));
+        }
+        Ok(settings)
     }
 }
 

@@ -46,7 +46,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
       while it runs: what happens when node 2 dies?
 
 Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set \
-say otherwise. Nodes talk to each other a hundred ports above those for clients. Ctrl-C stops all in good order, \
+say otherwise. Nodes talk to each other a hundred ports above those for clients. Each node serves the schema \
+registry; the ready line says where. Ctrl-C stops all in good order, \
 a second one at once. A node that dies stays dead: `highwater dev-node start` starts it again.")]
 pub(super) struct DevArgs {
     /// How many nodes
@@ -73,6 +74,8 @@ struct Ready {
     data_dir: PathBuf,
     /// The first node's page, if it has one.
     page: Option<String>,
+    /// The URL of the first node's schema registry.
+    schemas: Option<String>,
 }
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
@@ -172,12 +175,18 @@ impl Dev {
         }
         let Layout { nodes, dir, .. } = &self.layout;
         let page = self.nodes.iter().find_map(NodeProcess::page);
-        let ready = Ready { bootstrap: self.layout.bootstrap(), nodes: *nodes, data_dir: dir.clone(), page };
+        let schemas = self.nodes.iter().find_map(NodeProcess::schemas);
+        let ready =
+            Ready { bootstrap: self.layout.bootstrap(), nodes: *nodes, data_dir: dir.clone(), page, schemas };
         output.print(&ready, |ready| {
-            let Ready { bootstrap, nodes, data_dir, page } = ready;
+            let Ready { bootstrap, nodes, data_dir, page, schemas } = ready;
             let page = page.as_ref().map(|page| format!(" page={page}")).unwrap_or_default();
             // The directory stays last: it may hold spaces.
-            format!("ready bootstrap={bootstrap} nodes={nodes}{page} data_dir={}\n", data_dir.display())
+            let schemas = schemas.as_ref().map(|url| format!(" schemas={url}")).unwrap_or_default();
+            format!(
+                "ready bootstrap={bootstrap} nodes={nodes}{page}{schemas} data_dir={}\n",
+                data_dir.display()
+            )
         })?;
         loop {
             self.look();

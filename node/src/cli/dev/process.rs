@@ -77,8 +77,17 @@ impl NodeProcess {
 
     /// Where its page is, as it said when it was ready.
     pub(in crate::cli) fn page(&self) -> Option<String> {
+        self.told("page=")
+    }
+
+    /// The URL of its schema registry, as it said when it was ready.
+    pub(in crate::cli) fn schemas(&self) -> Option<String> {
+        self.told("schemas=")
+    }
+
+    fn told(&self, key: &str) -> Option<String> {
         let line = read(&self.place.join("out"))?;
-        line.split_whitespace().find_map(|word| word.strip_prefix("page=")).map(str::to_owned)
+        line.split_whitespace().find_map(|word| word.strip_prefix(key)).map(str::to_owned)
     }
 
     /// The end of its log.

@@ -33,7 +33,7 @@ use highwater_platform::{Door, Keys, SledMeta, serve_visitors, start_broker};
 use highwater_report::CliError;
 use highwater_report::random::random;
 use log_output::start_log;
-use ports::{AdminPort, ClientPorts, PeerPort};
+use ports::{AdminPort, ClientPorts, PeerPort, SchemasPort};
 pub(super) use ports::{PAGE_PORTS_BEHIND, usual_port};
 use ready::Addresses;
 use std::convert::Infallible;
@@ -65,6 +65,8 @@ pub enum LogFormat {
       takes a free port, prints it in the ready line, and leaves no data behind
   highwater serve server.properties --set log.retention.hours=24
       takes Kafka's own file, with one setting changed
+  highwater serve --schemas 127.0.0.1:8081
+      also serves a schema registry with Confluent's REST API
 
 A flag or --set is stronger than a variable, and a variable is stronger than the file. Variables are \
 HIGHWATER_LOG_RETENTION_MS for log.retention.ms, or KAFKA_LOG_RETENTION_MS as for images of Kafka.
@@ -86,6 +88,9 @@ pub struct ServeArgs {
     /// Where `highwater dev` wants the page, if nobody says where and the port is free
     #[arg(long, hide = true)]
     page_port: Option<u16>,
+    /// Where `highwater dev` wants the schema registry, if its port is 0 and this one is free
+    #[arg(long, hide = true)]
+    schemas_port: Option<u16>,
     /// The process that started this one, and whose end ends it
     #[arg(long, hide = true)]
     parent: Option<u32>,
@@ -208,12 +213,15 @@ async fn serve(
     let door = Door::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
     let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys).await?;
+    let schemas = SchemasPort::open(config, args.schemas_port).await?;
+    let schemas_at = schemas.as_ref().map(|port| port.address);
+    let schemas_connections = if schemas.is_some() { open_files.of_schemas() } else { 0 };
     let (open_peers, visitors) = door.open();
     let setup = NodeSetup {
         endpoints: clients.endpoints.clone(),
         peer_address: Some(peers.advertised.clone()),
         open_files_max: open_files.logs,
-        connections_max: open_files.clients,
+        connections_max: (open_files.clients - schemas_connections).max(1),
         ..node_setup(args, config, data_dir)?
     };
     let platform = Platform {
@@ -238,9 +246,16 @@ async fn serve(
         peer: door.local_addr(),
         admin: admin.address,
         told: clients.endpoints,
+        schemas: schemas.map(|port| port.serve(config, broker.node(), &keys, schemas_connections)),
         page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
-    admin.pages.show_doors(ports::log_doors(config, &addresses.clients, addresses.peer, admin.page));
+    admin.pages.show_doors(ports::log_doors(
+        config,
+        &addresses.clients,
+        addresses.peer,
+        admin.page,
+        schemas_at,
+    ));
     admin.pages.running(broker.node(), broker.server(), door.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;
@@ -313,6 +328,11 @@ impl OpenFiles {
         let others = (limit / 8).clamp(48, 1024);
         let logs = (limit / 2).min(limit.saturating_sub(others + 8)).clamp(8, 16_384);
         Self { logs, clients: limit.saturating_sub(logs + others).max(1) }
+    }
+
+    /// The part of the clients' share that the schema registry gets, if it is open.
+    fn of_schemas(self) -> usize {
+        (self.clients / 4).clamp(1, 16_384)
     }
 
     /// Takes as many as there are to have.

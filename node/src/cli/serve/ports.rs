@@ -7,10 +7,12 @@ use super::log_output::LogOutput;
 use highwater_admin::{Admin, PageSettings};
 use highwater_broker::broker::Broker;
 use highwater_broker::config::{AdminListener, CLIENT_PORT, Doors, HostPort, Listener, NodeConfig, Port};
+use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
-use highwater_platform::{Keys, serve_clients};
+use highwater_platform::{Keys, TlsListen, serve_clients};
+use highwater_registry_http::{Entry, RegistryPort};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -137,12 +139,59 @@ impl AdminPort {
     }
 }
 
+/// The schema registry's port. Clients that come before the node runs wait in its backlog.
+pub(super) struct SchemasPort {
+    listener: TcpListen,
+    pub(super) address: SocketAddr,
+}
+
+impl SchemasPort {
+    /// `wish` is a port that is taken, if it is free, in the place of any free one.
+    pub(super) async fn open(config: &NodeConfig, wish: Option<u16>) -> Result<Option<Self>, CliError> {
+        let Some(at) = &config.schemas else { return Ok(None) };
+        let failed =
+            |error| CliError::new(format!("the schema registry cannot be served on {at}: {}", NoPort(error)));
+        let wished = match wish {
+            Some(port) if at.port == 0 => {
+                listen(&HostPort { port, ..at.clone() }, SocketOptions::default()).await.ok()
+            }
+            _ => None,
+        };
+        let listener = match wished {
+            Some(listener) => listener,
+            None => listen(at, SocketOptions::default()).await.map_err(failed)?,
+        };
+        let address = listener.local_addr().map_err(failed)?;
+        Ok(Some(Self { listener, address }))
+    }
+
+    /// Lets clients in, and returns the registry's URL.
+    pub(super) fn serve(
+        self,
+        config: &NodeConfig,
+        node: &Node,
+        keys: &Keys,
+        connections_max: usize,
+    ) -> String {
+        let entry = Entry {
+            needs_login: config.doors.schemas_need_login,
+            listeners: config.listeners.iter().map(|listener| listener.name.clone()).collect(),
+            is_local: self.address.ip().is_loopback(),
+        };
+        let (schemas, runtime) = (Arc::downgrade(node.schemas()), Handle::current());
+        let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), entry);
+        tokio::spawn(port.serve(TlsListen(self.listener, keys.schemas.clone()), connections_max));
+        format!("{}://{}", if keys.schemas.is_some() { "https" } else { "http" }, self.address)
+    }
+}
+
 /// Logs the table of doors with the addresses that were really bound, and returns it.
 pub(super) fn log_doors(
     config: &NodeConfig,
     clients: &[(String, SocketAddr)],
     peer: SocketAddr,
     page: Option<SocketAddr>,
+    schemas: Option<SocketAddr>,
 ) -> Doors {
     let mut doors = config.doors.clone();
     for (name, address) in clients {
@@ -152,6 +201,9 @@ pub(super) fn log_doors(
     if let Some(address) = page {
         doors.bound(&Port::Page, address);
         doors.bound(&Port::Metrics, address);
+    }
+    if let Some(address) = schemas {
+        doors.bound(&Port::Schemas, address);
     }
     for door in &doors.rows {
         tracing::info!("door: {door}");

@@ -91,6 +91,7 @@ impl ClientSettings {
 
     fn trust(&mut self, authority: &str) {
         set(&mut self.librdkafka, "ssl.ca.location", authority);
+        set(&mut self.variables, "SCHEMA_REGISTRY_SSL_CA_LOCATION", authority);
         set(&mut self.java, "ssl.truststore.type", "PEM");
         set(&mut self.java, "ssl.truststore.location", authority);
     }
@@ -99,6 +100,8 @@ impl ClientSettings {
         self.set_both("sasl.mechanism", MECHANISM.name());
         set(&mut self.librdkafka, "sasl.username", account.user());
         set(&mut self.librdkafka, "sasl.password", account.password());
+        let user_info = format!("{}:{}", account.user(), account.password());
+        set(&mut self.variables, "SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO", &user_info);
         let entry = jaas_entry(MECHANISM, &[("username", account.user()), ("password", account.password())]);
         set(&mut self.java, "sasl.jaas.config", &entry);
     }

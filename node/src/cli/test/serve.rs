@@ -2,7 +2,7 @@
 
 use super::page::Page;
 use super::secured::ClientSettings;
-use super::{CliError, control};
+use super::{CliError, control, variables};
 use crate::cli::serve::Ends;
 use highwater_cli_common::output::json_line;
 use highwater_test::{Cluster, Setup};
@@ -22,13 +22,16 @@ pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError
     std::thread::Builder::new().spawn(|| ended.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
     control::serve(&cluster, async |url| {
         let mut ends = Ends::hear(true, Some(parent))?;
+        let mut variables = clients.variables.clone();
+        variables.extend(variables::of_schema_registry(cluster.schema_registry()));
         let ready = json!({
             "bootstrap": cluster.bootstrap(),
             "url": url,
             "page": page.as_ref().map(|page| &page.url),
             "librdkafka": clients.librdkafka,
             "java": clients.java,
-            "variables": clients.variables,
+            "variables": variables,
+            "schema_registry": cluster.schema_registry(),
         });
         json_line(&mut io::stdout(), &ready)?;
         tokio::select! {

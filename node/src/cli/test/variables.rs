@@ -6,6 +6,8 @@ use std::process::Command;
 /// Ours; Quarkus and Micronaut; Spring Boot; a habit of services in Node.js and Go.
 const USUAL: [&str; 4] =
     ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
+/// The schema registry: a habit of most projects; Spring Boot.
+const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERTIES_SCHEMA_REGISTRY_URL"];
 const BOOTSTRAP: &str = "{bootstrap}";
 const HOST: &str = "{host}";
 const PORT: &str = "{port}";
@@ -56,6 +58,11 @@ impl fmt::Display for Variable {
             write!(f, "{}={}", self.name, self.template)
         }
     }
+}
+
+/// The variables that name the schema registry. Services find it at the same address as the command.
+pub(super) fn of_schema_registry(url: &str) -> [(String, String); 2] {
+    SCHEMA_REGISTRY.map(|name| (name.to_owned(), url.to_owned()))
 }
 
 /// Sets the usual variables and the chosen ones. A later one wins.

@@ -58,6 +58,8 @@ class Cluster:
     """For librdkafka: `bootstrap.servers`, and what TLS and the login need."""
     variables: dict[str, str]
     """The same as variables, for a process that the test starts."""
+    schema_registry: str
+    """For `schema.registry.url`."""
     page: str | None
     """The address of the web UI, with `page=True`."""
 
@@ -94,6 +96,8 @@ class Cluster:
             raise HighwaterError(self._end().strip() or f"highwater ended with code {self._process.returncode}")
         ready = json.loads(line)
         self.bootstrap, self._url, self.page = ready["bootstrap"], ready["url"], ready.get("page")
+        # A program of an older release has no registry.
+        self.schema_registry = ready.get("schema_registry", "")
         self.client_settings = {"bootstrap.servers": self.bootstrap, **ready.get("librdkafka", {})}
         self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **ready.get("variables", {})}
         MARKS.add(self._url)

@@ -20,7 +20,7 @@ const WORKERS_TURN: Duration = Duration::from_millis(30);
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) node: Arc<Node>,
-    pub(super) host: Spawner,
+    pub(crate) host: Spawner,
 }
 
 impl Running {

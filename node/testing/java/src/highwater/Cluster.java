@@ -58,6 +58,11 @@ public final class Cluster implements AutoCloseable {
         return settings;
     }
 
+    /** For {@code schema.registry.url}. */
+    public String schemaRegistry() {
+        return (String) ready.get("schema_registry");
+    }
+
     /** The address of the web UI, if the cluster was started with {@code --page}. */
     public Optional<String> page() {
         return Optional.ofNullable((String) ready.get("page"));

@@ -1,0 +1,116 @@
+//! The JSON in the body of a request. Unknown fields and null ones are passed over: newer clients send both.
+
+use crate::{Code, Problem, contracts};
+use highwater_core::coordinator::schemas::Reference;
+use highwater_schema::json::{self, Json};
+use highwater_schema::{Kind, limits};
+
+/// A body that is a JSON object.
+pub(crate) struct Body(Json);
+
+impl Body {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Problem> {
+        let bad = |why: String| Problem::new(Code::BadRequest, format!("The body of the request {why}."));
+        let text = str::from_utf8(bytes).map_err(|_| bad("is not UTF-8".to_owned()))?;
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let json = json::parse(text).map_err(|invalid| bad(format!("is not JSON: {invalid}")))?;
+        if json.as_object().is_none() {
+            return Err(bad(format!("must be a JSON object, and is {}", json.describe())));
+        }
+        Ok(Self(json))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Json> {
+        field(&self.0, name)
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
+        text(&self.0, name)
+    }
+}
+
+pub(crate) fn field<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
+    object.get(name).filter(|value| !value.is_null())
+}
+
+pub(crate) fn wrong_type(name: &str, expected: &str, found: &Json) -> Problem {
+    Problem::new(
+        Code::BadRequest,
+        format!("The field {name} must be {expected}, and is {}.", found.describe()),
+    )
+}
+
+fn text<'a>(object: &'a Json, name: &str) -> Result<Option<&'a str>, Problem> {
+    field(object, name)
+        .map(|value| value.as_str().ok_or_else(|| wrong_type(name, "a string", value)))
+        .transpose()
+}
+
+/// Like Jackson, this takes a number in quotes, too.
+fn number(object: &Json, name: &str) -> Result<Option<i32>, Problem> {
+    let Some(value) = field(object, name) else { return Ok(None) };
+    let digits = value.as_number().map(|number| number.as_str()).or_else(|| value.as_str());
+    let number = digits.and_then(|digits| digits.parse().ok());
+    number.map(Some).ok_or_else(|| wrong_type(name, "a whole number of 32 bits", value))
+}
+
+/// A schema as a client sends it, to register it, look it up or check it.
+pub(crate) struct Submitted {
+    pub(crate) kind: Kind,
+    /// `None` asks for the latest schema with new metadata or rules.
+    pub(crate) text: Option<String>,
+    pub(crate) references: Vec<Reference>,
+    pub(crate) metadata: Option<Json>,
+    pub(crate) rule_set: Option<Json>,
+    pub(crate) id: Option<i32>,
+    /// 0 if the client does not say; -1 asks for the next one, unless the latest has this schema.
+    pub(crate) version: i32,
+}
+
+impl Submitted {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Problem> {
+        let Body(body) = &Body::parse(bytes)?;
+        if let Some(schema) = field(body, "schema").filter(|schema| schema.as_str().is_none()) {
+            return Err(wrong_type("schema", "a string that holds the schema's text", schema));
+        }
+        let kind = match text(body, "schemaType")?.filter(|name| !name.is_empty()) {
+            Some(name) => name.parse().map_err(Problem::invalid_schema)?,
+            None => Kind::Avro,
+        };
+        let has_items =
+            |name: &&str| field(body, name).and_then(Json::as_array).is_some_and(|tags| !tags.is_empty());
+        if let Some(name) = ["schemaTagsToAdd", "schemaTagsToRemove"].into_iter().find(has_items) {
+            return Err(Problem::invalid_schema(format!(
+                "this registry has no {name}: write the tags into the schema"
+            )));
+        }
+        Ok(Self {
+            kind,
+            text: text(body, "schema")?.filter(|text| !text.trim().is_empty()).map(str::to_owned),
+            references: field(body, "references").map(references).transpose()?.unwrap_or_default(),
+            metadata: field(body, "metadata").map(contracts::metadata).transpose()?,
+            rule_set: field(body, "ruleSet").map(contracts::rule_set).transpose()?,
+            // Clients in Go send 0 for "none".
+            id: number(body, "id")?.filter(|id| *id > 0),
+            version: number(body, "version")?.unwrap_or(0).max(-1),
+        })
+    }
+}
+
+fn references(json: &Json) -> Result<Vec<Reference>, Problem> {
+    let items = json.as_array().ok_or_else(|| wrong_type("references", "an array", json))?;
+    if items.len() > limits::REFERENCES_MAX {
+        return Err(Problem::invalid_schema(format!(
+            "it has more than {} references",
+            limits::REFERENCES_MAX
+        )));
+    }
+    let reference =
+        |item: &Json| match (text(item, "name")?, text(item, "subject")?, number(item, "version")?) {
+            (Some(name), Some(subject), Some(version)) => {
+                Ok(Reference { name: name.to_owned(), subject: subject.to_owned(), version })
+            }
+            _ => Err(Problem::invalid_schema("each reference needs a name, a subject and a version")),
+        };
+    items.iter().map(reference).collect()
+}

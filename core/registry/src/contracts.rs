@@ -1,0 +1,158 @@
+//! The `metadata` and the `ruleSet` of a schema. The registry stores and merges them; clients run the rules.
+//!
+//! Both are part of a schema's identity, so each has one stored spelling: keys are sorted, and what is null or empty is left out.
+
+use crate::body::{field, wrong_type};
+use crate::{Code, Problem};
+use highwater_core::coordinator::schemas::Settings;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_schema::json::{self, Json, Object, Value};
+
+/// The property that holds a version's own number, if the client has asked for one.
+pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
+
+const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+
+/// Reads JSON that this crate has written.
+pub(crate) fn stored(text: Option<&String>) -> Option<Json> {
+    json::parse(text?).ok()
+}
+
+/// A setting that is not the level.
+pub(crate) fn setting(settings: &Settings, name: &str) -> Option<Json> {
+    stored(settings.others.get(name))
+}
+
+pub(crate) fn property<'a>(metadata: Option<&'a Json>, name: &str) -> Option<&'a str> {
+    metadata?.get("properties")?.get(name)?.as_str()
+}
+
+fn members(json: Option<&Json>) -> impl Iterator<Item = (&str, &Json)> {
+    json.and_then(Json::as_object).into_iter().flat_map(Object::iter).filter(|(_, value)| !value.is_null())
+}
+
+fn items(json: Option<&Json>) -> &[Json] {
+    json.and_then(Json::as_array).unwrap_or_default()
+}
+
+fn scalar(json: &Json) -> String {
+    json.as_str().map_or_else(|| json.to_string(), str::to_owned)
+}
+
+/// An object of those members that are not empty, sorted.
+fn object<'a>(members: impl IntoIterator<Item = (&'a str, Json)>) -> Json {
+    let mut object = Object::default();
+    for (name, value) in members {
+        let is_empty =
+            value.as_object().is_some_and(Object::is_empty) || value.as_array().is_some_and(<[_]>::is_empty);
+        if !is_empty {
+            object.insert(name, value);
+        }
+    }
+    object.sort_keys();
+    Value::Object(object).into()
+}
+
+fn strings(set: &SortedSet<String>) -> Json {
+    Value::Array(set.iter().map(|text| text.as_str().into()).collect()).into()
+}
+
+/// Checks the metadata of a request, and gives them their stored spelling.
+pub(crate) fn metadata(json: &Json) -> Result<Json, Problem> {
+    let objects =
+        [("metadata", Some(json)), ("tags", field(json, "tags")), ("properties", field(json, "properties"))];
+    for (name, value) in objects {
+        if let Some(value) = value.filter(|value| value.as_object().is_none()) {
+            return Err(wrong_type(name, "an object", value));
+        }
+    }
+    for (name, value) in
+        members(json.get("tags")).chain(field(json, "sensitive").map(|list| ("sensitive", list)))
+    {
+        if value.as_array().is_none() {
+            return Err(wrong_type(&json::shortened(name), "an array", value));
+        }
+    }
+    Ok(merge_metadata(&[Some(json)]).expect("there is one layer"))
+}
+
+/// Later layers replace the tags of a path and the properties of earlier ones.
+pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
+    let (mut tags, mut properties, mut sensitive) = (SortedMap::new(), SortedMap::new(), SortedSet::new());
+    for layer in layers.iter().flatten() {
+        for (path, list) in members(layer.get("tags")) {
+            tags.insert(path, strings(&items(Some(list)).iter().map(scalar).collect()));
+        }
+        for (name, value) in members(layer.get("properties")) {
+            properties.insert(name, Json::from(scalar(value).as_str()));
+        }
+        sensitive.extend(items(layer.get("sensitive")).iter().map(scalar));
+    }
+    let merged =
+        [("tags", object(tags)), ("properties", object(properties)), ("sensitive", strings(&sensitive))];
+    layers.iter().any(Option::is_some).then(|| object(merged))
+}
+
+/// The same metadata with this number as [`VERSION_PROPERTY`].
+pub(crate) fn with_version(metadata: Option<&Json>, version: i32) -> Option<Json> {
+    let number = object([("properties", object([(VERSION_PROPERTY, version.to_string().as_str().into())]))]);
+    merge_metadata(&[metadata, Some(&number)])
+}
+
+/// Checks the rule set of a request, and gives it its stored spelling.
+pub(crate) fn rule_set(json: &Json) -> Result<Json, Problem> {
+    let invalid = |why: String| Err(Problem::new(Code::InvalidRuleSet, format!("Invalid rule set: {why}.")));
+    if json.as_object().is_none() {
+        return Err(wrong_type("ruleSet", "an object", json));
+    }
+    for list in RULE_LISTS {
+        if let Some(rules) = field(json, list).filter(|rules| rules.as_array().is_none()) {
+            return Err(wrong_type(list, "an array", rules));
+        }
+        let mut names = SortedSet::new();
+        for rule in items(json.get(list)) {
+            match rule_name(rule) {
+                "" => return invalid(format!("a rule of {list} has no name")),
+                name if !names.insert(name) => {
+                    return invalid(format!("{list} has two rules named {}", json::shortened(name)));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(merge_rule_sets(&[Some(json)]).expect("there is one layer"))
+}
+
+fn rule_name(rule: &Json) -> &str {
+    rule.get("name").and_then(Json::as_str).unwrap_or_default()
+}
+
+/// A rule of a later layer replaces the one of its name, and runs behind the others.
+pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
+    let mut merged = SortedMap::new();
+    for layer in layers.iter().flatten() {
+        for (name, value) in members(Some(layer)) {
+            if !RULE_LISTS.contains(&name) {
+                merged.insert(name, value.clone());
+                continue;
+            }
+            let later = items(Some(value));
+            let replaced: SortedSet<&str> = later.iter().map(rule_name).collect();
+            let kept = items(merged.get(name)).iter().filter(|rule| !replaced.contains(rule_name(rule)));
+            let rules = kept.chain(later).map(stored_rule).collect();
+            merged.insert(name, Value::Array(rules).into());
+        }
+    }
+    let mut merged = object(merged);
+    merged.sort_keys();
+    layers.iter().any(Option::is_some).then_some(merged)
+}
+
+/// Clients differ in which defaults they send, so all are written out.
+fn stored_rule(rule: &Json) -> Json {
+    let defaults =
+        [("kind", "TRANSFORM".into()), ("mode", "WRITEREAD".into()), ("disabled", Value::Bool(false).into())];
+    let mut all = SortedMap::from(defaults);
+    all.extend(members(Some(rule)).map(|(name, value)| (name, value.clone())));
+    object(all)
+}

@@ -1,0 +1,184 @@
+//! Refusals, with the numbers by which Confluent's clients tell them apart.
+
+use crate::Response;
+use crate::output::Object;
+use highwater_core::coordinator::schemas::{SchemaRefusal, Subject};
+use highwater_schema::Invalid;
+use highwater_schema::json::shortened;
+
+/// The `error_code` of a refusal. Its first three digits are the HTTP status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "docs/schema-registry.md explains each")]
+pub enum Code {
+    BadRequest = 400,
+    Unauthenticated = 40101,
+    Forbidden = 40301,
+    NoSuchRoute = 404,
+    SubjectNotFound = 40401,
+    VersionNotFound = 40402,
+    SchemaNotFound = 40403,
+    SubjectDeleted = 40404,
+    SubjectNotDeleted = 40405,
+    VersionDeleted = 40406,
+    VersionNotDeleted = 40407,
+    NoSettings = 40408,
+    NoMode = 40409,
+    WrongMethod = 405,
+    SlowBody = 408,
+    Incompatible = 40901,
+    BodyTooLarge = 413,
+    WrongMediaType = 415,
+    InvalidSchema = 42201,
+    InvalidVersion = 42202,
+    InvalidLevel = 42203,
+    InvalidMode = 42204,
+    NotPermitted = 42205,
+    Referenced = 42206,
+    InvalidSubject = 42208,
+    TooLarge = 42209,
+    InvalidRuleSet = 42210,
+    ContextNotEmpty = 42211,
+    Busy = 42901,
+    Internal = 50001,
+    Unconfirmed = 50002,
+    NoLeader = 50004,
+}
+
+/// Why a request is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// For programs.
+    pub code: Code,
+    /// For people.
+    pub message: String,
+}
+
+impl Problem {
+    /// A refusal with this code and message.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    pub(crate) fn invalid_schema(why: impl std::fmt::Display) -> Self {
+        Self::new(Code::InvalidSchema, format!("Invalid schema: {why}"))
+    }
+
+    pub(crate) fn subject_not_found(subject: &Subject) -> Self {
+        Self::new(Code::SubjectNotFound, format!("Subject '{subject}' not found."))
+    }
+
+    pub(crate) fn version_not_found(subject: &Subject, version: i32) -> Self {
+        Self::new(Code::VersionNotFound, format!("Version {version} not found in subject '{subject}'."))
+    }
+
+    /// A version whose schema is missing. Only a damaged disk leaves one.
+    pub(crate) fn lost(id: i32) -> Self {
+        Self::new(Code::Internal, format!("Schema {id} is lost: its record in __schemas is damaged."))
+    }
+
+    /// What the coordinator's refusal means for a change of this subject or context.
+    pub(crate) fn of_refusal(refusal: SchemaRefusal, scope: &Subject) -> Self {
+        use SchemaRefusal as R;
+        let named = if scope.is_context() {
+            format!("Context '{}'", scope.context)
+        } else {
+            format!("Subject '{scope}'")
+        };
+        let (code, message) = match refusal {
+            R::Unavailable(_) | R::Stale => {
+                (Code::NoLeader, "The registry's leader has changed: try again.".to_owned())
+            }
+            R::Unconfirmed(_) => return Self::unconfirmed(),
+            R::InvalidSubject(why) => {
+                let name = shortened(&scope.to_string());
+                (Code::InvalidSubject, format!("The subject {name:?} is invalid: {why}."))
+            }
+            R::SubjectNotFound => return Self::subject_not_found(scope),
+            R::VersionNotFound => (Code::VersionNotFound, format!("{named} has no such version.")),
+            R::SubjectDeleted => (
+                Code::SubjectDeleted,
+                format!("{named} was soft deleted. Add permanent=true to delete it for good."),
+            ),
+            R::SubjectNotDeleted => (
+                Code::SubjectNotDeleted,
+                format!("{named} is not soft deleted: first delete it without permanent=true."),
+            ),
+            R::VersionDeleted(version) => (
+                Code::VersionDeleted,
+                format!(
+                    "{named} version {version} was soft deleted. Add permanent=true to delete it for good."
+                ),
+            ),
+            R::VersionNotDeleted(version) => (
+                Code::VersionNotDeleted,
+                format!(
+                    "{named} version {version} is not soft deleted: first delete it without permanent=true."
+                ),
+            ),
+            R::Referenced(version) => (
+                Code::Referenced,
+                format!(
+                    "{named} version {version} is referenced by other schemas: delete those first, in the same way."
+                ),
+            ),
+            R::ReadOnly => (Code::NotPermitted, format!("{named} is in read-only mode.")),
+            R::NotImporting => (
+                Code::NotPermitted,
+                format!("{named} is not in import mode, so the registry chooses the id."),
+            ),
+            R::Importing => (
+                Code::NotPermitted,
+                format!("{named} is in import mode: send an id, or set the mode back to READWRITE."),
+            ),
+            R::HasVersions => (
+                Code::NotPermitted,
+                format!("{named} has versions already. Add force=true to import into it."),
+            ),
+            R::IdTaken(id) => (
+                Code::NotPermitted,
+                format!(
+                    "The id {id} means another schema, or has meant one. A new context has ids of its own."
+                ),
+            ),
+            R::VersionTaken(version) => {
+                (Code::NotPermitted, format!("{named} has another schema as version {version}."))
+            }
+            R::NotNextVersion(next) => {
+                (Code::InvalidSchema, format!("{named} takes only version {next} next."))
+            }
+            R::NumbersUsedUp => {
+                (Code::NotPermitted, "An import has taken the highest id or version.".to_owned())
+            }
+            R::TooLarge(limit) => {
+                (Code::TooLarge, format!("The registry stores at most {limit} bytes in one record."))
+            }
+        };
+        Self::new(code, message)
+    }
+
+    /// The node has no memory for another request.
+    pub fn busy() -> Self {
+        Self::new(Code::Busy, "The schema registry has too many requests under way: try again.")
+    }
+
+    /// A change may have been made or not.
+    pub fn unconfirmed() -> Self {
+        let message = "The registry's leader has not confirmed the change. Check whether it was made before you send it again.";
+        Self::new(Code::Unconfirmed, message)
+    }
+}
+
+impl From<Invalid> for Problem {
+    fn from(invalid: Invalid) -> Self {
+        Self::invalid_schema(invalid)
+    }
+}
+
+impl From<Problem> for Response {
+    fn from(problem: Problem) -> Self {
+        let code = problem.code as i32;
+        let status = if code < 1000 { code } else { code / 100 };
+        let body = Object::new().value("error_code", code).text("message", &problem.message).finish();
+        Self { status: u16::try_from(status).expect("three digits"), ..Self::ok(body) }
+    }
+}

@@ -1,0 +1,301 @@
+//! From a method and a target to a route with its parameters.
+
+use crate::output::array;
+use crate::{Code, Problem, Response, output};
+use bytes::Bytes;
+use highwater_core::coordinator::schemas::Subject;
+use highwater_schema::json::shortened;
+use highwater_schema::{Kind, parse_guid};
+
+/// The longest body: the longest schema, with room for the escapes of JSON.
+pub const BODY_BYTES_MAX: usize = 8 << 20;
+/// The longest path with its query.
+const TARGET_BYTES_MAX: usize = 16 << 10;
+
+/// A call of the REST API whose route exists.
+#[derive(Debug)]
+pub struct Request {
+    pub(crate) route: Route,
+    /// The context of names that have none: that of `/contexts/C/...`.
+    pub(crate) context: Option<String>,
+    query: Vec<(String, String)>,
+    pub(crate) body: Bytes,
+}
+
+/// A version as a path names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Which {
+    Latest,
+    Number(i32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// An answer that no state decides.
+    Fixed(String),
+    Schema(i32),
+    SchemaText(i32),
+    SubjectsOfId(i32),
+    VersionsOfId(i32),
+    Guid([u8; 16]),
+    IdsOfGuid([u8; 16]),
+    Schemas,
+    Subjects,
+    Contexts,
+    DeleteContext(Subject),
+    Versions(Subject),
+    Version(Subject, Which),
+    VersionText(Subject, Which),
+    ReferencedBy(Subject, Which),
+    ByMetadata(Subject),
+    LookUp(Subject),
+    Register(Subject),
+    Check(Subject, Option<Which>),
+    DeleteSubject(Subject),
+    DeleteVersion(Subject, Which),
+    Settings(Subject),
+    UpdateSettings(Subject),
+    DeleteSettings(Subject),
+    Mode(Subject),
+    SetMode(Subject),
+    DeleteMode(Subject),
+}
+
+impl Request {
+    /// Finds the route. The body is not looked at yet.
+    pub fn parse(method: &str, target: &str, body: Bytes) -> Result<Self, Problem> {
+        if body.len() > BODY_BYTES_MAX {
+            return Err(Self::body_too_large());
+        }
+        if target.len() > TARGET_BYTES_MAX {
+            return Err(Problem::new(
+                Code::BadRequest,
+                format!("A path may have {TARGET_BYTES_MAX} bytes with its query."),
+            ));
+        }
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let segments = path.trim_matches('/').split('/').map(decode).collect::<Result<Vec<_>, _>>()?;
+        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+        let (context, segments) = match &segments[..] {
+            ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(context_name(context)), rest),
+            all => (None, all),
+        };
+        let within = context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT);
+        let Some(route) = route(method, segments, within)? else {
+            let has_route = |other: &&str| !matches!(route(other, segments, within), Ok(None));
+            let others: Vec<&str> = ["GET", "POST", "PUT", "DELETE"].into_iter().filter(has_route).collect();
+            let path = shortened(path);
+            return Err(if others.is_empty() {
+                Problem::new(Code::NoSuchRoute, format!("The schema registry has no route {path}."))
+            } else {
+                Problem::new(Code::WrongMethod, format!("{path} takes only {}.", others.join(", ")))
+            });
+        };
+        let pair = |pair: &str| {
+            let pair = pair.replace('+', " ");
+            let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+            Ok((decode(name)?, decode(value)?))
+        };
+        let query =
+            query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect::<Result<_, Problem>>()?;
+        Ok(Self { route, context, query, body })
+    }
+
+    /// The refusal of a body beyond [`BODY_BYTES_MAX`].
+    pub fn body_too_large() -> Problem {
+        Problem::new(Code::BodyTooLarge, format!("A request may have {BODY_BYTES_MAX} bytes."))
+    }
+
+    /// The response, if it needs neither state nor rights.
+    pub fn fixed_response(&self) -> Option<Response> {
+        if let Route::Fixed(body) = &self.route { Some(Response::ok(body)) } else { None }
+    }
+
+    /// Whether it may change the registry.
+    pub const fn is_write(&self) -> bool {
+        matches!(self.route, Route::Register(_)) || !self.is_repeatable()
+    }
+
+    /// Whether it may be sent again when nobody knows what became of it. A second deletion of `latest` would take another version,
+    /// and a late copy of a setting would undo a newer one.
+    pub const fn is_repeatable(&self) -> bool {
+        !matches!(
+            self.route,
+            Route::DeleteSubject(_)
+                | Route::DeleteVersion(..)
+                | Route::UpdateSettings(_)
+                | Route::DeleteSettings(_)
+                | Route::SetMode(_)
+                | Route::DeleteMode(_)
+        )
+    }
+
+    /// Whether it asks what an id means. A leader without a lease may answer, if it knows the id.
+    pub const fn is_by_id(&self) -> bool {
+        matches!(self.route, Route::Schema(_) | Route::SchemaText(_) | Route::Guid(_))
+    }
+
+    /// Whether it parses or lists, and so has to run on a worker.
+    pub fn is_costly(&self) -> bool {
+        let is_one_look_up = self.is_by_id()
+            || matches!(
+                self.route,
+                Route::Version(..) | Route::VersionText(..) | Route::Settings(_) | Route::Mode(_)
+            );
+        !is_one_look_up || self.wants_descriptor()
+    }
+
+    pub(crate) fn wants_descriptor(&self) -> bool {
+        self.parameter("format").is_some_and(|format| format.eq_ignore_ascii_case("serialized"))
+    }
+
+    /// Reads a subject that a parameter names.
+    pub(crate) fn subject(&self, text: &str) -> Subject {
+        Subject::parse_in(self.context.as_deref().unwrap_or(Subject::DEFAULT_CONTEXT), text)
+    }
+
+    pub(crate) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.query.iter().filter(move |(given, _)| given == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn parameter<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.parameters(name).next()
+    }
+
+    /// Python writes `True`. As in Java, any other word is false.
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// How many items of a listing to skip, and how many to take then. A limit below 1 is none.
+    pub(crate) fn page(&self) -> Result<(usize, usize), Problem> {
+        let number = |name: &str| match self.parameter(name).filter(|text| !text.is_empty()) {
+            None => Ok(0),
+            Some(text) => text
+                .parse::<i64>()
+                .map(|number| usize::try_from(number).unwrap_or(0))
+                .map_err(|_| Problem::new(Code::BadRequest, format!("{name} must be a whole number."))),
+        };
+        let limit = number("limit")?;
+        Ok((number("offset")?, if limit == 0 { usize::MAX } else { limit }))
+    }
+
+    /// The page of these items that the client asks for.
+    pub(crate) fn paged(
+        &self,
+        items: impl IntoIterator<Item = impl std::fmt::Display>,
+    ) -> Result<Response, Problem> {
+        let (offset, limit) = self.page()?;
+        Ok(Response::ok(array(items.into_iter().skip(offset).take(limit))))
+    }
+}
+
+fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>, Problem> {
+    let subject = |text: &str| Subject::parse_in(context, text);
+    let scope = |rest: &[&str]| subject(rest.first().unwrap_or(&""));
+    Ok(Some(match (method, segments) {
+        ("GET" | "POST", [""]) => Route::Fixed("{}".to_owned()),
+        ("GET", ["schemas", "types"]) => {
+            Route::Fixed(array(Kind::ALL.map(|kind| output::string(kind.name()))))
+        }
+        // Confluent's serializers ask this first. Without associations they name subjects after topics.
+        ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed("[]".to_owned()),
+        ("GET", ["schemas"]) => Route::Schemas,
+        ("GET", ["schemas", "ids", number]) => Route::Schema(id(number)?),
+        ("GET", ["schemas", "ids", number, "schema"]) => Route::SchemaText(id(number)?),
+        ("GET", ["schemas", "ids", number, "subjects"]) => Route::SubjectsOfId(id(number)?),
+        ("GET", ["schemas", "ids", number, "versions"]) => Route::VersionsOfId(id(number)?),
+        ("GET", ["schemas", "guids", text]) => Route::Guid(guid(text)?),
+        ("GET", ["schemas", "guids", text, "ids"]) => Route::IdsOfGuid(guid(text)?),
+        ("GET", ["contexts"]) => Route::Contexts,
+        ("DELETE", ["contexts", name]) => Route::DeleteContext(Subject::new(&context_name(name), "")),
+        ("GET", ["subjects"]) => Route::Subjects,
+        ("POST", ["subjects", name]) => Route::LookUp(subject(name)),
+        ("DELETE", ["subjects", name]) => Route::DeleteSubject(subject(name)),
+        ("GET", ["subjects", name, "metadata"]) => Route::ByMetadata(subject(name)),
+        ("GET", ["subjects", name, "versions"]) => Route::Versions(subject(name)),
+        ("POST", ["subjects", name, "versions"]) => Route::Register(subject(name)),
+        ("GET", ["subjects", name, "versions", version]) => Route::Version(subject(name), which(version)?),
+        ("DELETE", ["subjects", name, "versions", version]) => {
+            Route::DeleteVersion(subject(name), which(version)?)
+        }
+        ("GET", ["subjects", name, "versions", version, "schema"]) => {
+            Route::VersionText(subject(name), which(version)?)
+        }
+        ("GET", ["subjects", name, "versions", version, "referencedby"]) => {
+            Route::ReferencedBy(subject(name), which(version)?)
+        }
+        ("POST", ["compatibility", "subjects", name, "versions"]) => Route::Check(subject(name), None),
+        ("POST", ["compatibility", "subjects", name, "versions", version]) => {
+            Route::Check(subject(name), Some(which(version)?))
+        }
+        ("GET", ["config", rest @ ..]) if rest.len() <= 1 => Route::Settings(scope(rest)),
+        ("PUT", ["config", rest @ ..]) if rest.len() <= 1 => Route::UpdateSettings(scope(rest)),
+        ("DELETE", ["config", rest @ ..]) if rest.len() <= 1 => Route::DeleteSettings(scope(rest)),
+        ("GET", ["mode", rest @ ..]) if rest.len() <= 1 => Route::Mode(scope(rest)),
+        ("PUT", ["mode", rest @ ..]) if rest.len() <= 1 => Route::SetMode(scope(rest)),
+        ("DELETE", ["mode", rest @ ..]) if rest.len() <= 1 => Route::DeleteMode(scope(rest)),
+        _ => return Ok(None),
+    }))
+}
+
+/// People write a context as `c`, `.c` or `:.c:`.
+fn context_name(text: &str) -> String {
+    let name = text.trim_matches(':');
+    format!(".{}", name.strip_prefix('.').unwrap_or(name))
+}
+
+fn id(text: &str) -> Result<i32, Problem> {
+    let not_found = |_| {
+        Problem::new(
+            Code::SchemaNotFound,
+            format!("Schema {} not found: an id is a number.", shortened(text)),
+        )
+    };
+    text.parse().map_err(not_found)
+}
+
+fn guid(text: &str) -> Result<[u8; 16], Problem> {
+    let not_found = || {
+        Problem::new(Code::SchemaNotFound, format!("Schema {} not found: that is no GUID.", shortened(text)))
+    };
+    parse_guid(text).ok_or_else(not_found)
+}
+
+fn which(text: &str) -> Result<Which, Problem> {
+    match text.trim().parse::<i32>() {
+        Ok(-1) => Ok(Which::Latest),
+        Ok(number) if number > 0 => Ok(Which::Number(number)),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Which::Latest),
+        _ => {
+            let message = format!(
+                "'{}' is not a version: use a number from 1 to {}, or latest.",
+                shortened(text),
+                i32::MAX
+            );
+            Err(Problem::new(Code::InvalidVersion, message))
+        }
+    }
+}
+
+/// Undoes percent-encoding.
+fn decode(text: &str) -> Result<String, Problem> {
+    let malformed = || {
+        let message =
+            format!("'{}' is not percent-encoded UTF-8. Write a percent sign as %25.", shortened(text));
+        Problem::new(Code::BadRequest, message)
+    };
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        if byte != b'%' {
+            decoded.push(byte);
+            continue;
+        }
+        let mut digit =
+            || bytes.next().and_then(|digit| char::from(digit).to_digit(16)).ok_or_else(malformed);
+        let value = digit()? * 16 + digit()?;
+        decoded.push(u8::try_from(value).expect("two hexadecimal digits"));
+    }
+    String::from_utf8(decoded).map_err(|_| malformed())
+}

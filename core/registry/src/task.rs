@@ -1,0 +1,206 @@
+//! One request on one state of the registry, in steps between which other work may run.
+
+use crate::comparison::Comparison;
+use crate::listing::Listing;
+use crate::request::Route;
+use crate::{Code, Problem, Proposal, RESPONSE_BYTES_MAX, Request, Response, contracts};
+use highwater_core::coordinator::schemas::{Catalog, Subject};
+use highwater_core::security::{Operation, Resource};
+use std::fmt;
+use std::sync::Arc;
+
+/// What the client may do.
+pub trait Rights: Send + Sync {
+    /// Whether it has a right. Listings are filtered by this.
+    fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Hears that a request is refused for the lack of a right.
+    fn denied(&self, operation: Operation, resource: Resource<'_>);
+}
+
+/// What a task comes to.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The answer.
+    Response(Response),
+    /// A change that the coordinator has to decide on.
+    Proposal(Proposal),
+}
+
+/// A request, with the state that it is answered from and the rights of its client.
+pub(crate) struct Asked {
+    pub(crate) request: Arc<Request>,
+    pub(crate) catalog: Catalog,
+    rights: Arc<dyn Rights>,
+}
+
+/// Where a task stands.
+pub(crate) enum Stage {
+    Beginning,
+    Listing(Listing),
+    Comparing(Box<Comparison>),
+    Done(Outcome),
+}
+
+impl From<Response> for Stage {
+    fn from(response: Response) -> Self {
+        if response.body.len() > RESPONSE_BYTES_MAX {
+            return Listing::too_long().into();
+        }
+        Self::Done(Outcome::Response(response))
+    }
+}
+
+impl From<Problem> for Stage {
+    fn from(problem: Problem) -> Self {
+        Response::from(problem).into()
+    }
+}
+
+impl From<Proposal> for Stage {
+    fn from(proposal: Proposal) -> Self {
+        Self::Done(Outcome::Proposal(proposal))
+    }
+}
+
+/// See the [module](self).
+pub struct Task {
+    asked: Asked,
+    stage: Stage,
+}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Task({:?})", self.asked.request.route)
+    }
+}
+
+impl Task {
+    /// A task that has not begun.
+    pub fn new(request: Arc<Request>, catalog: Catalog, rights: Arc<dyn Rights>) -> Self {
+        Self { asked: Asked { request, catalog, rights }, stage: Stage::Beginning }
+    }
+
+    /// Takes one step: it parses one schema and compares it, or lists some subjects. Returns the outcome with the last step.
+    pub fn step(&mut self) -> Option<Outcome> {
+        let next = match std::mem::replace(&mut self.stage, Stage::Beginning) {
+            Stage::Beginning => self.asked.begin(),
+            Stage::Listing(listing) => listing.step(&self.asked),
+            Stage::Comparing(comparison) => comparison.step(&self.asked),
+            Stage::Done(_) => unreachable!("an outcome is handed over, not kept"),
+        };
+        match next.unwrap_or_else(Stage::from) {
+            Stage::Done(outcome) => Some(outcome),
+            stage => {
+                self.stage = stage;
+                None
+            }
+        }
+    }
+
+    /// Takes all steps.
+    pub fn run(mut self) -> Outcome {
+        loop {
+            if let Some(outcome) = self.step() {
+                return outcome;
+            }
+        }
+    }
+}
+
+impl Asked {
+    fn begin(&self) -> Result<Stage, Problem> {
+        use Operation::{Delete, Describe, Write};
+        let readable = |subject| self.open(Describe, subject);
+        Ok(match &self.request.route {
+            Route::Fixed(body) => Response::ok(body).into(),
+            Route::Schema(id) => self.schema_by_id(*id)?.into(),
+            Route::SchemaText(id) => self.text_by_id(*id)?.into(),
+            Route::SubjectsOfId(id) => self.subjects_of_id(*id)?.into(),
+            Route::VersionsOfId(id) => self.versions_of_id(*id)?.into(),
+            Route::Guid(guid) => self.schema_by_guid(*guid)?.into(),
+            Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?.into(),
+            Route::Schemas => Stage::Listing(Listing::of_schemas(&self.request)?),
+            Route::Subjects => Stage::Listing(Listing::of_subjects(&self.request)?),
+            Route::Contexts => Stage::Listing(Listing::of_contexts(&self.request)?),
+            Route::DeleteContext(context) => self.delete_context(context)?.into(),
+            Route::Versions(subject) => self.versions(&readable(subject)?)?.into(),
+            Route::Version(subject, which) => self.version(&readable(subject)?, *which)?.into(),
+            Route::VersionText(subject, which) => self.version_text(&readable(subject)?, *which)?.into(),
+            Route::ReferencedBy(subject, which) => self.referenced_by(&readable(subject)?, *which)?.into(),
+            Route::ByMetadata(subject) => self.by_metadata(&readable(subject)?)?.into(),
+            Route::LookUp(subject) => self.look_up(&readable(subject)?)?.into(),
+            Route::Check(subject, which) => self.check(readable(subject)?, *which)?,
+            Route::Register(subject) => self.register(self.open(Write, subject)?)?,
+            Route::DeleteSubject(subject) => self.delete(self.open(Delete, subject)?, None).into(),
+            Route::DeleteVersion(subject, which) => {
+                self.delete(self.open(Delete, subject)?, Some(*which)).into()
+            }
+            Route::Settings(scope) => self.settings(scope)?.into(),
+            Route::UpdateSettings(scope) => self.update_settings(scope)?.into(),
+            Route::DeleteSettings(scope) => self.delete_settings(scope)?.into(),
+            Route::Mode(scope) => self.mode(scope)?.into(),
+            Route::SetMode(scope) => self.set_mode(scope)?.into(),
+            Route::DeleteMode(scope) => self.delete_mode(scope)?.into(),
+        })
+    }
+
+    /// The subject that a name stands for, if the client has this right on both.
+    fn open(&self, operation: Operation, subject: &Subject) -> Result<Subject, Problem> {
+        self.demand(operation, subject)?;
+        let target = self.without_alias(subject);
+        if target != *subject {
+            self.demand(operation, &target)?;
+        }
+        Ok(target)
+    }
+
+    /// The subject that the setting `alias` leads to. An alias of an alias is not followed.
+    pub(crate) fn without_alias(&self, subject: &Subject) -> Subject {
+        let alias =
+            self.catalog.own_settings(subject).and_then(|settings| contracts::setting(settings, "alias"));
+        match alias.as_ref().and_then(|alias| alias.as_str()) {
+            Some(alias) if !alias.is_empty() && !subject.is_context() => {
+                Subject::parse_in(&subject.context, alias)
+            }
+            _ => subject.clone(),
+        }
+    }
+
+    /// Whether the client may read the schemas of a subject. Whoever may read or write a topic may describe it, too.
+    pub(crate) fn shows(&self, subject: &Subject) -> bool {
+        self.rights.allows(Operation::Describe, Resource::topic(subject.topic()))
+    }
+
+    /// Demands a right on the topic of a subject.
+    pub(crate) fn demand(&self, operation: Operation, subject: &Subject) -> Result<(), Problem> {
+        let topic = subject.topic();
+        self.demand_on(operation, Resource::topic(topic), &|| {
+            format!(
+                "The user lacks the right {} on topic '{topic}', which subject '{subject}' needs.",
+                operation.word()
+            )
+        })
+    }
+
+    /// Demands a right on the cluster.
+    pub(crate) fn demand_on_cluster(&self, operation: Operation) -> Result<(), Problem> {
+        self.demand_on(operation, Resource::CLUSTER, &|| {
+            format!("The user lacks the right {} on the cluster.", operation.word())
+        })
+    }
+
+    /// `message` words the refusal.
+    pub(crate) fn demand_on(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+        message: &dyn Fn() -> String,
+    ) -> Result<(), Problem> {
+        if self.rights.allows(operation, resource) {
+            return Ok(());
+        }
+        self.rights.denied(operation, resource);
+        Err(Problem::new(Code::Forbidden, message()))
+    }
+}

@@ -1,0 +1,55 @@
+//! SchemaRegistry: the registry's REST API on a connection of Kafka's protocol. The registry itself checks the user's rights.
+
+use crate::schemas::{SchemaCall, Schemas};
+use highwater_net_tcp::{ApiRange, Reply, ReplyQueue, Request};
+use highwater_protocol::messages::{ApiVersion, SchemaRegistryRequest, SchemaRegistryResponse};
+use highwater_protocol::{ErrorCode, Message};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const KEY: i16 = SchemaRegistryRequest::KEY;
+const VERSION: i16 = SchemaRegistryRequest::VERSION;
+
+/// What connections let through.
+pub(super) const RANGE: ApiRange = ApiRange {
+    api_key: KEY,
+    version_min: VERSION,
+    version_max: VERSION,
+    advertised_min: VERSION,
+    flexible_min: i16::MAX,
+};
+
+/// What ApiVersions tells our own clients.
+pub(super) const ADVERTISED: ApiVersion =
+    ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
+
+/// Serves a request of a client that has logged in, if it has to.
+pub(super) fn handle(
+    schemas: &Arc<Schemas>,
+    principal: Arc<str>,
+    host: IpAddr,
+    request: Request,
+    replies: &ReplyQueue,
+) {
+    let Request { slot, header, body, .. } = request;
+    let SchemaRegistryRequest { method, target, body } =
+        match SchemaRegistryRequest::from_bytes(&body, VERSION) {
+            Ok(request) => request,
+            Err(error) => return replies.reply(slot, Reply::close(format!("SchemaRegistry: {error}"))),
+        };
+    let (schemas, replies) = (schemas.clone(), replies.clone());
+    tokio::spawn(async move {
+        let response = schemas.call(SchemaCall { method, target, body, principal, host }).await;
+        let answer = SchemaRegistryResponse {
+            error_code: if response.is_worth_repeating() {
+                ErrorCode::CoordinatorNotAvailable
+            } else {
+                ErrorCode::None
+            },
+            status: response.status.cast_signed(),
+            body: response.body,
+        };
+        let frame = answer.frame(header.correlation_id);
+        replies.reply(slot, frame.map_or_else(|error| Reply::close(error.to_string()), Reply::new));
+    });
+}

@@ -1,0 +1,330 @@
+//! The schema registry of a node. Every node takes every call, and finds the one that can answer it.
+//!
+//! ```text
+//!  HTTP port ────────┐                ┌─▶ the leader of __schemas: reads its coordinator, runs the task, commits the change
+//!                    ├─▶ Schemas::call┤
+//!  SchemaRegistry ───┘        │       └─▶ while there is no such topic, the active controller: the first change creates it
+//!                             └─▶ the cache, for a schema by id while neither answers
+//! ```
+//!
+//! The node that answers checks the client's rights, as the controller does for forwarded requests.
+
+mod answer;
+mod cache;
+mod peers;
+mod work;
+
+use crate::config::schemas_listener;
+use crate::controller::ControllerCell;
+use crate::partition::Shell;
+use crate::registration::Membership;
+use crate::runtime::clock::Clock;
+use crate::security::{HttpCredentials, NodeSecurity};
+use crate::view::View;
+use bytes::Bytes;
+use cache::Cache;
+use highwater_core::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use highwater_core::coordinator::schemas::{Counts, SchemaCoordinator};
+use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_SCHEMAS};
+use highwater_core::security::{Operation, Resource};
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use highwater_core::transport::{FrameKind, OpenQuestions};
+use highwater_registry::{Code, Problem, Request, Response, Rights};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How long a call waits for a leader and its answer. An election is over by then, and clients wait longer.
+const PATIENCE: Duration = Duration::from_secs(12);
+/// How long it waits if the cache has the answer. The leader is asked at all because it knows of deletions.
+const PATIENCE_WITH_CACHE: Duration = Duration::from_millis(250);
+/// The pause between two attempts.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+/// The memory that calls under way may take, and what one counts beside its body.
+const CALLS_BYTES_MAX: usize = 256 << 20;
+const CALL_BYTES: usize = 64 << 10;
+
+const PARTITION: TopicPartition = TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
+
+/// One call of the REST API, and who makes it.
+#[derive(Clone, Debug)]
+pub struct SchemaCall {
+    /// Such as `GET`.
+    pub method: String,
+    /// The path with its query.
+    pub target: String,
+    /// JSON, or nothing.
+    pub body: Bytes,
+    /// The user, such as `User:ada`.
+    pub principal: Arc<str>,
+    /// Where the client is.
+    pub host: IpAddr,
+}
+
+/// Why an attempt has brought no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+enum Miss {
+    /// Nothing was changed.
+    Untried,
+    /// A change may have been made.
+    Unconfirmed,
+}
+
+/// See the [module](self).
+pub struct Schemas {
+    me: Weak<Self>,
+    shell: Arc<Shell>,
+    view: Arc<View>,
+    controller: Arc<ControllerCell>,
+    membership: Arc<Membership>,
+    security: Arc<NodeSecurity>,
+    /// A test that skips time must not end the calls that wait.
+    clock: Clock,
+    /// Whether the operator has opened the registry on this node. If not, clients can only read through it.
+    is_open: bool,
+    is_stopped: AtomicBool,
+    calls_bytes: AtomicUsize,
+    asked: Mutex<OpenQuestions<peers::Waiting>>,
+    cache: Mutex<Cache>,
+    responses: Mutex<SortedMap<u16, u64>>,
+}
+
+impl fmt::Debug for Schemas {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Schemas")
+    }
+}
+
+/// A call's share of [`CALLS_BYTES_MAX`], until it is dropped.
+struct Admitted<'a>(&'a AtomicUsize, usize);
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// The rights of one call's user; `None` if it has all.
+struct UserRights(Option<Arc<crate::security::Rights>>);
+
+impl Rights for UserRights {
+    fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.as_ref().is_none_or(|rights| rights.allow(operation, resource))
+    }
+
+    fn denied(&self, operation: Operation, resource: Resource<'_>) {
+        if let Some(rights) = &self.0 {
+            rights.report("SchemaRegistry", operation, resource);
+        }
+    }
+}
+
+impl Schemas {
+    /// Starts no task and no thread: a node without schemas pays nothing for the registry.
+    pub(crate) fn new(
+        shell: &Arc<Shell>,
+        view: &Arc<View>,
+        controller: &Arc<ControllerCell>,
+        membership: &Arc<Membership>,
+        security: &Arc<NodeSecurity>,
+        seed: u64,
+    ) -> Arc<Self> {
+        let schemas = Arc::new_cyclic(|me: &Weak<Self>| Self {
+            me: me.clone(),
+            clock: shell.clock.steady(),
+            is_open: matches!(schemas_listener(view.fixed()), Ok(Some(_))),
+            is_stopped: AtomicBool::new(false),
+            calls_bytes: AtomicUsize::new(0),
+            asked: Mutex::new(OpenQuestions::new(seed)),
+            cache: Mutex::default(),
+            responses: Mutex::default(),
+            shell: shell.clone(),
+            view: view.clone(),
+            controller: controller.clone(),
+            membership: membership.clone(),
+            security: security.clone(),
+        });
+        let (me, peers) = (&schemas.me, &schemas.shell.peers);
+        peers.handle(FrameKind::Schemas, me.clone());
+        peers.handle(FrameKind::SchemasReply, me.clone());
+        peers.watch_links(me.clone());
+        schemas
+    }
+
+    /// Answers a call with the rights of its user.
+    pub async fn call(&self, call: SchemaCall) -> Response {
+        let response = self.route(&call).await.unwrap_or_else(Response::from);
+        self.count(&response);
+        response
+    }
+
+    /// The user that an HTTP client has proved to be, by the logins that these listeners have.
+    pub async fn log_in(
+        &self,
+        listeners: &[String],
+        host: IpAddr,
+        credentials: HttpCredentials,
+    ) -> Result<Arc<str>, Problem> {
+        self.until_informed(self.clock.mono() + PATIENCE).await?;
+        self.security.log_in_over_http(&self.shell.patterns, listeners, host, credentials).await
+    }
+
+    /// Counts a response for the metrics.
+    pub fn count(&self, response: &Response) {
+        *self.responses.lock().entry(response.status).or_default() += 1;
+    }
+
+    /// How many responses this node has given to its own clients, by HTTP status.
+    pub fn responses(&self) -> SortedMap<u16, u64> {
+        self.responses.lock().clone()
+    }
+
+    /// How much the registry holds, if this node leads it.
+    pub fn counts(&self) -> Option<Counts> {
+        let partition = self.view.registry().get(PARTITION)?;
+        let counts = partition
+            .inspect_coordinators(|all, _| Some(all.get::<SchemaCoordinator>()?.durable()?.counts()));
+        counts.ok()?
+    }
+
+    /// The node ends: calls that wait give up.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+    }
+
+    async fn route(&self, call: &SchemaCall) -> Result<Response, Problem> {
+        let request = Arc::new(Request::parse(&call.method, &call.target, call.body.clone())?);
+        if let Some(response) = request.fixed_response() {
+            return Ok(response);
+        }
+        if request.is_write() && !self.is_open {
+            let message = format!(
+                "The schema registry is not open on node {}, so it only reads. Start the brokers with --schemas HOST:PORT \
+                 (highwater.schemas.listener).",
+                self.view.id()
+            );
+            return Err(Problem::new(Code::NotPermitted, message));
+        }
+        let _admitted = self.admit(call)?;
+        let cached = if request.is_by_id() { self.cached(call) } else { None };
+        let deadline = self.clock.mono() + if cached.is_some() { PATIENCE_WITH_CACHE } else { PATIENCE };
+        self.until_informed(deadline).await?;
+        let mut miss = Miss::Untried;
+        loop {
+            let attempt = match self.answerer()? {
+                Some(node) if node == self.view.id() => self.answer(call, &request, deadline).await,
+                Some(node) => self.ask(node, call, deadline).await,
+                None => Err(Miss::Untried),
+            };
+            match attempt {
+                Ok(response) => {
+                    if request.is_by_id() {
+                        self.cache.lock().note(&call.target, &response);
+                    }
+                    return Ok(response);
+                }
+                Err(Miss::Unconfirmed) if !request.is_repeatable() => return Err(Problem::unconfirmed()),
+                Err(Miss::Unconfirmed) if request.is_write() => miss = Miss::Unconfirmed,
+                Err(_) => {}
+            }
+            if let Some(response) = cached {
+                return Ok(response);
+            }
+            if !self.pause(deadline).await {
+                return Err(if miss == Miss::Unconfirmed {
+                    Problem::unconfirmed()
+                } else {
+                    self.no_answer()
+                });
+            }
+        }
+    }
+
+    /// The node that can answer, as far as this one knows; `None` during an election.
+    fn answerer(&self) -> Result<Option<BrokerId>, Problem> {
+        let image = self.view.image();
+        if !image.takes_schemas() {
+            let message = format!(
+                "The schema registry needs level {FORMAT_SCHEMAS} of {FORMAT_FEATURE}. Run `highwater cluster features upgrade` \
+                 once all nodes have this release."
+            );
+            return Err(Problem::new(Code::NotPermitted, message));
+        }
+        match image.topic(SCHEMAS_TOPIC) {
+            // These metadata may be behind. Only the controller knows that no schema was ever acknowledged.
+            None => Ok(self.controller.active_controller()),
+            Some(topic) if topic.id == SCHEMAS_TOPIC_ID => {
+                Ok(image.partition(PARTITION).and_then(|state| state.leader))
+            }
+            Some(_) => {
+                let message = format!(
+                    "The schema registry needs the name {SCHEMAS_TOPIC}, and a user has created a topic of that name. Copy its \
+                     records to another topic, and delete it."
+                );
+                Err(Problem::new(Code::NotPermitted, message))
+            }
+        }
+    }
+
+    fn no_answer(&self) -> Problem {
+        let why = match self.answerer() {
+            Ok(Some(node)) => {
+                format!("node {node} is loading it, is busy, or lacks its replicas or its controller")
+            }
+            _ if self.view.image().topic(SCHEMAS_TOPIC).is_some() => format!("{SCHEMAS_TOPIC} has no leader"),
+            _ => "there is no active controller".to_owned(),
+        };
+        Problem::new(
+            Code::NoLeader,
+            format!("The schema registry has not answered within {} s: {why}.", PATIENCE.as_secs()),
+        )
+    }
+
+    /// Whether users, ACLs and levels are as new as this process.
+    fn is_informed(&self) -> bool {
+        self.security.is_informed() || self.controller.is_active()
+    }
+
+    async fn until_informed(&self, deadline: Instant) -> Result<(), Problem> {
+        // A new cluster's controller is active a moment before it has written the levels.
+        while !self.is_informed() || self.view.image().cluster_id().is_none() {
+            if !self.pause(deadline).await {
+                return Err(Problem::new(
+                    Code::NoLeader,
+                    "This node has just started, and waits for its controller.",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits before the next attempt. Returns false if there is no time for one.
+    async fn pause(&self, deadline: Instant) -> bool {
+        self.clock.sleep(RETRY_BACKOFF).await;
+        self.clock.mono() < deadline && !self.is_stopped.load(Relaxed)
+    }
+
+    fn admit(&self, call: &SchemaCall) -> Result<Admitted<'_>, Problem> {
+        let admitted = Admitted(&self.calls_bytes, CALL_BYTES + call.body.len());
+        if self.calls_bytes.fetch_add(admitted.1, Relaxed) > CALLS_BYTES_MAX {
+            return Err(Problem::busy());
+        }
+        Ok(admitted)
+    }
+
+    fn rights(&self, call: &SchemaCall) -> UserRights {
+        UserRights(self.security.rights(&call.principal, call.host))
+    }
+
+    /// An earlier response, if this user may see it under the present ACLs.
+    fn cached(&self, call: &SchemaCall) -> Option<Response> {
+        let response = self.cache.lock().get(&call.target)?;
+        let topic = response.lasting_for.as_deref()?;
+        self.rights(call).allows(Operation::Describe, Resource::topic(topic)).then_some(response)
+    }
+}

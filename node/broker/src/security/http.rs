@@ -1,0 +1,177 @@
+//! Logins of HTTP clients. Basic takes the passwords of PLAIN and SCRAM, and Bearer the tokens of OAUTHBEARER.
+//!
+//! Every request brings its credentials again, so the removal of a user or a password holds at once.
+
+use super::NodeSecurity;
+use crate::runtime::turns::{Steps, Turns, Unfinished};
+use highwater_core::metadata::MetadataImage;
+use highwater_core::security::sasl::{Exchange, Mechanism, Realm, Step};
+use highwater_core::security::scram::{Credential, Hash};
+use highwater_core::security::{Secret, quoted};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_registry::{Code, Problem};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// What the header `Authorization` holds.
+pub enum HttpCredentials {
+    /// A user with a password.
+    Basic(String, String),
+    /// A token of the OAuth provider.
+    Bearer(String),
+}
+
+impl std::fmt::Debug for HttpCredentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("HttpCredentials")
+    }
+}
+
+/// The SCRAM passwords that were right, as a quick digest beside the credential that they fit. SCRAM's own check takes milliseconds.
+/// There is at most one entry for each user that has existed.
+pub(super) type KnownPasswords = SortedMap<(Hash, String), (Credential, Secret)>;
+
+/// The check of one password against one SCRAM credential.
+struct Hashing {
+    image: Arc<MetadataImage>,
+    account: (Hash, String),
+    password: String,
+    is_right: bool,
+    tell: oneshot::Sender<bool>,
+}
+
+impl Steps for Hashing {
+    fn step(&mut self) -> bool {
+        self.is_right = self.image.security().has_password(self.account.0, &self.account.1, &self.password);
+        false
+    }
+
+    fn is_awaited(&self) -> bool {
+        !self.tell.is_closed()
+    }
+
+    fn finish(self, _: Result<(), Unfinished>) {
+        // The client may have gone.
+        let _ = self.tell.send(self.is_right);
+    }
+}
+
+impl NodeSecurity {
+    /// The principal that these credentials prove at one of the listeners. After a failure the verdict waits, as with SASL.
+    pub(crate) async fn log_in_over_http(
+        &self,
+        turns: &Turns,
+        listeners: &[String],
+        host: IpAddr,
+        credentials: HttpCredentials,
+    ) -> Result<Arc<str>, Problem> {
+        let image = self.view.image();
+        let mut offered = Vec::new();
+        for listener in listeners {
+            let settings = self.settings(&image, listener);
+            if settings.protocol().has_sasl {
+                offered.extend(settings.mechanisms().map(|mechanism| (listener.as_str(), mechanism)));
+            }
+        }
+        let (claimed, verdict) = match &credentials {
+            HttpCredentials::Basic(user, password) => {
+                (user.as_str(), self.check_password(turns, &image, &offered, user, password).await)
+            }
+            HttpCredentials::Bearer(token) => ("", self.check_token(&offered, token)?),
+        };
+        let clock = self.view.clock().steady();
+        let delays = self.attempts.lock().delays(self.view.clock().mono(), host, claimed, verdict.is_err());
+        if delays > 0 {
+            let listener = listeners.first().map_or("", String::as_str);
+            let delay_ms =
+                self.settings(&image, listener).number("connection.failed.authentication.delay.ms");
+            clock.sleep(Duration::from_millis(delay_ms.unsigned_abs()) * delays).await;
+        }
+        verdict.map(|user| format!("User:{user}").into()).map_err(|why| {
+            self.counters.logins_failed.fetch_add(1, Relaxed);
+            let due = self.refusals.lock().are_due(self.view.clock().mono(), format!("login from {host}"));
+            if let Some(suppressed) = due {
+                tracing::warn!(suppressed, user = %quoted(claimed), "login failed at the schema registry from {host}: {why}");
+            }
+            Problem::new(Code::Unauthenticated, format!("The login has failed: {why}."))
+        })
+    }
+
+    /// The user, or what the client may know of the failure.
+    async fn check_password(
+        &self,
+        turns: &Turns,
+        image: &Arc<MetadataImage>,
+        offered: &[(&str, Mechanism)],
+        user: &str,
+        password: &str,
+    ) -> Result<String, String> {
+        let mut hashes = SortedSet::new();
+        for (listener, mechanism) in offered {
+            match mechanism {
+                Mechanism::Plain if self.is_plain_user(image, listener, user, password) => {
+                    return Ok(user.to_owned());
+                }
+                Mechanism::Scram(hash) => drop(hashes.insert(*hash)),
+                Mechanism::Plain | Mechanism::OAuthBearer => {}
+            }
+        }
+        let digest = Secret(Hash::Sha256.salted_password(password.as_bytes(), user.as_bytes(), 1));
+        let accounts = Vec::from_iter(hashes.iter().map(|hash| (*hash, user.to_owned())));
+        let credential = |account| image.security().credentials.get(account);
+        let is_known = |account| {
+            let known = self.passwords.lock();
+            known
+                .get(account)
+                .is_some_and(|(fitted, right)| Some(fitted) == credential(account) && *right == digest)
+        };
+        if accounts.iter().any(is_known) {
+            return Ok(user.to_owned());
+        }
+        for account in &accounts {
+            let (tell, is_right) = oneshot::channel();
+            let (image, password) = (image.clone(), password.to_owned());
+            turns.submit(Hashing { image, account: account.clone(), password, is_right: false, tell });
+            if let (Ok(true), Some(credential)) = (is_right.await, credential(account)) {
+                self.passwords.lock().insert(account.clone(), (credential.clone(), digest));
+                return Ok(user.to_owned());
+            }
+        }
+        Err("the user name or the password is wrong".to_owned())
+    }
+
+    fn is_plain_user(&self, image: &MetadataImage, listener: &str, user: &str, password: &str) -> bool {
+        let realm = Realm {
+            settings: self.settings(image, listener).with(Mechanism::Plain),
+            security: image.security(),
+            bearers: None,
+            now: self.view.clock().timestamp(),
+            nonce: "",
+        };
+        let message = format!("\0{user}\0{password}");
+        matches!(Exchange::new(Mechanism::Plain).step(realm, message.as_bytes()), Ok(Step::Proven(_)))
+    }
+
+    /// The outer error is no verdict: clients try again after it, and give up after a refused login.
+    fn check_token(
+        &self,
+        offered: &[(&str, Mechanism)],
+        token: &str,
+    ) -> Result<Result<String, String>, Problem> {
+        let mut verdict = Err("no listener of this broker has OAUTHBEARER".to_owned());
+        for (listener, _) in offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer) {
+            let Some(validator) = self.bearers.lock().get(*listener).cloned() else { continue };
+            if !validator.has_keys() {
+                return Err(Problem::new(Code::Internal, "The OAuth provider has not given its keys yet."));
+            }
+            verdict = validator.validate(token, self.view.clock().timestamp()).map(|(user, _)| user);
+            if verdict.is_ok() {
+                break;
+            }
+        }
+        Ok(verdict)
+    }
+}

@@ -1,0 +1,148 @@
+//! The schema registry's HTTP port: it finds out who asks, reads the body, and hands the call to the broker.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+#![forbid(unsafe_code)]
+
+mod exchange;
+mod headers;
+
+use highwater_broker::schemas::Schemas;
+use highwater_core::sync::Mutex;
+use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Stream, contained};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a handshake of TLS may take.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// How long a connection may take for the head of its next request. So long it may be idle.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The longest head of a request.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The memory for the bodies of all requests under way.
+const BODIES_BYTES_MAX: usize = 128 << 20;
+
+/// Finds a node's registry, with the runtime on which that node runs. A test cluster has none while all its nodes are dead.
+pub type FindRegistry = Box<dyn Fn() -> Option<(Arc<Schemas>, Handle)> + Send + Sync>;
+
+/// Who gets in.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// Whether a client without a password, a token or a certificate is refused. If not, it is `User:ANONYMOUS`.
+    pub needs_login: bool,
+    /// The listeners whose users may log in.
+    pub listeners: Vec<String>,
+    /// Whether the port is bound to loopback, so that no other name can honestly lead to it.
+    pub is_local: bool,
+}
+
+/// See the [crate].
+pub struct RegistryPort {
+    find: FindRegistry,
+    entry: Entry,
+    bodies: Semaphore,
+    handshakes: Mutex<AcceptTrouble>,
+}
+
+impl fmt::Debug for RegistryPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RegistryPort").field(&self.entry).finish()
+    }
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// Where it is.
+    pub host: IpAddr,
+    /// The user that its certificate names.
+    pub certified: Option<String>,
+}
+
+impl RegistryPort {
+    /// A port in front of the registry that `find` returns for each request.
+    pub fn new(find: FindRegistry, entry: Entry) -> Arc<Self> {
+        Arc::new(Self { find, entry, bodies: Semaphore::new(BODIES_BYTES_MAX), handshakes: Mutex::default() })
+    }
+
+    /// Accepts connections until the task is aborted. Beyond `connections_max`, clients wait in the listener's backlog.
+    pub async fn serve(self: Arc<Self>, mut listener: impl Listen, connections_max: usize) {
+        let (places, mut trouble) = (Arc::new(Semaphore::new(connections_max)), AcceptTrouble::default());
+        let mut full = AcceptTrouble::default();
+        loop {
+            if places.available_permits() == 0
+                && let Some(before) = full.arises(Instant::now())
+            {
+                tracing::warn!(
+                    before,
+                    "the schema registry has {connections_max} connections, so new ones wait"
+                );
+            }
+            let place = places.clone().acquire_owned().await.expect("nobody closes the semaphore");
+            let (mut stream, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    if let Some(before) = trouble.arises(Instant::now()) {
+                        tracing::warn!(before, "at the schema registry {}", AcceptFailure(&error));
+                    }
+                    sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+            let port = self.clone();
+            tokio::spawn(async move {
+                match timeout(HANDSHAKE_MAX, std::future::poll_fn(|cx| stream.poll_handshake(cx))).await {
+                    Ok(Ok(certified)) => {
+                        port.attend(stream, Client { host: peer.ip().to_canonical(), certified }).await;
+                    }
+                    Ok(Err(error)) => port.tell_failed_handshake(peer.ip(), &error),
+                    Err(error) => port.tell_failed_handshake(peer.ip(), &error),
+                }
+                drop(place);
+            });
+        }
+    }
+
+    /// Serves one connection to its end.
+    pub async fn attend(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        client: Client,
+    ) {
+        let host = client.host;
+        let service = service_fn(move |request| {
+            let (port, client) = (self.clone(), client.clone());
+            async move { Ok::<_, Infallible>(port.exchange(&client, request).await) }
+        });
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new())
+            .header_read_timeout(IDLE_MAX)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .title_case_headers(true);
+        let connection = http.serve_connection(TokioIo::new(stream), service);
+        if let Err(error) = contained("a connection to the schema registry", connection).await {
+            tracing::debug!(%host, %error, "a connection to the schema registry has ended");
+        }
+    }
+
+    fn tell_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
+        if let Some(before) = self.handshakes.lock().arises(Instant::now()) {
+            tracing::warn!(
+                before,
+                "a handshake of TLS from {host} has failed at the schema registry: {error}"
+            );
+        }
+    }
+}
