@@ -38,15 +38,15 @@ definitions! {
     "highwater.peer.tls", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "TLS between nodes. A running cluster goes from 'none' over 'accepted' and 'preferred' to \
          'required'. If it is not set, Kafka's settings for controllers and between brokers decide.";
-    "highwater.schemas.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Whether the schema registry is served by HTTPS. It uses the ssl settings of a listener named \
-         schemas.";
     "highwater.sasl.first.users", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
         "SCRAM users that the active controller adds if the cluster has never had one, as \
          SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons.";
     "highwater.sasl.jaas.file", String, None, Valid::Any, Low, ReadOnly, Implemented,
         "JAAS file whose section KafkaServer has the users of PLAIN. -Djava.security.auth.login.config in \
          KAFKA_OPTS sets it, too.";
+    "highwater.schemas.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
+        "Whether the schema registry is served by HTTPS. It uses the ssl settings of a listener named \
+         schemas.";
     "principal.builder.class", Class, None, Valid::Any, Medium, PerBroker, Refused,
         "Java class that turns a login or certificate into the name of a user. This broker runs no \
          Java plug-ins.";
