@@ -19,6 +19,7 @@ mod authority;
 mod certificate;
 mod check;
 mod dial;
+mod http;
 mod jwt;
 mod mapping;
 mod oauth;
@@ -34,6 +35,8 @@ pub use authority::Authority;
 pub use dial::{CLIENT_SETTINGS, SecureDial};
 pub use highwater_core::config::ConfigMap;
 pub use highwater_core::security::SecurityProtocol;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub use http::HttpClient;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use oauth::Jwks;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]

@@ -1,7 +1,6 @@
 //! OAUTHBEARER with an identity provider (KIP-768): brokers check tokens with its keys, and clients ask it for tokens.
 
 use crate::jwt::{self, Key, TokenError};
-use crate::store::{Store, TRUSTED};
 use crate::{ascii, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::TokenSource;
@@ -15,7 +14,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
 /// The shortest time between two downloads, however many tokens name an unknown key.
@@ -41,15 +39,8 @@ impl Source {
                 "the address {url} of the OAuth provider begins with none of https://, http:// and file:"
             ));
         }
-        let store = Store::load(ListenerSettings::fixed(options, ""), &TRUSTED)?;
-        let trusted =
-            store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
-        let roots = RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned()));
-        let tls = TlsConfig::builder()
-            .root_certs(roots)
-            .unversioned_rustls_crypto_provider(Arc::new(crate::cryptography()));
         let config = ureq::Agent::config_builder()
-            .tls_config(tls.build())
+            .tls_config(crate::http::tls_config(options)?)
             .https_only(!url.starts_with("http:"))
             .timeout_global(Some(ANSWER_TIME_MAX));
         Ok(Self::Http(config.build().into(), url.to_owned()))

@@ -1,0 +1,88 @@
+//! A blocking client of HTTP and HTTPS that trusts what Kafka's `ssl` settings name.
+
+use crate::store::{Store, TRUSTED};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::ListenerSettings;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::http::{Request, Uri};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+/// The size of an answer's body.
+const BODY_BYTES_MAX: u64 = 64 << 20;
+
+/// Trusts the store that `settings` name, or else the machine's authorities.
+pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
+    let store = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
+    let trusted =
+        store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
+    let roots = RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned()));
+    let cryptography = Arc::new(crate::cryptography());
+    Ok(TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(cryptography).build())
+}
+
+/// Talks to one server, and keeps its connections. It follows no redirect, so a login reaches nobody else.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    agent: ureq::Agent,
+    base: String,
+}
+
+impl HttpClient {
+    /// For the server at `base`, an address without a login and without a slash at its end.
+    pub fn new(base: &str, settings: &ConfigMap) -> Result<Self, String> {
+        let uri: Uri = base.parse().map_err(|error| format!("it is no address: {error}"))?;
+        let mut config = ureq::Agent::config_builder().http_status_as_error(false).max_redirects(0);
+        if uri.scheme_str() == Some("https") {
+            config = config.tls_config(tls_config(settings)?);
+        }
+        // A proxy that the environment names would look on its own machine.
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+            config = config.proxy(None);
+        }
+        Ok(Self { agent: config.build().into(), base: base.to_owned() })
+    }
+
+    /// The server's address.
+    pub fn base(&self) -> &str {
+        &self.base
+    }
+
+    /// Sends one request, and returns the status and the body. `target` is the path below the base, with its query.
+    pub fn send(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+        patience: Duration,
+    ) -> Result<(u16, Vec<u8>), String> {
+        let mut request = Request::builder().method(method).uri(format!("{}{target}", self.base));
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let answer = if body.is_empty() {
+            request.body(()).map(|request| self.run(request, patience))
+        } else {
+            request.body(body).map(|request| self.run(request, patience))
+        };
+        answer.map_err(|error| error.to_string())?.map_err(|error| match error {
+            ureq::Error::Timeout(_) => format!("no answer within {} s", patience.as_secs()),
+            ureq::Error::Io(error) => error.to_string(),
+            other => other.to_string(),
+        })
+    }
+
+    fn run(
+        &self,
+        request: Request<impl ureq::AsSendBody>,
+        patience: Duration,
+    ) -> Result<(u16, Vec<u8>), ureq::Error> {
+        let request = self.agent.configure_request(request).timeout_global(Some(patience)).build();
+        let mut answer = self.agent.run(request)?;
+        let body = answer.body_mut().with_config().limit(BODY_BYTES_MAX).read_to_vec()?;
+        Ok((answer.status().as_u16(), body))
+    }
+}
