@@ -1,0 +1,153 @@
+//! What a [`Decoder`](crate::Decoder) remembers: parsed schemas, names without a schema, and that the registry is away.
+
+use crate::Part;
+use highwater_schema::Schema;
+use highwater_schema::frame::SchemaId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const SCHEMAS_MAX: usize = 1000;
+/// Of the schemas' texts, with those of their references.
+const TEXT_BYTES_MAX: usize = 16 << 20;
+/// How long a name without a schema is not asked for again.
+const MISS_TIME: Duration = Duration::from_secs(15);
+/// How many such names the keys or values of a topic may cost in that time. Binary data have a new one in each record.
+pub(crate) const MISSES_MAX: usize = 32;
+/// After a failure, the registry is left alone for so many times as long as the failure took.
+const PAUSE_PER_WAIT: u32 = 10;
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// A name and where it stands. One id can mean different schemas in two topics, whose subjects lie in different contexts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) name: SchemaId,
+    pub(crate) part: Part,
+    pub(crate) topic: Arc<str>,
+}
+
+/// A schema, or why there is none.
+pub(crate) type Answer = Result<Arc<Schema>, Arc<str>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    schemas: BTreeMap<Key, Entry>,
+    text_bytes: usize,
+    /// Counts the hits.
+    uses: u64,
+    misses: BTreeMap<(Part, Arc<str>), Misses>,
+    /// Until when the registry is not asked, and why.
+    away: Option<(Instant, Arc<str>)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    schema: Arc<Schema>,
+    text_bytes: usize,
+    last_use: u64,
+}
+
+#[derive(Debug)]
+struct Misses {
+    until: Instant,
+    reasons: BTreeMap<SchemaId, Arc<str>>,
+}
+
+impl Cache {
+    /// `None` if the registry has to be asked.
+    pub(crate) fn find(&mut self, key: &Key, now: Instant) -> Option<Answer> {
+        if let Some(entry) = self.schemas.get_mut(key) {
+            self.uses += 1;
+            entry.last_use = self.uses;
+            return Some(Ok(entry.schema.clone()));
+        }
+        if let Some(misses) = self.misses.get(&(key.part, key.topic.clone())).filter(|it| now < it.until) {
+            if let Some(reason) = misses.reasons.get(&key.name) {
+                return Some(Err(reason.clone()));
+            }
+            if misses.reasons.len() >= MISSES_MAX {
+                return Some(Err(
+                    "the registry was not asked: too many records name schemas that it lacks".into()
+                ));
+            }
+        }
+        let (_, reason) = self.away.as_ref().filter(|(until, _)| now < *until)?;
+        Some(Err(reason.clone()))
+    }
+
+    /// Keeps a schema, in the place of those that were used longest ago.
+    pub(crate) fn keep(&mut self, key: Key, schema: Arc<Schema>, text_bytes: usize) {
+        while self.schemas.len() >= SCHEMAS_MAX || self.text_bytes + text_bytes > TEXT_BYTES_MAX {
+            let oldest =
+                self.schemas.iter().min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
+            let Some(dropped) = oldest.and_then(|key| self.schemas.remove(&key)) else { break };
+            self.text_bytes -= dropped.text_bytes;
+        }
+        self.uses += 1;
+        self.text_bytes += text_bytes;
+        let replaced = self.schemas.insert(key, Entry { schema, text_bytes, last_use: self.uses });
+        assert!(replaced.is_none(), "only one caller at a time asks for what is not known");
+    }
+
+    /// Remembers that a name has no schema that can be used.
+    pub(crate) fn note_miss(&mut self, key: Key, reason: Arc<str>, now: Instant) {
+        self.misses.retain(|_, misses| now < misses.until);
+        let none = || Misses { until: now + MISS_TIME, reasons: BTreeMap::new() };
+        self.misses.entry((key.part, key.topic)).or_insert_with(none).reasons.insert(key.name, reason);
+    }
+
+    /// Remembers that the registry has failed, after a wait of `waited`.
+    pub(crate) fn note_away(&mut self, reason: Arc<str>, waited: Duration, now: Instant) {
+        self.away = Some((now + (waited * PAUSE_PER_WAIT).max(PAUSE_MIN), reason));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_schema::Kind;
+
+    fn key(id: usize, part: Part) -> Key {
+        Key { name: SchemaId::Id(id as i32), part, topic: "t".into() }
+    }
+
+    fn schema() -> Arc<Schema> {
+        Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap())
+    }
+
+    #[test]
+    fn the_schema_that_was_used_longest_ago_makes_room() {
+        let (mut cache, now) = (Cache::default(), Instant::now());
+        for id in 0..SCHEMAS_MAX {
+            cache.keep(key(id, Part::Value), schema(), 1);
+        }
+        cache.find(&key(0, Part::Value), now);
+        cache.keep(key(SCHEMAS_MAX, Part::Value), schema(), 1);
+        assert!(cache.find(&key(0, Part::Value), now).is_some());
+        assert!(cache.find(&key(1, Part::Value), now).is_none());
+
+        cache.keep(key(0, Part::Key), schema(), TEXT_BYTES_MAX - 1);
+        assert_eq!((cache.schemas.len(), cache.text_bytes), (2, TEXT_BYTES_MAX));
+    }
+
+    #[test]
+    fn failures_are_forgotten_and_hide_no_known_schema() {
+        let (mut cache, now) = (Cache::default(), Instant::now());
+        cache.keep(key(100, Part::Key), schema(), 1);
+        for id in 0..MISSES_MAX {
+            assert!(cache.find(&key(id, Part::Key), now).is_none());
+            cache.note_miss(key(id, Part::Key), "unknown".into(), now);
+        }
+        assert!(matches!(cache.find(&key(99, Part::Key), now), Some(Err(_))));
+        assert!(
+            cache.find(&key(99, Part::Value), now).is_none(),
+            "binary keys do not keep values from decoding"
+        );
+        assert!(cache.find(&key(0, Part::Key), now + MISS_TIME).is_none());
+
+        cache.note_away("away".into(), Duration::from_secs(5), now);
+        assert!(matches!(cache.find(&key(100, Part::Key), now), Some(Ok(_))));
+        assert!(matches!(cache.find(&key(99, Part::Value), now + Duration::from_secs(49)), Some(Err(_))));
+        assert!(cache.find(&key(99, Part::Value), now + Duration::from_secs(50)).is_none());
+    }
+}

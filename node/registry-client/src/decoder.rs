@@ -1,0 +1,218 @@
+//! Turns keys and values that name a schema into JSON.
+
+use crate::cache::{Answer, Cache, Key};
+use crate::{Registry, RegistryError};
+use highwater_client::ConsumedRecord;
+use highwater_core::sync::Mutex;
+use highwater_schema::frame::{self, SchemaId};
+use highwater_schema::{Kind, Schema};
+use serde::ser::{Error, SerializeMap};
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Decodes records with the schemas of one registry. All who show records of a cluster can share one.
+#[derive(Debug)]
+pub struct Decoder {
+    /// Or why the settings name none that can be used.
+    registry: Result<Registry, Arc<str>>,
+    cache: Mutex<Cache>,
+    /// Held while the registry is asked, so that many readers of one topic cause one request.
+    asking: tokio::sync::Mutex<()>,
+}
+
+/// The two parts of a record that can have a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Part {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+/// What has become of a key or value that names a schema.
+#[derive(Clone, Debug)]
+pub struct Decoded {
+    /// What it calls its schema.
+    pub id: SchemaId,
+    /// The schema's type, if the registry has given the schema.
+    pub kind: Option<Kind>,
+    /// One line of JSON, or why it stays bytes.
+    pub json: Result<String, Arc<str>>,
+}
+
+/// What has become of a record. A part that names no schema is `None`.
+///
+/// As JSON it has the fields that stand beside those of the record's bytes: `value_schema`, and `value_decoded` or `value_undecoded`.
+#[derive(Clone, Debug, Default)]
+pub struct DecodedRecord {
+    /// Its key.
+    pub key: Option<Decoded>,
+    /// Its value.
+    pub value: Option<Decoded>,
+}
+
+impl Part {
+    /// `key` or `value`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    /// The subject that serializers use for this part unless they are told otherwise.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
+    /// The schema that this part of a record names, and the bytes for it.
+    #[inline]
+    pub fn split(self, record: &ConsumedRecord) -> Option<(SchemaId, Cow<'_, [u8]>)> {
+        let (bytes, header) = match self {
+            Self::Key => (record.key.as_deref()?, frame::KEY_HEADER),
+            Self::Value => (record.value.as_deref()?, frame::VALUE_HEADER),
+        };
+        let header = record.headers.iter().rev().find(|it| it.key == header.as_bytes());
+        let (id, payload) = frame::split_record(header.and_then(|it| it.value.as_deref()), bytes)?;
+        // Every small number of eight bytes begins so, and registries count from 1.
+        if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
+    }
+}
+
+impl Decoder {
+    /// No record waits longer than `patience` for an answer of the registry.
+    pub fn new(registry: Registry, patience: Duration) -> Self {
+        Self::with(Ok(registry.with_patience(patience)))
+    }
+
+    /// For settings that name no registry that can be used. Records that name a schema get this reason.
+    pub fn without_registry(reason: &str) -> Self {
+        Self::with(Err(reason.into()))
+    }
+
+    fn with(registry: Result<Registry, Arc<str>>) -> Self {
+        Self { registry, cache: Mutex::default(), asking: tokio::sync::Mutex::new(()) }
+    }
+
+    /// Whether [`Decoder::decode`] has anything to do. This is all that a record without schemas costs.
+    #[inline]
+    pub fn is_needed_for(record: &ConsumedRecord) -> bool {
+        Part::Value.split(record).is_some() || Part::Key.split(record).is_some()
+    }
+
+    /// Decodes key and value. `topic` is where the record was first written, which a dead letter tells.
+    pub async fn decode(&self, record: &ConsumedRecord, topic: &Arc<str>) -> DecodedRecord {
+        DecodedRecord {
+            key: self.decode_part(record, Part::Key, topic).await,
+            value: self.decode_part(record, Part::Value, topic).await,
+        }
+    }
+
+    async fn decode_part(&self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<Decoded> {
+        let (id, payload) = part.split(record)?;
+        Some(match self.schema(Key { name: id, part, topic: topic.clone() }).await {
+            Ok(schema) => {
+                let misfit = |why| format!("the bytes do not fit schema {id}: {why}").into();
+                Decoded { id, kind: Some(schema.kind()), json: schema.decode(&payload).map_err(misfit) }
+            }
+            Err(reason) => Decoded { id, kind: None, json: Err(reason) },
+        })
+    }
+
+    async fn schema(&self, key: Key) -> Answer {
+        let registry = self.registry.as_ref().map_err(Arc::clone)?;
+        if let Some(known) = self.cache.lock().find(&key, Instant::now()) {
+            return known;
+        }
+        let _asking = self.asking.lock().await;
+        let begun = Instant::now();
+        if let Some(known) = self.cache.lock().find(&key, begun) {
+            return known;
+        }
+        let fetched = fetch(registry, &key).await;
+        let mut cache = self.cache.lock();
+        match fetched {
+            Ok((schema, text_bytes)) => {
+                cache.keep(key, schema.clone(), text_bytes);
+                Ok(schema)
+            }
+            Err(error) if error.concerns_all_calls() => {
+                let reason: Arc<str> = error.to_string().into();
+                cache.note_away(reason.clone(), begun.elapsed(), Instant::now());
+                Err(reason)
+            }
+            Err(error) => {
+                let reason: Arc<str> = match error {
+                    error if error.is_not_found() => format!("{registry} has no schema {}", key.name).into(),
+                    error => format!("schema {} cannot be used: {error}", key.name).into(),
+                };
+                cache.note_miss(key, reason.clone(), Instant::now());
+                Err(reason)
+            }
+        }
+    }
+}
+
+async fn fetch(registry: &Registry, key: &Key) -> Result<(Arc<Schema>, usize), RegistryError> {
+    let usual_subject = key.part.subject(&key.topic);
+    let found = registry.named(key.name, &usual_subject).await?;
+    registry.parse_with_size(found.subject.as_ref().unwrap_or(&usual_subject), &found.definition).await
+}
+
+impl Decoded {
+    /// Its schema as JSON: `id` or `guid`, and `type` if that is known.
+    pub fn schema(&self) -> serde_json::Value {
+        let mut schema = match self.id {
+            SchemaId::Id(id) => serde_json::json!({ "id": id }),
+            SchemaId::Guid(_) => serde_json::json!({ "guid": self.id.to_string() }),
+        };
+        if let Some(kind) = self.kind {
+            schema["type"] = kind.to_string().into();
+        }
+        schema
+    }
+}
+
+impl DecodedRecord {
+    /// The parts that name a schema.
+    pub fn parts(&self) -> impl Iterator<Item = (Part, &Decoded)> {
+        let parts = [(Part::Key, &self.key), (Part::Value, &self.value)];
+        parts.into_iter().filter_map(|(part, decoded)| Some((part, decoded.as_ref()?)))
+    }
+
+    /// The JSON of a part that has decoded.
+    #[inline]
+    pub fn json(&self, part: Part) -> Option<&str> {
+        let decoded = match part {
+            Part::Key => &self.key,
+            Part::Value => &self.value,
+        };
+        decoded.as_ref()?.json.as_deref().ok()
+    }
+}
+
+impl Serialize for DecodedRecord {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        for (part, decoded) in self.parts() {
+            let [schema, json, reason] = match part {
+                Part::Key => ["key_schema", "key_decoded", "key_undecoded"],
+                Part::Value => ["value_schema", "value_decoded", "value_undecoded"],
+            };
+            map.serialize_entry(schema, &decoded.schema())?;
+            match &decoded.json {
+                // As text, so that fields keep their order and numbers their digits.
+                Ok(text) => map.serialize_entry(
+                    json,
+                    serde_json::from_str::<&RawValue>(text).map_err(S::Error::custom)?,
+                )?,
+                Err(why) => map.serialize_entry(reason, &**why)?,
+            }
+        }
+        map.end()
+    }
+}

@@ -1,0 +1,89 @@
+//! Why a registry has not given what was asked for.
+
+use highwater_report::CliError;
+use std::fmt;
+
+/// Why a call of a registry has failed. No variant holds a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RegistryError {
+    /// The broker has no registry: it is Kafka, or an older Highwater.
+    Absent,
+    /// No answer has come, so a write may or may not have happened.
+    Unreachable {
+        /// Its name for people.
+        registry: String,
+        /// What the connection says.
+        why: String,
+    },
+    /// The registry has answered with an error.
+    Refused {
+        /// The HTTP status.
+        status: u16,
+        /// Confluent's `error_code`, or else the status.
+        code: i32,
+        /// The registry's own words.
+        message: String,
+    },
+    /// The answer is not what the API describes.
+    Garbled(String),
+    /// A schema or one of its references does not parse.
+    Invalid(String),
+}
+
+impl RegistryError {
+    /// Whether the registry lacks what was asked for.
+    pub const fn is_not_found(&self) -> bool {
+        matches!(self, Self::Refused { status: 404, .. })
+    }
+
+    /// Whether calls about other subjects would fail in the same way.
+    pub const fn concerns_all_calls(&self) -> bool {
+        match self {
+            Self::Absent | Self::Unreachable { .. } | Self::Garbled(_) => true,
+            Self::Refused { status, .. } => matches!(*status, 401 | 429 | 500..),
+            Self::Invalid(_) => false,
+        }
+    }
+
+    /// As a command tells it, with what the user can do. `what` says what was tried.
+    pub fn of_command(&self, what: impl fmt::Display) -> CliError {
+        CliError::new(format!("{what}: {self}{}", self.advice()))
+    }
+
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::Absent => "\n  --schema-registry URL names another registry",
+            Self::Refused { status: 401, .. } => {
+                "\n  the login goes into basic.auth.user.info or bearer.auth.token of --config FILE, or into the address as \
+                 USER:PASSWORD@HOST"
+            }
+            Self::Refused { code: 40401, .. } => "\n  `highwater schema list` shows what there is",
+            Self::Refused { code: 40402, .. } => "\n  `highwater schema show SUBJECT` names the versions",
+            Self::Unreachable { why, .. } if why.contains("certificate") => {
+                "\n  -X schema.registry.ssl.truststore.location=FILE names the authority that has signed it"
+            }
+            Self::Unreachable { why, .. }
+                if why.contains("corrupt message") || why.contains("disconnected") =>
+            {
+                "\n  is that the port of a schema registry, and does it want http:// or https://?"
+            }
+            _ => "",
+        }
+    }
+}
+
+impl fmt::Display for RegistryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Absent => f.write_str("the broker has no schema registry"),
+            Self::Unreachable { registry, why } => write!(f, "{registry} cannot be reached: {why}"),
+            Self::Refused { code: ..1000, message, .. } => f.write_str(message),
+            Self::Refused { code, message, .. } => {
+                write!(f, "{} (error {code})", message.trim_end_matches('.'))
+            }
+            Self::Garbled(why) | Self::Invalid(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for RegistryError {}

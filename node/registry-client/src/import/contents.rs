@@ -1,0 +1,194 @@
+//! All that a registry holds: what `highwater schema export` writes, and what an import compares.
+
+use crate::{Config, Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The version of the file that [`Contents`] is written as.
+const FORMAT: u32 = 1;
+/// The context whose settings hold for all others. No registry lists it, and older ones do not know it.
+pub(super) const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+
+/// A registry's schemas and settings.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Contents {
+    format: u32,
+    /// Those of the whole registry. `None` leaves the target's alone.
+    pub(super) global: Option<Settings>,
+    /// By prefix, such as `:.test:`.
+    pub(super) contexts: BTreeMap<String, Settings>,
+    pub(super) subjects: BTreeMap<String, Subject>,
+}
+
+/// What a subject, a context or a registry has set for itself.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Settings {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) config: Option<Config>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) mode: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Subject {
+    #[serde(flatten)]
+    pub(super) settings: Settings,
+    /// In the order of their numbers.
+    pub(super) versions: Vec<Version>,
+}
+
+impl Subject {
+    pub(super) fn version(&self, number: i32) -> Option<&Version> {
+        let index = self.versions.binary_search_by_key(&number, |it| it.version).ok()?;
+        Some(&self.versions[index])
+    }
+}
+
+impl Default for Contents {
+    fn default() -> Self {
+        Self { format: FORMAT, global: None, contexts: BTreeMap::new(), subjects: BTreeMap::new() }
+    }
+}
+
+impl Contents {
+    /// Reads a whole registry. Versions that `known` has from an earlier reading are not fetched again.
+    ///
+    /// `progress` hears how many subjects of how many are read.
+    pub async fn read(
+        registry: &Registry,
+        known: &Self,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<Self, RegistryError> {
+        const SUBJECTS_PER_REPORT: usize = 64;
+        let names = registry.subjects(Deleted::Included).await?;
+        let mut contents = Self { global: Some(settings(registry, "").await?), ..Self::default() };
+        for context in registry.contexts().await? {
+            let settings = settings(registry, &context).await?;
+            contents.contexts.insert(context, settings);
+        }
+        match settings(registry, GLOBAL_CONTEXT).await {
+            Ok(settings) if settings != Settings::default() => {
+                contents.contexts.insert(GLOBAL_CONTEXT.to_owned(), settings);
+            }
+            Err(error) if error.concerns_all_calls() => return Err(error),
+            _ => {}
+        }
+        for some in names.chunks(SUBJECTS_PER_REPORT) {
+            let mut readings = Vec::new();
+            for name in some {
+                readings.push(read_subject(registry, name, known.subjects.get(name)));
+            }
+            contents.subjects.extend(some.iter().cloned().zip(in_parallel(readings).await?));
+            progress(contents.subjects.len(), names.len());
+        }
+        // Somebody has deleted these for good since they were listed.
+        contents.subjects.retain(|_, subject| !subject.versions.is_empty());
+        Ok(contents)
+    }
+
+    /// Reads what [`Contents::to_json`] has written.
+    pub fn from_json(text: &str) -> Result<Self, String> {
+        let no_export = |error| format!("it is not a file of `highwater schema export`: {error}");
+        let mut contents: Self = serde_json::from_str(text).map_err(no_export)?;
+        if contents.format != FORMAT {
+            return Err(format!("it has format {}, and this release reads format {FORMAT}", contents.format));
+        }
+        for (name, subject) in &mut contents.subjects {
+            subject.versions.sort_by_key(|it| it.version);
+            if let Some(twins) = subject.versions.windows(2).find(|pair| pair[0].version == pair[1].version) {
+                return Err(format!("it has version {} of {name} twice", twins[0].version));
+            }
+        }
+        Ok(contents)
+    }
+
+    /// One JSON document with a line for each field, so that two exports can be compared.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("it has only text as keys")
+    }
+
+    /// How many subjects it has.
+    pub fn subject_count(&self) -> usize {
+        self.subjects.len()
+    }
+
+    /// How many versions it has, deleted ones included.
+    pub fn version_count(&self) -> usize {
+        self.subjects.values().map(|subject| subject.versions.len()).sum()
+    }
+
+    /// The mode of the whole registry.
+    pub fn mode(&self) -> Option<&str> {
+        self.global.as_ref()?.mode.as_deref()
+    }
+
+    /// The same in a context of its own, such as `:.old:`, where its ids meet no others.
+    pub fn into_context(self, prefix: &str) -> Result<Self, String> {
+        assert!(subject::split(prefix) == (prefix, "") && !prefix.is_empty(), "{prefix} is no context");
+        if let Some(name) = self.subjects.keys().find(|name| !subject::split(name).0.is_empty()) {
+            return Err(format!(
+                "the source has contexts of its own, as in {name}, and their ids would meet"
+            ));
+        }
+        let mut moved = Self::default();
+        moved.contexts.insert(prefix.to_owned(), self.global.unwrap_or_default());
+        for (name, mut subject) in self.subjects {
+            for reference in subject.versions.iter_mut().flat_map(|it| &mut it.definition.references) {
+                reference.subject = subject::split(&reference.subject).1.to_owned();
+            }
+            moved.subjects.insert(format!("{prefix}{name}"), subject);
+        }
+        Ok(moved)
+    }
+
+    /// Adds the versions that `before` had and this lacks, as deleted ones: an import removes nothing for good.
+    pub(super) fn keep_vanished(&mut self, before: &Self) {
+        for (name, old) in &before.subjects {
+            let subject = self.subjects.entry(name.clone()).or_default();
+            let vanished = old.versions.iter().filter(|it| subject.version(it.version).is_none());
+            let vanished: Vec<_> = vanished.map(|it| Version { deleted: true, ..it.clone() }).collect();
+            subject.versions.extend(vanished);
+            subject.versions.sort_by_key(|it| it.version);
+        }
+    }
+
+    pub(super) fn definition(&self, subject: &str, version: i32) -> Option<&Definition> {
+        Some(&self.subjects.get(subject)?.version(version)?.definition)
+    }
+}
+
+async fn settings(registry: &Registry, scope: &str) -> Result<Settings, RegistryError> {
+    Ok(Settings { config: registry.config(scope).await?, mode: registry.mode(scope).await? })
+}
+
+async fn read_subject(
+    registry: &Registry,
+    name: &str,
+    known: Option<&Subject>,
+) -> Result<Subject, RegistryError> {
+    // In this order, a version that is registered meanwhile does not look deleted.
+    let numbers = registry.versions(name, Deleted::Included).await?;
+    let live = registry.versions(name, Deleted::Hidden).await?;
+    let mut known = known;
+    let mut is_known_confirmed = false;
+    let mut versions = Vec::new();
+    for number in numbers.into_iter().rev() {
+        let remembered = known.and_then(|known| known.version(number));
+        let version = match remembered {
+            Some(version) if is_known_confirmed => version.clone(),
+            _ => match registry.version(name, Some(number), Deleted::Included).await {
+                Err(error) if error.is_not_found() => continue,
+                fetched => fetched?,
+            },
+        };
+        // A subject that was deleted for good begins at version 1 again, so the newest known version is fetched to be sure.
+        match remembered {
+            Some(remembered) if remembered.id == version.id => is_known_confirmed = true,
+            Some(_) => known = None,
+            None => {}
+        }
+        versions.push(Version { deleted: live.binary_search(&number).is_err(), ..version });
+    }
+    versions.reverse();
+    Ok(Subject { settings: settings(registry, name).await?, versions })
+}

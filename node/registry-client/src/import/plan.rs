@@ -1,0 +1,311 @@
+//! The steps that make a target hold what a source holds. The plan follows from the two alone, so an import that was interrupted
+//! needs no notes to go on.
+
+use super::contents::{Contents, GLOBAL_CONTEXT, Settings, Subject};
+use crate::{Config, Version, subject};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) const IMPORT: &str = "IMPORT";
+const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
+const NO_SETTINGS: Settings = Settings { config: None, mode: None };
+
+/// One change of the target. A scope is a subject, a context, or empty for the whole registry.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Step<'a> {
+    /// Sets the mode `IMPORT`, which a later step replaces.
+    Open(&'a str),
+    Register(&'a str, &'a Version),
+    Delete(&'a str, i32),
+    Config(&'a str, Option<&'a Config>),
+    Mode(&'a str, Option<&'a str>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan<'a> {
+    pub(super) steps: Vec<Step<'a>>,
+    /// Subjects that have a version of their own where the source has another, with the reason. No step touches them.
+    pub(super) conflicts: BTreeMap<&'a str, String>,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn of(source: &'a Contents, target: &'a Contents) -> Self {
+        let mut plan = Self::default();
+        for name in source.subjects.keys() {
+            if let Some(why) = conflict(source, target, name) {
+                plan.conflicts.insert(name, why);
+            }
+        }
+        plan.add_versions(source, target);
+        plan.add_settings(source, target);
+        plan
+    }
+
+    /// Registers what is missing, references first. Deletes in the opposite order, because a schema in use cannot be deleted.
+    fn add_versions(&mut self, source: &'a Contents, target: &'a Contents) {
+        let mut to_delete: Vec<(&str, &Version)> = Vec::new();
+        for (name, version) in references_first(source) {
+            if self.conflicts.contains_key(name) {
+                continue;
+            }
+            let present = target.subjects.get(name);
+            let is_live = match present.and_then(|subject| subject.version(version.version)) {
+                Some(there) if there.deleted == version.deleted => continue,
+                Some(there) => !there.deleted,
+                // A registry may drop a deleted version when its schema comes back as a later one.
+                None if version.deleted && present.is_some_and(|it| has_later_twin(it, version)) => continue,
+                None => false,
+            };
+            if !is_live {
+                // While that earlier version lives, the registry would answer with it and add nothing.
+                let earlier = to_delete.iter().position(|(of, old)| old.id == version.id && *of == name);
+                if let Some(index) = earlier {
+                    self.steps.push(Step::Delete(name, to_delete.remove(index).1.version));
+                }
+                self.steps.push(Step::Register(name, version));
+            }
+            if version.deleted {
+                to_delete.push((name, version));
+            }
+        }
+        self.steps.extend(to_delete.into_iter().rev().map(|(name, it)| Step::Delete(name, it.version)));
+    }
+
+    /// Puts the versions between the modes that allow them and the source's own settings.
+    fn add_settings(&mut self, source: &'a Contents, target: &'a Contents) {
+        let mut imported = BTreeSet::new();
+        let mut changed = BTreeSet::new();
+        for step in &self.steps {
+            match step {
+                Step::Register(name, _) => imported.insert(*name),
+                Step::Delete(name, _) => changed.insert(*name),
+                _ => unreachable!("so far the plan has only versions"),
+            };
+        }
+        let subjects = source.subjects.iter().filter(|(name, _)| !self.conflicts.contains_key(name.as_str()));
+        let subjects = subjects.map(|(name, subject)| (name.as_str(), &subject.settings));
+        // An older target would take the global context for an ordinary one.
+        let is_known = |prefix: &str| prefix != GLOBAL_CONTEXT || target.contexts.contains_key(prefix);
+        let contexts = source.contexts.iter().map(|(prefix, settings)| (prefix.as_str(), settings));
+        let contexts = contexts.filter(|(prefix, _)| is_known(prefix));
+        // The whole registry comes last, because its mode may forbid all other steps.
+        let global = ("", source.global.as_ref().unwrap_or(&NO_SETTINGS));
+        // A context answers with what it inherits, too. Once that changes, its present answer means nothing.
+        let inherited = source.contexts.get(GLOBAL_CONTEXT).zip(target.contexts.get(GLOBAL_CONTEXT));
+        let changes_inherited = inherited.is_some_and(|(wanted, present)| wanted != present);
+
+        let (mut opening, mut closing) = (Vec::new(), Vec::new());
+        for (scope, wanted) in subjects.chain(contexts).chain([global]) {
+            let is_subject = !subject::split(scope).1.is_empty();
+            let present = settings_of(target, scope).unwrap_or(&NO_SETTINGS);
+            let certain = if changes_inherited && !is_subject { &NO_SETTINGS } else { present };
+            let configs = config_steps(scope, wanted, certain);
+            let has_changes = !configs.is_empty() || changed.contains(scope);
+            let are_others_changed = !opening.is_empty() || !closing.is_empty();
+            let blocks_others =
+                scope.is_empty() && target.mode() == Some(READONLY_OVERRIDE) && are_others_changed;
+            let is_opened =
+                imported.contains(scope) || (has_changes && is_read_only(target, scope)) || blocks_others;
+            if is_opened {
+                opening.push(Step::Open(scope));
+            }
+            closing.extend(configs);
+            // A context or a registry always has a mode. If the source tells none, the target keeps its own.
+            let mode = wanted.mode.as_deref().or(if is_subject { None } else { present.mode.as_deref() });
+            if is_opened || mode != certain.mode.as_deref() {
+                closing.push(Step::Mode(scope, mode));
+            }
+        }
+        opening.reverse();
+        self.steps.splice(..0, opening);
+        self.steps.extend(closing);
+    }
+}
+
+fn config_steps<'a>(scope: &'a str, wanted: &'a Settings, present: &Settings) -> Vec<Step<'a>> {
+    let mut steps = Vec::new();
+    let none = Config::new();
+    let [new, old] = [wanted, present].map(|settings| settings.config.as_ref().unwrap_or(&none));
+    // Registries add defaults to what they answer for a whole context, so only a subject's surplus is removed.
+    let has_surplus = !subject::split(scope).1.is_empty() && old.keys().any(|name| !new.contains_key(name));
+    if has_surplus {
+        steps.push(Step::Config(scope, None));
+    }
+    let differs = new.iter().any(|(name, value)| old.get(name) != Some(value));
+    if differs || (has_surplus && !new.is_empty()) {
+        steps.push(Step::Config(scope, wanted.config.as_ref()));
+    }
+    steps
+}
+
+fn settings_of<'a>(contents: &'a Contents, scope: &str) -> Option<&'a Settings> {
+    if scope.is_empty() {
+        return contents.global.as_ref();
+    }
+    contents.contexts.get(scope).or_else(|| contents.subjects.get(scope).map(|subject| &subject.settings))
+}
+
+fn is_read_only(target: &Contents, scope: &str) -> bool {
+    let mut inherited = [scope, subject::split(scope).0, "", GLOBAL_CONTEXT].into_iter();
+    let mode = inherited.find_map(|scope| settings_of(target, scope)?.mode.as_deref());
+    mode.is_some_and(|mode| mode.starts_with("READONLY"))
+}
+
+fn has_later_twin(subject: &Subject, version: &Version) -> bool {
+    subject.versions.iter().any(|other| other.id == version.id && other.version > version.version)
+}
+
+/// Why the target's subject of this name is not a part of the source's.
+fn conflict(source: &Contents, target: &Contents, name: &str) -> Option<String> {
+    let present = target.subjects.get(name)?;
+    source.subjects[name].versions.iter().find_map(|wanted| {
+        let Version { version, id, .. } = *wanted;
+        let there = present.version(version)?;
+        if there.id != id {
+            return Some(format!("version {version} has id {} here, and id {id} in the source", there.id));
+        }
+        let is_same = is_same_schema(name, (source, wanted), (target, there));
+        (!is_same).then(|| format!("version {version} (id {id}) is another schema here than in the source"))
+    })
+}
+
+/// Registries print one schema in different ways, so texts that differ are compared as we print them.
+fn is_same_schema(name: &str, one: (&Contents, &Version), other: (&Contents, &Version)) -> bool {
+    let [first, second] = [one, other].map(|(_, version)| &version.definition);
+    if first.uses(name) != second.uses(name) {
+        return false;
+    }
+    if first.schema == second.schema {
+        return true;
+    }
+    let [first, second] = [one, other].map(|(contents, version)| {
+        let parsed = version.definition.parse(name, &|subject, number| contents.definition(subject, number));
+        parsed.ok().and_then(|schema| schema.normalized().ok())
+    });
+    first.zip(second).is_some_and(|(first, second)| first.text() == second.text())
+}
+
+/// All versions, each behind those that it uses and behind the earlier ones of its subject.
+fn references_first(contents: &Contents) -> Vec<(&str, &Version)> {
+    let place = |subject: &str, number: i32| {
+        let (name, subject) = contents.subjects.get_key_value(subject)?;
+        let index = subject.versions.binary_search_by_key(&number, |it| it.version).ok();
+        // A reference to version -1 means the latest.
+        let index = if number == -1 { subject.versions.len().checked_sub(1) } else { index };
+        Some((name.as_str(), index?))
+    };
+    let mut order = Vec::new();
+    let mut seen = BTreeSet::new();
+    let all = contents
+        .subjects
+        .iter()
+        .flat_map(|(name, it)| (0..it.versions.len()).map(move |index| (name.as_str(), index)));
+    // A stack of our own, because a chain of versions can be longer than the thread's stack allows.
+    let mut stack: Vec<_> = all.rev().map(|place| (place, false)).collect();
+    while let Some(((name, index), are_needs_listed)) = stack.pop() {
+        let version = &contents.subjects[name].versions[index];
+        if are_needs_listed {
+            order.push((name, version));
+        } else if seen.insert((name, index)) {
+            stack.push(((name, index), true));
+            let uses = version.definition.uses(name);
+            let used = uses.iter().filter_map(|(subject, number)| place(subject, *number));
+            let previous = index.checked_sub(1).map(|index| (name, index));
+            stack.extend(used.chain(previous).map(|place| (place, false)));
+        }
+    }
+    order
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    const READWRITE: &str = "READWRITE";
+
+    fn contents(mode: &str, subjects: &Value) -> Contents {
+        let file = json!({ "format": 1, "global": { "mode": mode }, "contexts": {}, "subjects": subjects });
+        Contents::from_json(&file.to_string()).unwrap()
+    }
+
+    fn version(version: i32, id: i32, deleted: bool, uses: &[(&str, i32)]) -> Value {
+        let uses = uses
+            .iter()
+            .map(|(subject, version)| json!({ "name": subject, "subject": subject, "version": version }));
+        json!({ "version": version, "id": id, "deleted": deleted, "schema": "\"int\"", "references": Vec::from_iter(uses) })
+    }
+
+    fn steps(source: &Contents, target: &Contents) -> String {
+        let plan = Plan::of(source, target);
+        let steps = plan.steps.iter().map(|step| match step {
+            Step::Open(scope) => format!("open {scope}"),
+            Step::Register(name, it) => format!("add {name}{}", it.version),
+            Step::Delete(name, number) => format!("delete {name}{number}"),
+            Step::Config(scope, config) => format!("config {scope} {}", json!(config)),
+            Step::Mode(scope, mode) => format!("mode {scope} {}", mode.unwrap_or("none")),
+        });
+        Vec::from_iter(steps).join(", ")
+    }
+
+    #[test]
+    fn references_are_registered_first_and_deleted_last() {
+        let source = contents(
+            READWRITE,
+            &json!({
+                "a": { "versions": [version(1, 9, true, &[("z", 2)])] },
+                "z": { "versions": [version(1, 1, false, &[]), version(2, 2, true, &[])] },
+            }),
+        );
+        assert_eq!(
+            steps(&source, &contents(READWRITE, &json!({}))),
+            "open z, open a, add z1, add z2, add a1, delete a1, delete z2, mode a none, mode z none"
+        );
+        assert_eq!(steps(&source, &source), "");
+    }
+
+    #[test]
+    fn an_interrupted_import_goes_on_where_it_was() {
+        let source = contents(READWRITE, &json!({ "a": { "versions": [version(1, 1, true, &[])] } }));
+        let target =
+            contents(READWRITE, &json!({ "a": { "mode": IMPORT, "versions": [version(1, 1, false, &[])] } }));
+        assert_eq!(steps(&source, &target), "delete a1, mode a none");
+    }
+
+    #[test]
+    fn a_schema_that_came_back_is_deleted_before_it_is_registered_again() {
+        let both = json!({ "a": { "versions": [version(1, 1, true, &[]), version(2, 1, false, &[])] } });
+        let source = contents(READWRITE, &both);
+        assert_eq!(
+            steps(&source, &contents(READWRITE, &json!({}))),
+            "open a, add a1, delete a1, add a2, mode a none"
+        );
+        let target = contents(READWRITE, &json!({ "a": { "versions": [version(2, 1, false, &[])] } }));
+        assert_eq!(steps(&source, &target), "");
+    }
+
+    #[test]
+    fn a_target_that_takes_no_writes_is_opened_and_closed_again() {
+        let versions = [version(1, 1, false, &[])];
+        let changed = json!({ "a": { "config": { "compatibilityLevel": "FULL" }, "versions": versions } });
+        let plain = json!({ "a": { "versions": versions } });
+        assert_eq!(
+            steps(&contents(READONLY_OVERRIDE, &changed), &contents(READONLY_OVERRIDE, &plain)),
+            r#"open , open a, config a {"compatibilityLevel":"FULL"}, mode a none, mode  READONLY_OVERRIDE"#
+        );
+        assert_eq!(steps(&contents(READWRITE, &plain), &contents(READWRITE, &changed)), "config a null");
+    }
+
+    #[test]
+    fn a_subject_with_other_schemas_is_left_alone_however_the_same_ones_are_spelt() {
+        let with = |id: i32, text: &str| {
+            contents(READWRITE, &json!({ "a": { "versions": [{ "version": 1, "id": id, "schema": text }] } }))
+        };
+        let source = with(1, r#"{ "type": "int" }"#);
+        for (target, is_conflict) in
+            [(with(1, "\"int\""), false), (with(1, "\"long\""), true), (with(2, "\"int\""), true)]
+        {
+            let plan = Plan::of(&source, &target);
+            assert_eq!((plan.conflicts.contains_key("a"), plan.steps.len()), (is_conflict, 0));
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The client of a schema registry: the cluster's own, over a broker connection, or somebody else's, over HTTP.
+//!
+//! | to | use |
+//! | --- | --- |
+//! | call the REST API | [`Registry`] |
+//! | show records as JSON | [`Decoder`] |
+//! | show subjects | [`summary`], [`detail`] |
+//! | judge a change | [`review`] |
+//! | copy a registry | [`import`] |
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+
+mod cache;
+mod decoder;
+mod definition;
+pub mod detail;
+mod differences;
+mod error;
+pub mod import;
+mod registry;
+mod remote;
+pub mod review;
+mod routes;
+pub mod subject;
+pub mod summary;
+
+pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
+pub use definition::{Definition, Reference, Version};
+pub use error::RegistryError;
+pub use registry::Registry;
+pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};
+pub use routes::{Config, Deleted, SubjectVersion, in_parallel};

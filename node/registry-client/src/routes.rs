@@ -1,0 +1,333 @@
+//! The routes of Confluent's REST API that commands and the page use.
+
+use crate::registry::PARALLEL_MAX;
+use crate::{Definition, Registry, RegistryError, Version, subject};
+use futures_util::future::join_all;
+use highwater_schema::Level;
+use highwater_schema::frame::SchemaId;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::future::Future;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// How many subjects are asked for at once. Confluent's registry cuts a longer list short without a word.
+const PAGE_SUBJECTS: usize = 10_000;
+
+/// The settings of a subject, a context or a registry, as `GET /config` names them.
+pub type Config = serde_json::Map<String, Value>;
+
+/// Whether a question is also about what is deleted, though not for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deleted {
+    /// It is.
+    Included,
+    /// It is not.
+    Hidden,
+}
+
+/// A place at which a schema is registered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectVersion {
+    /// The subject.
+    pub subject: String,
+    /// The version.
+    pub version: i32,
+}
+
+/// A schema that was found by its id or GUID.
+#[derive(Deserialize)]
+pub(crate) struct Found {
+    /// One subject that has it. It tells in which context the references lie.
+    #[serde(default)]
+    pub(crate) subject: Option<String>,
+    #[serde(flatten)]
+    pub(crate) definition: Definition,
+}
+
+impl Deleted {
+    const fn query(self) -> &'static str {
+        match self {
+            Self::Included => "deleted=true",
+            Self::Hidden => "deleted=false",
+        }
+    }
+}
+
+/// Runs calls, a few at a time, and returns their results in order. The first failure ends it.
+pub async fn in_parallel<T>(
+    calls: Vec<impl Future<Output = Result<T, RegistryError>>>,
+) -> Result<Vec<T>, RegistryError> {
+    let mut results = Vec::with_capacity(calls.len());
+    let mut calls = calls.into_iter();
+    while calls.len() > 0 {
+        let some: Vec<_> = calls.by_ref().take(PARALLEL_MAX).collect();
+        for result in join_all(some).await {
+            results.push(result?);
+        }
+    }
+    Ok(results)
+}
+
+fn escaped(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// `/config` or `/mode`, for a subject or a context. The empty scope is the whole registry.
+fn scoped(route: &str, scope: &str) -> String {
+    if scope.is_empty() { route.to_owned() } else { format!("{route}/{}", escaped(scope)) }
+}
+
+fn body(definition: &Definition) -> Value {
+    serde_json::to_value(definition).expect("a definition has only text as keys")
+}
+
+/// `None` in the place of a 404.
+fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Reading subjects and schemas.
+impl Registry {
+    /// The prefixes of all contexts but the default one, such as `:.test:`.
+    pub async fn contexts(&self) -> Result<Vec<String>, RegistryError> {
+        let names: Option<Vec<String>> = optional(self.get("/contexts".to_owned()).await)?;
+        let prefixes = names.into_iter().flatten().map(|name| subject::prefix_of_context(&name));
+        Ok(prefixes.filter(|prefix| !prefix.is_empty()).collect())
+    }
+
+    /// The subjects of all contexts, by name.
+    pub async fn subjects(&self, deleted: Deleted) -> Result<Vec<String>, RegistryError> {
+        let mut names = BTreeSet::new();
+        loop {
+            let known = names.len();
+            let page: Vec<String> = self
+                .get(format!("/subjects?{}&offset={known}&limit={PAGE_SUBJECTS}", deleted.query()))
+                .await?;
+            let is_full = page.len() == PAGE_SUBJECTS;
+            names.extend(page);
+            // A registry that knows no pages sends the same list again.
+            if !is_full || names.len() == known {
+                return Ok(names.into_iter().collect());
+            }
+        }
+    }
+
+    /// Whether there is any subject at all.
+    pub async fn has_subjects(&self) -> Result<bool, RegistryError> {
+        let first: Vec<String> = self.get("/subjects?deleted=true&limit=1".to_owned()).await?;
+        Ok(!first.is_empty())
+    }
+
+    /// The numbers of a subject's versions, in order; none if there is no such subject.
+    pub async fn versions(&self, subject: &str, deleted: Deleted) -> Result<Vec<i32>, RegistryError> {
+        let target = format!("/subjects/{}/versions?{}", escaped(subject), deleted.query());
+        let mut versions: Vec<i32> = optional(self.get(target).await)?.unwrap_or_default();
+        versions.sort_unstable();
+        Ok(versions)
+    }
+
+    /// One version; the latest if no number is given.
+    pub async fn version(
+        &self,
+        subject: &str,
+        number: Option<i32>,
+        deleted: Deleted,
+    ) -> Result<Version, RegistryError> {
+        let number = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+        self.get(format!("/subjects/{}/versions/{number}?{}", escaped(subject), deleted.query())).await
+    }
+
+    /// The version of a subject that has this schema.
+    pub async fn look_up(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        normalize: bool,
+    ) -> Result<Option<Version>, RegistryError> {
+        let target = format!("/subjects/{}?normalize={normalize}", escaped(subject));
+        optional(self.call("POST", target, body(definition).to_string()).await)
+    }
+
+    /// The schema that a record names. `subject` is its topic's usual one, by which a registry chooses the context.
+    pub(crate) async fn named(&self, name: SchemaId, subject: &str) -> Result<Found, RegistryError> {
+        let id = match name {
+            SchemaId::Guid(_) => return self.get(format!("/schemas/guids/{name}")).await,
+            SchemaId::Id(id) => id,
+        };
+        match self.get(format!("/schemas/ids/{id}?subject={}", escaped(subject))).await {
+            // Some registries then look in that subject alone.
+            Err(error) if error.is_not_found() && self.url().is_some() => {
+                self.get(format!("/schemas/ids/{id}")).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Where the schema that a record names is registered.
+    pub async fn places(&self, name: SchemaId, subject: &str) -> Result<Vec<SubjectVersion>, RegistryError> {
+        #[derive(Deserialize)]
+        struct ContextId {
+            context: String,
+            id: i32,
+        }
+        let ids = match name {
+            SchemaId::Id(id) => vec![(subject.to_owned(), id)],
+            SchemaId::Guid(_) => {
+                let ids: Vec<ContextId> = self.get(format!("/schemas/guids/{name}/ids")).await?;
+                ids.into_iter().map(|it| (subject::prefix_of_context(&it.context), it.id)).collect()
+            }
+        };
+        let mut places = Vec::new();
+        for (scope, id) in ids {
+            let scope = if scope.is_empty() { scope } else { format!("&subject={}", escaped(&scope)) };
+            let found: Vec<SubjectVersion> =
+                self.get(format!("/schemas/ids/{id}/versions?deleted=true{scope}")).await?;
+            places.extend(found);
+        }
+        Ok(places)
+    }
+
+    /// Why the registry would refuse this schema as a subject's next version; `None` if it would take it.
+    pub async fn objections(
+        &self,
+        subject: &str,
+        definition: &Definition,
+    ) -> Result<Option<Vec<String>>, RegistryError> {
+        #[derive(Deserialize)]
+        struct Verdict {
+            is_compatible: bool,
+            #[serde(default)]
+            messages: Option<Vec<String>>,
+        }
+        let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
+        let verdict: Verdict = self.call("POST", target, body(definition).to_string()).await?;
+        Ok((!verdict.is_compatible).then(|| verdict.messages.unwrap_or_default()))
+    }
+}
+
+/// Changing subjects.
+impl Registry {
+    /// Adds a version unless the subject has this schema, and returns the id.
+    pub async fn register(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        normalize: bool,
+    ) -> Result<i32, RegistryError> {
+        self.post_version(subject, body(definition), normalize).await
+    }
+
+    /// Adds a version under its own number and id. The subject must be in the mode `IMPORT`.
+    pub(crate) async fn import_version(
+        &self,
+        subject: &str,
+        version: &Version,
+    ) -> Result<i32, RegistryError> {
+        let mut body = body(&version.definition);
+        body["id"] = version.id.into();
+        body["version"] = version.version.into();
+        self.post_version(subject, body, false).await
+    }
+
+    async fn post_version(&self, subject: &str, body: Value, normalize: bool) -> Result<i32, RegistryError> {
+        #[derive(Deserialize)]
+        struct Registered {
+            id: i32,
+        }
+        let target = format!("/subjects/{}/versions?normalize={normalize}", escaped(subject));
+        let Registered { id } = self.call("POST", target, body.to_string()).await?;
+        Ok(id)
+    }
+
+    /// Deletes a version, or all of a subject, and returns their numbers. Ids go on working.
+    pub async fn delete(&self, subject: &str, version: Option<i32>) -> Result<Vec<i32>, RegistryError> {
+        self.delete_with(subject, version, "").await
+    }
+
+    /// Removes for good what [`Registry::delete`] has hidden.
+    pub async fn purge(&self, subject: &str, version: Option<i32>) -> Result<Vec<i32>, RegistryError> {
+        self.delete_with(subject, version, "?permanent=true").await
+    }
+
+    async fn delete_with(
+        &self,
+        subject: &str,
+        version: Option<i32>,
+        query: &str,
+    ) -> Result<Vec<i32>, RegistryError> {
+        let subject = escaped(subject);
+        match version {
+            None => self.call("DELETE", format!("/subjects/{subject}{query}"), String::new()).await,
+            Some(version) => {
+                let target = format!("/subjects/{subject}/versions/{version}{query}");
+                self.exchange("DELETE", &target, String::new()).await.map(|_| vec![version])
+            }
+        }
+    }
+}
+
+/// Levels and modes. A scope is a subject, a context such as `:.test:`, or empty for the whole registry.
+impl Registry {
+    /// The settings that the scope itself has.
+    pub async fn config(&self, scope: &str) -> Result<Option<Config>, RegistryError> {
+        let mut config: Option<Config> = optional(self.get(scoped("/config", scope)).await)?;
+        if let Some(config) = &mut config {
+            config.retain(|_, value| !value.is_null());
+        }
+        Ok(config)
+    }
+
+    /// The level that holds in the scope, be it its own or inherited.
+    pub async fn level(&self, scope: &str) -> Result<Level, RegistryError> {
+        let target = scoped("/config", scope) + "?defaultToGlobal=true";
+        let config: Option<Config> = optional(self.get(target).await)?;
+        let mut name = config.and_then(|mut config| config.remove("compatibilityLevel"));
+        // Older registries do not know `defaultToGlobal`.
+        if !name.as_ref().is_some_and(Value::is_string) {
+            name = self.config("").await?.and_then(|mut config| config.remove("compatibilityLevel"));
+        }
+        let name = name.as_ref().and_then(Value::as_str).unwrap_or_default();
+        name.parse().map_err(|_| RegistryError::Garbled(format!("{self} names the unknown level '{name}'")))
+    }
+
+    /// Changes the settings that `config` has. `None` removes all of the scope's own.
+    pub async fn set_config(&self, scope: &str, config: Option<&Config>) -> Result<(), RegistryError> {
+        let target = scoped("/config", scope);
+        let Some(config) = config else {
+            return optional(self.exchange("DELETE", &target, String::new()).await).map(drop);
+        };
+        // The API reads the level under one name and writes it under another.
+        let mut config = config.clone();
+        if let Some(level) = config.remove("compatibilityLevel") {
+            config.insert("compatibility".to_owned(), level);
+        }
+        self.exchange("PUT", &target, Value::Object(config).to_string()).await.map(drop)
+    }
+
+    /// The mode that the scope itself has.
+    pub async fn mode(&self, scope: &str) -> Result<Option<String>, RegistryError> {
+        #[derive(Deserialize)]
+        struct Mode {
+            mode: String,
+        }
+        let mode: Option<Mode> = optional(self.get(scoped("/mode", scope)).await)?;
+        Ok(mode.map(|it| it.mode))
+    }
+
+    /// Sets a mode, or removes the scope's own. `IMPORT` is forced: without that, a registry would refuse it or drop deleted versions.
+    pub async fn set_mode(&self, scope: &str, mode: Option<&str>) -> Result<(), RegistryError> {
+        let target = scoped("/mode", scope);
+        match mode {
+            None => optional(self.exchange("DELETE", &target, String::new()).await).map(drop),
+            Some(mode) => {
+                let body = json!({ "mode": mode }).to_string();
+                self.exchange("PUT", &(target + "?force=true"), body).await.map(drop)
+            }
+        }
+    }
+}

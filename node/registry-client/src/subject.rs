@@ -1,0 +1,46 @@
+//! Names of subjects. `:.test:orders-value` is the subject `orders-value` in the context `.test`.
+
+/// The context of a subject, such as `:.test:`, and the name within it. The default context is empty.
+pub fn split(subject: &str) -> (&str, &str) {
+    let Some(rest) = subject.strip_prefix(":.") else { return ("", subject) };
+    match rest.find(':') {
+        Some(0) => ("", &rest[1..]),
+        Some(at) => subject.split_at(":.".len() + at + 1),
+        None => ("", subject),
+    }
+}
+
+/// The subject that a reference in a schema of `parent` means: without a context of its own, it has the parent's.
+pub fn referenced(parent: &str, subject: &str) -> String {
+    let (own_context, name) = split(subject);
+    let names_context = name.len() < subject.len();
+    let context = if names_context { own_context } else { split(parent).0 };
+    format!("{context}{name}")
+}
+
+/// What stands before the subjects of a context, from its name as people and `/contexts` write it.
+pub fn prefix_of_context(context: &str) -> String {
+    match context.trim_matches(':').trim_start_matches('.') {
+        "" => String::new(),
+        name => format!(":.{name}:"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_stays_in_its_parents_context_unless_it_names_one() {
+        for (parent, subject, meant) in [
+            ("a", "b", "b"),
+            (":.x:a", "b", ":.x:b"),
+            (":.x:a", ":.y:b", ":.y:b"),
+            (":.x:a", ":.:b", "b"),
+            ("a:b", "c:d", "c:d"),
+        ] {
+            assert_eq!(referenced(parent, subject), meant);
+        }
+        assert_eq!([".", "x", ".x", ":.x:"].map(prefix_of_context), ["", ":.x:", ":.x:", ":.x:"]);
+    }
+}
