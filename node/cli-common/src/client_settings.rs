@@ -4,6 +4,7 @@ use crate::output::note;
 use clap::Args;
 use highwater_broker::config::text::{self, Legacy};
 use highwater_core::config::{ConfigMap, properties};
+use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_report::CliError;
 use highwater_security::CLIENT_SETTINGS;
 use std::path::{Path, PathBuf};
@@ -36,16 +37,14 @@ impl ClientSettingsArgs {
             None => ConfigMap::new(),
         };
         settings.extend(
-            CLIENT_SETTINGS
-                .iter()
-                .filter_map(|name| Some(((*name).to_owned(), std::env::var(variable(name)).ok()?))),
+            client_settings().filter_map(|name| Some((name.to_owned(), std::env::var(variable(name)).ok()?))),
         );
         for property in &self.command_property {
             match property.split_once('=') {
                 Some((name, value)) if is_read(name) => settings.insert(name.to_owned(), value.to_owned()),
                 Some((name, _)) => {
                     return Err(CliError::usage(format!(
-                        "-X {name}: commands take only the settings of TLS and SASL; --help shows the flags"
+                        "-X {name}: commands take only the settings of TLS and SASL, and those of a schema registry; --help shows the flags"
                     )));
                 }
                 None => return Err(CliError::usage("-X takes NAME=VALUE")),
@@ -56,10 +55,15 @@ impl ClientSettingsArgs {
 }
 
 fn is_read(name: &str) -> bool {
-    name == BOOTSTRAP || CLIENT_SETTINGS.contains(&name)
+    name == BOOTSTRAP || client_settings().any(|known| known == name)
 }
 
-fn read(path: &Path) -> Result<ConfigMap, String> {
+/// The settings that a variable can give, too.
+pub(crate) fn client_settings() -> impl Iterator<Item = &'static str> {
+    CLIENT_SETTINGS.iter().chain(REGISTRY_SETTINGS).copied()
+}
+
+pub(crate) fn read(path: &Path) -> Result<ConfigMap, String> {
     let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1)?;
     let entries =
         properties::parse(&text).map_err(|error| format!("line {}: {}", error.line, error.message))?;

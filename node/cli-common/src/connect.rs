@@ -48,6 +48,11 @@ impl ConnectArgs {
         Ok(&self.settings()?[BOOTSTRAP])
     }
 
+    /// Whether the command line itself names the brokers.
+    pub(crate) fn has_bootstrap_flag(&self) -> bool {
+        self.bootstrap.is_some() && self.bootstrap != std::env::var("HIGHWATER_BOOTSTRAP").ok()
+    }
+
     /// How brokers are connected to.
     pub fn dial(&self) -> Result<SecureDial, CliError> {
         SecureDial::of(self.settings()?).map_err(CliError::usage)

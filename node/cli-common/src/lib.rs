@@ -11,6 +11,7 @@ pub mod connect;
 pub mod escapes;
 pub mod hangup;
 pub mod output;
+pub mod registry;
 pub mod settings;
 pub mod topic_configs;
 pub mod waiting;

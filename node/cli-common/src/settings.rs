@@ -1,6 +1,6 @@
 //! The settings of a broker on the command line, for every command that takes them: `serve`, `format`, `config explain`.
 
-use crate::client_settings::variable;
+use crate::client_settings::{client_settings, variable};
 use clap::Args;
 use highwater_broker::config::{Loader, NodeConfig, Origin};
 use highwater_broker::storage::disk::RealDisk;
@@ -8,7 +8,6 @@ use highwater_broker::storage::log::read_owner;
 use highwater_core::config::BROKER;
 use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
 use highwater_report::CliError;
-use highwater_security::CLIENT_SETTINGS;
 use std::path::PathBuf;
 
 /// Variables of the environment that begin like settings and are none.
@@ -124,9 +123,8 @@ pub fn environment(loader: Loader) -> Result<Loader, CliError> {
             Err(_) => {}
         }
     }
-    let of_commands = Vec::from_iter(
-        CLIENT_SETTINGS.iter().filter(|name| BROKER.definition(name).is_none()).map(|name| variable(name)),
-    );
+    let of_commands =
+        Vec::from_iter(client_settings().filter(|name| BROKER.definition(name).is_none()).map(variable));
     variables.retain(|(name, _)| !of_commands.contains(name));
     Ok(loader.environment(variables, OTHER_VARIABLES))
 }

@@ -28,6 +28,11 @@ const HABITS: &[Habit] = &[
     (&["consume"], &["--partitions"], &["--partition"]),
     (&["consume"], &["-G"], &["--group"]),
     (&["consume"], &["-J"], &["--json"]),
+    (&["consume"], &["-r"], &["--schema-registry"]),
+    (&["consume"], &["--use-schema-registry"], &["--decode"]),
+    (&["schema"], &["--schema", "--subject"], &[]),
+    (&["schema show", "schema get", "schema delete"], &["--version", "--schema-version"], &[]),
+    (&["schema"], &["--references"], &["--reference"]),
     // Reading ends at the end, and what was read is written at once.
     (&["consume"], &["-C", "-e", "-q", "-u"], &[]),
     (&["produce"], &["-l"], &["--file"]),
@@ -70,6 +75,12 @@ const HINTS: &[Hint] = &[
     (&["consume"], &["--include", "--whitelist"], "consume takes several topics by their names"),
     (&["consume"], &["-Z"], "--format '%S' prints -1 for null, and --json prints null"),
     (&["produce"], &["--property", "--reader-property"], "--key-separator : reads the key from each line"),
+    (&["consume"], &["-s"], "keys and values that name a schema are decoded by themselves"),
+    (
+        &["produce"],
+        &["--schema-id", "--schema-key-id"],
+        "--schema SUBJECT and --key-schema SUBJECT name the schemas",
+    ),
     (&["produce"], &["-T"], "`tee` writes the input somewhere else, too"),
     (&["produce"], &["-c"], "`head -n N` ends the input after N lines"),
     (
@@ -209,7 +220,9 @@ fn command(words: &[OsString]) -> String {
     let words = words.iter().skip(1).filter_map(|word| word.to_str()).skip_while(|word| *word == "--json");
     let words: Vec<_> = words.take(2).take_while(|word| !word.starts_with('-')).collect();
     match words.as_slice() {
-        [group @ ("cluster" | "config" | "group" | "log" | "topic"), verb] => format!("{group} {verb}"),
+        [group @ ("cluster" | "config" | "group" | "log" | "schema" | "topic"), verb] => {
+            format!("{group} {verb}")
+        }
         [command, ..] => (*command).to_owned(),
         [] => String::new(),
     }
@@ -263,6 +276,9 @@ mod tests {
             ),
             ("consume -b a:1 -C -t bikes -o -5 -e -J", "consume -b a:1 bikes --from -5 --json"),
             ("--json consume --topic=bikes", "--json consume bikes"),
+            ("consume -t bikes -r http://a:8081", "consume bikes --schema-registry http://a:8081"),
+            ("schema create bikes-value --schema a.avsc", "schema create bikes-value a.avsc"),
+            ("schema delete bikes-value --version 2", "schema delete bikes-value 2"),
             ("produce -P -t bikes -K :", "produce bikes -K :"),
             ("topic create --bootstrap-server a:1 --topic bikes", "topic create --bootstrap a:1 bikes"),
             ("topic list --brokers=a:1", "topic list --bootstrap a:1"),

@@ -14,6 +14,7 @@ mod habits;
 mod health;
 mod hostname;
 mod log;
+mod schema;
 mod secure;
 pub mod serve;
 mod sim;
@@ -97,6 +98,9 @@ enum Command {
     /// Show records that share groups have given up, and send them back
     #[command(subcommand)]
     Dlq(dlq::DlqCommand),
+    /// Register, check, import and export the schemas of records
+    #[command(subcommand, aliases = ["schemas", "registry"])]
+    Schema(schema::SchemaCommand),
     /// Make certificates and settings for a cluster with TLS, logins and ACLs
     #[command(subcommand)]
     Secure(secure::SecureCommand),
@@ -149,6 +153,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Txn(command) => txn::run(command, output),
         Command::Work(args) => work::run(args, output),
         Command::Dlq(command) => dlq::run(command, output),
+        Command::Schema(command) => schema::run(command, output),
         Command::Secure(command) => secure::run(command, output),
         Command::User(command) => user::run(command, output),
         Command::Acl(command) => acl::run(command, output),

@@ -1,12 +1,13 @@
 //! How a record is printed: placeholders as kcat's, or JSON.
 
-use bytes::Bytes;
 use highwater_cli_common::escapes::escape;
 use highwater_cli_common::output::plain;
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::Header;
+use highwater_registry_client::{DecodedRecord, Part};
 use highwater_report::datetime;
 use highwater_report::record::RecordJson;
+use serde::Serialize;
 use std::io::{self, Write};
 use std::str::FromStr;
 
@@ -92,14 +93,29 @@ fn placeholder(c: char) -> Result<FormatItem, String> {
 }
 
 impl Format {
-    /// Writes a record. Null is nothing, as with kcat; its length is −1. A terminal gets text alone: what others wrote
+    /// Whether it is `--format json`.
+    pub(super) fn is_json(&self) -> bool {
+        self.0.first() == Some(&FormatItem::Json)
+    }
+
+    /// Whether it prints lines of text. One with lengths, or with another end, frames bytes for a program.
+    pub(super) fn is_lines(&self) -> bool {
+        use FormatItem::{KeyLength, Literal, ValueLength, ValueLengthBytes};
+        let has_length = self.0.iter().any(|item| matches!(item, KeyLength | ValueLength | ValueLengthBytes));
+        !has_length && matches!(self.0.last(), Some(Literal(end)) if end.ends_with(b"\n"))
+    }
+
+    /// Writes a record, with JSON for the parts that have decoded. Null is nothing, as with kcat; its length is −1. A terminal gets text alone: what others wrote
     /// must not command it.
     pub(super) fn write(
         &self,
         out: &mut impl Write,
         record: &ConsumedRecord,
+        decoded: &DecodedRecord,
         is_terminal: bool,
     ) -> io::Result<()> {
+        let key = decoded.json(Part::Key).map(str::as_bytes).or(record.key.as_deref());
+        let value = decoded.json(Part::Value).map(str::as_bytes).or(record.value.as_deref());
         let write_all = |out: &mut _, bytes: &[u8]| match is_terminal {
             true => Write::write_all(out, plain(&String::from_utf8_lossy(bytes)).as_bytes()),
             false => Write::write_all(out, bytes),
@@ -112,12 +128,12 @@ impl Format {
                 FormatItem::Offset => write!(out, "{}", record.offset)?,
                 FormatItem::Timestamp => write!(out, "{}", record.timestamp.0)?,
                 FormatItem::DateTime => out.write_all(datetime::format(record.timestamp).as_bytes())?,
-                FormatItem::Key => write_all(out, record.key.as_deref().unwrap_or_default())?,
-                FormatItem::Value => write_all(out, record.value.as_deref().unwrap_or_default())?,
-                FormatItem::KeyLength => write!(out, "{}", length(record.key.as_ref()))?,
-                FormatItem::ValueLength => write!(out, "{}", length(record.value.as_ref()))?,
+                FormatItem::Key => write_all(out, key.unwrap_or_default())?,
+                FormatItem::Value => write_all(out, value.unwrap_or_default())?,
+                FormatItem::KeyLength => write!(out, "{}", length(key))?,
+                FormatItem::ValueLength => write!(out, "{}", length(value))?,
                 FormatItem::ValueLengthBytes => {
-                    let length = i32::try_from(length(record.value.as_ref())).unwrap_or(i32::MAX);
+                    let length = i32::try_from(length(value)).unwrap_or(i32::MAX);
                     out.write_all(&length.to_be_bytes())?;
                 }
                 FormatItem::Headers => {
@@ -125,14 +141,35 @@ impl Format {
                     write_headers(&mut headers, &record.headers)?;
                     write_all(out, &headers)?;
                 }
-                FormatItem::Json => serde_json::to_writer(&mut *out, &RecordJson::new(record))?,
+                FormatItem::Json => write_json(out, record, decoded)?,
             }
         }
         Ok(())
     }
 }
 
-fn length(bytes: Option<&Bytes>) -> i64 {
+/// Writes a record as JSON. `key` and `value` are its bytes, and what a schema makes of them stands beside them.
+pub(super) fn write_json(
+    out: &mut impl Write,
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct WithSchemas<'a> {
+        #[serde(flatten)]
+        record: RecordJson<'a>,
+        #[serde(flatten)]
+        decoded: &'a DecodedRecord,
+    }
+    let record = RecordJson::new(record);
+    if decoded.key.is_none() && decoded.value.is_none() {
+        Ok(serde_json::to_writer(out, &record)?)
+    } else {
+        Ok(serde_json::to_writer(out, &WithSchemas { record, decoded })?)
+    }
+}
+
+fn length(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(-1, |bytes| bytes.len() as i64)
 }
 
@@ -151,6 +188,7 @@ fn write_headers(out: &mut impl Write, headers: &[Header]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use highwater_core::client::producer::Lane;
     use highwater_core::ids::{Offset, PartitionIndex};
     use highwater_core::time::Timestamp;
@@ -172,7 +210,11 @@ mod tests {
 
     fn written(format: &str) -> Vec<u8> {
         let mut out = Vec::new();
-        format.parse::<Format>().unwrap().write(&mut out, &record(), false).unwrap();
+        format
+            .parse::<Format>()
+            .unwrap()
+            .write(&mut out, &record(), &DecodedRecord::default(), false)
+            .unwrap();
         out
     }
 
@@ -190,7 +232,11 @@ mod tests {
     fn a_terminal_gets_text_alone() {
         let mut out = Vec::new();
         let record = ConsumedRecord { value: Some(Bytes::from_static(b"\x1b[2Jgr\xc3\xbcn\n")), ..record() };
-        "\\x1b[1m%v".parse::<Format>().unwrap().write(&mut out, &record, true).unwrap();
+        "\\x1b[1m%v"
+            .parse::<Format>()
+            .unwrap()
+            .write(&mut out, &record, &DecodedRecord::default(), true)
+            .unwrap();
         assert_eq!(out, "\x1b[1m\\u{1b}[2Jgr\u{fc}n\n".as_bytes(), "the format is the user's own");
     }
 

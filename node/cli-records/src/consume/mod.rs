@@ -1,6 +1,7 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
 mod format;
+mod schemas;
 
 use clap::Args;
 use format::Format;
@@ -9,15 +10,16 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::hangup::Hangup;
 use highwater_cli_common::output::note;
+use highwater_cli_common::registry::{Decoding, RegistryArgs};
 use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
+use highwater_registry_client::{DecodedRecord, Decoder};
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
 use highwater_report::offsets::{self, Place};
-use highwater_report::record::RecordJson;
 use highwater_report::start::{self, From};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -39,7 +41,11 @@ use std::time::{Duration, Instant};
 
 --format takes %t topic, %p partition, %o offset, %T timestamp in ms, %D date and time, %k key, %v or %s value, %h headers, \
 %K length of the key, %S length of the value (-1: null), %R the same as 4 bytes, %% a percent sign, and \\n \\t \\r \\0 \\\\ \\xNN. \
-`--format json` prints a record as JSON.")]
+`--format json` prints a record as JSON.
+
+Keys and values that name a schema of the registry are printed as JSON, and --raw prints their bytes. --json has both. A pipe or a \
+file gets bytes if the format has a length or ends without \\n, and if only a variable or a file names their registry; --decode \
+gives it JSON then, too.")]
 pub struct ConsumeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
@@ -73,6 +79,14 @@ pub struct ConsumeArgs {
     /// Print each record in this format
     #[arg(long, value_name = "FORMAT", default_value = "%v\\n")]
     format: Format,
+    /// Print keys and values as they are stored, also those that name a schema
+    #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
+    raw: bool,
+    /// Print keys and values that name a schema as JSON, wherever the output goes
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -89,6 +103,9 @@ pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
 }
 
 async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<(), CliError> {
+    let is_terminal = io::stdout().is_terminal();
+    let decoding =
+        schemas::decoding(args, &cluster, is_terminal || output.is_json() || args.format.is_json())?;
     let places = places(args, &cluster).await?;
     let is_committed_only = args.isolation_level == "read_committed";
     let mut ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
@@ -114,9 +131,10 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
         printer: Printer {
             format: &args.format,
             is_json: output.is_json(),
-            is_terminal: io::stdout().is_terminal(),
+            is_terminal,
             out: BufWriter::new(io::stdout()),
         },
+        decoding,
         interrupted: interrupted(),
     };
     let read = reading.run(args.group.is_some()).await;
@@ -202,6 +220,7 @@ struct Reading<'a> {
     ends: Option<SortedMap<Lane, Offset>>,
     left: u64,
     printer: Printer<'a>,
+    decoding: Option<Decoding>,
     interrupted: Arc<AtomicBool>,
 }
 
@@ -228,7 +247,7 @@ impl Reading<'_> {
                 }
                 error => CliError::call("records cannot be read", error),
             })?;
-            self.print(records)?;
+            self.print(records).await?;
             self.consumer.take_lost().iter().for_each(note);
             if self.consumer.positions().next().is_some() {
                 assigned_at = Instant::now();
@@ -257,7 +276,7 @@ impl Reading<'_> {
         positions.all(|(lane, position)| position >= Some(ends.get(lane).copied().unwrap_or(Offset::ZERO)))
     }
 
-    fn print(&mut self, records: Vec<ConsumedRecord>) -> Result<(), CliError> {
+    async fn print(&mut self, records: Vec<ConsumedRecord>) -> Result<(), CliError> {
         let mut unread: SortedMap<Lane, Offset> = SortedMap::new();
         for record in records {
             let is_behind = |ends: &SortedMap<Lane, Offset>| {
@@ -267,7 +286,13 @@ impl Reading<'_> {
                 unread.entry(record.lane).or_insert(record.offset);
                 continue;
             }
-            self.printer.print(&record)?;
+            let decoded = match &mut self.decoding {
+                Some(decoding) if Decoder::is_needed_for(&record) => {
+                    decoding.decode(&record, &record.lane.topic).await
+                }
+                _ => DecodedRecord::default(),
+            };
+            self.printer.print(&record, &decoded)?;
             self.left -= 1;
         }
         // The group's next reader begins with them.
@@ -286,11 +311,12 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn print(&mut self, record: &ConsumedRecord) -> Result<(), CliError> {
+    fn print(&mut self, record: &ConsumedRecord, decoded: &DecodedRecord) -> Result<(), CliError> {
         if self.is_json {
-            highwater_cli_common::output::json_line(&mut self.out, &RecordJson::new(record))
+            format::write_json(&mut self.out, record, decoded)?;
+            Ok(self.out.write_all(b"\n")?)
         } else {
-            Ok(self.format.write(&mut self.out, record, self.is_terminal)?)
+            Ok(self.format.write(&mut self.out, record, decoded, self.is_terminal)?)
         }
     }
 

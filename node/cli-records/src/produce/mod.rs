@@ -2,6 +2,7 @@
 
 mod input;
 mod limit;
+mod schemas;
 mod tally;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use highwater_report::error::{error_text, send_error_text};
 use indicatif::ProgressBar;
 use input::Cut;
 use limit::Limit;
+use schemas::{Encoders, SchemaArgs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 use tally::{Summary, Tally};
@@ -39,6 +41,7 @@ const UNKNOWN_BACKOFF: Duration = Duration::from_millis(50);
   highwater produce orders --key-separator : --file orders.txt --compression zstd
   highwater produce images --key cat --raw --file cat.jpg --header type=image/jpeg
   seq 1000000 | highwater produce load --rate 5000
+  highwater produce orders --schema orders-value --file orders.jsonl
 
 Lines may end with LF or CR LF. A byte-order mark is left out, and UTF-16 becomes UTF-8. --delimiter and --raw send all bytes \
 as they are.
@@ -46,7 +49,9 @@ as they are.
 A record that is sent twice because an answer was lost is stored once, except with --acks 1 and --acks 0.
 
 The command ends with the first record that the topic does not take, for example because a disk is full, and says where to go \
-on. Only records that are too large for the topic are left out, and named.")]
+on. Only records that are too large for the topic are left out, and named.
+
+With --schema, blank lines are left out, and the command ends at the first line that does not fit.")]
 pub struct ProduceArgs {
     /// Name of the topic
     topic: String,
@@ -92,6 +97,8 @@ pub struct ProduceArgs {
     /// Send batches of at most this size
     #[arg(long, value_name = "BYTES", default_value_t = 128 << 10, value_parser = clap::value_parser!(u32).range(1..1 << 30))]
     batch_bytes: u32,
+    #[command(flatten)]
+    schemas: SchemaArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -144,6 +151,9 @@ fn parse_header(text: &str) -> Result<(String, String), String> {
 
 /// Sends the input's records and waits until each is delivered or given up.
 pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
+    if args.schemas.has_key_schema() && args.key.is_none() && args.key_separator.is_none() {
+        return Err(CliError::usage("--key-schema needs keys: give --key or --key-separator"));
+    }
     let input = input::Input::open(args.file.as_deref())?;
     let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
     output.print(&summary, |summary| human(&args.topic, summary))?;
@@ -161,6 +171,7 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
 
 async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Result<Summary, CliError> {
     check_topic(args, &cluster).await?;
+    let encoders = args.schemas.encoders(&args.connect, &cluster).await?;
     let limit = Limit::of(&args.topic, &cluster).await;
     let producer = Producer::new(cluster.clone(), options(args, limit)).await;
     let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
@@ -170,7 +181,7 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     let (in_flight, deliveries) = mpsc::channel(10_000);
     let (tally, stopped) = Tally::new(args.unit());
     let tally = tokio::spawn(tally.run(deliveries));
-    let way = Way { limit, producer: &producer, in_flight: &in_flight, stopped };
+    let way = Way { encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
     let sent = send_all(args, input, way, &bar).await;
     drop(in_flight);
     producer.flush().await;
@@ -297,6 +308,7 @@ fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
 
 /// What a record passes on its way to the topic.
 struct Way<'a> {
+    encoders: Option<Encoders>,
     limit: Limit,
     producer: &'a Producer<Route>,
     in_flight: &'a mpsc::Sender<tally::Sent>,
@@ -332,7 +344,16 @@ async fn send_all(
             if way.stopped.has_changed().unwrap_or(true) {
                 return Ok(seen);
             }
-            let record = record(args, line);
+            let is_blank = line.trim_ascii().is_empty();
+            let mut record = record(args, line);
+            if let Some(encoders) = &way.encoders {
+                if is_blank && encoders.needs_value(&record) {
+                    skipped += 1;
+                    continue;
+                }
+                let before = skipped + seen.records;
+                record = encoders.encode(record).map_err(|why| misfit(args, before, &why))?;
+            }
             seen.count(args, &record);
             let size_bytes = record.size_bytes();
             way.send(args, record, skipped + seen.records).await?;
@@ -340,6 +361,16 @@ async fn send_all(
         }
         bar.set_message(count(seen.records, "record", "records"));
     }
+}
+
+/// The error for the line behind the first `before` ones.
+fn misfit(args: &ProduceArgs, before: u64, why: &str) -> CliError {
+    let resume = if before == 0 {
+        String::new()
+    } else {
+        format!("\n  once it is corrected, --skip {before} goes on there")
+    };
+    CliError::new(format!("{} {} of the input: {why}{resume}", args.unit(), before + 1))
 }
 
 impl Way<'_> {
@@ -365,7 +396,10 @@ impl Way<'_> {
 fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
     let (key, value) = match (&args.key, &args.key_separator) {
         (Some(key), _) => (Some(Bytes::copy_from_slice(key.as_bytes())), line),
-        (None, Some(separator)) => split(line, separator),
+        (None, Some(separator)) => {
+            let from = if args.schemas.has_key_schema() { schemas::document_bytes(&line) } else { 0 };
+            split(line, from, separator)
+        }
         (None, None) => (None, line),
     };
     let headers = args.headers.iter();
@@ -381,9 +415,9 @@ fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
     }
 }
 
-/// Cuts a line at the first separator.
-fn split(line: Bytes, separator: &[u8]) -> (Option<Bytes>, Bytes) {
-    match line.windows(separator.len()).position(|window| window == separator) {
+/// Cuts a line at the first separator behind its first `from` bytes.
+fn split(line: Bytes, from: usize, separator: &[u8]) -> (Option<Bytes>, Bytes) {
+    match line[from..].windows(separator.len()).position(|window| window == separator).map(|at| from + at) {
         Some(at) => (Some(line.slice(..at)), line.slice(at + separator.len()..)),
         None => (None, line),
     }
@@ -455,7 +489,7 @@ mod tests {
     #[test]
     fn lines_are_cut_at_the_first_separator() {
         let cut = |line: &'static str, separator: &str| {
-            let (key, value) = split(Bytes::from_static(line.as_bytes()), separator.as_bytes());
+            let (key, value) = split(Bytes::from_static(line.as_bytes()), 0, separator.as_bytes());
             (
                 key.map(|key| String::from_utf8(key.to_vec()).unwrap()),
                 String::from_utf8(value.to_vec()).unwrap(),

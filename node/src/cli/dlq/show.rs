@@ -4,8 +4,10 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{json_line, note, plain};
+use highwater_cli_common::registry::RegistryArgs;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
+use highwater_registry_client::{DecodedRecord, Part};
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Reading, Selection, Story};
 use highwater_report::letters::sent::Sent;
@@ -24,6 +26,11 @@ pub(in crate::cli) struct ShowArgs {
     topic: String,
     #[command(flatten)]
     selection: Selection,
+    /// Do not decode keys and values that name a schema
+    #[arg(long, conflicts_with = "schema_registry")]
+    raw: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -38,10 +45,12 @@ struct Shown {
     key: Option<String>,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
+    #[serde(flatten)]
+    decoded: DecodedRecord,
 }
 
 impl Shown {
-    fn new(letter: &Letter, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
+    fn new(letter: &Letter, decoded: DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
         let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
         let Letter { record, headers, .. } = letter;
         Self {
@@ -52,6 +61,7 @@ impl Shown {
             key: record.key.as_ref().map(text),
             value: record.value.as_ref().map(text),
             headers: headers.iter().map(|h| (text(&h.key), h.value.as_ref().map(text))).collect(),
+            decoded,
         }
     }
 
@@ -78,8 +88,12 @@ impl Shown {
             self.story.from_offset,
             self.story.group,
             self.story.message,
-            self.key.as_ref().map(|key| format!("{key} = ")).unwrap_or_default(),
-            self.value.as_deref().unwrap_or("(no value)")
+            self.decoded
+                .json(Part::Key)
+                .or(self.key.as_deref())
+                .map(|key| format!("{key} = "))
+                .unwrap_or_default(),
+            self.decoded.json(Part::Value).or(self.value.as_deref()).unwrap_or("(no value)")
         );
         text.replace('\n', "\n    ") + "\n"
     }
@@ -90,12 +104,18 @@ pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliErro
     args.connect.run(|cluster| async move {
         let mut out = io::stdout();
         let mut shown = 0;
+        let mut decoding = args.registry.decoding(&args.connect, &cluster)?;
         let sent = Memory::open(&cluster, &args.topic).await?.sent();
         let mut reading = Reading::begin(&cluster, &args.topic, &SortedMap::new(), &args.selection).await?;
         while let Some(letters) = reading.next().await? {
             shown += letters.len();
             for letter in &letters {
-                let letter = Shown::new(letter, &sent);
+                let decoded = if args.raw {
+                    DecodedRecord::default()
+                } else {
+                    decoding.decode(&letter.record, &letter.from.topic.as_str().into()).await
+                };
+                let letter = Shown::new(letter, decoded, &sent);
                 match output.is_json() {
                     true => json_line(&mut out, &letter)?,
                     false => out.write_all(plain(&letter.lines()).as_bytes())?,

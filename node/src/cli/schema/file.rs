@@ -1,0 +1,203 @@
+//! A schema in a file: its text, its type and its references.
+
+use clap::Args;
+use highwater_broker::config::text::{self, Legacy};
+use highwater_registry_client::{Definition, Deleted, Reference, Registry, RegistryError, subject};
+use highwater_report::CliError;
+use highwater_schema::{Kind, Schema, Source};
+use serde_json::Value;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Above what a schema may have, so that the parser's own limit speaks first.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+/// Flags that tell more of a schema's file.
+#[derive(Debug, Args)]
+pub(super) struct FileArgs {
+    /// The schema's type: avro, protobuf or json [default: by the file's extension, else by its content]
+    #[arg(long = "type", value_name = "TYPE", value_parser = parse_kind)]
+    kind: Option<Kind>,
+    /// The type, import or $ref NAME is this subject's latest version, or the given one; may be repeated
+    #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
+    references: Vec<(String, String)>,
+}
+
+/// The text of a file, and its type.
+pub(super) struct SchemaFile {
+    /// The path as the user gave it.
+    pub(super) name: String,
+    kind: Kind,
+    text: String,
+}
+
+fn parse_kind(text: &str) -> Result<Kind, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "avro" | "avsc" => Ok(Kind::Avro),
+        "protobuf" | "proto" => Ok(Kind::Protobuf),
+        "json" | "json-schema" | "jsonschema" => Ok(Kind::Json),
+        _ => Err("the types are avro, protobuf and json".to_owned()),
+    }
+}
+
+fn parse_reference(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, place)) if !name.is_empty() && !place.is_empty() => {
+            Ok((name.to_owned(), place.to_owned()))
+        }
+        _ => {
+            Err("a reference is NAME=SUBJECT or NAME=SUBJECT:VERSION, such as shop.Address=address:2"
+                .to_owned())
+        }
+    }
+}
+
+/// The subject and the version in `SUBJECT[:VERSION]`. Subjects of a context have colons of their own.
+fn split_version(place: &str) -> (&str, Option<i32>) {
+    let is_subject = |text: &str| !subject::split(&format!("{text}:")).1.is_empty();
+    match place.rsplit_once(':').filter(|(subject, _)| is_subject(subject)) {
+        Some((subject, "latest")) => (subject, None),
+        Some((subject, number)) => number.parse().map_or((place, None), |number| (subject, Some(number))),
+        None => (place, None),
+    }
+}
+
+fn read_text(path: &Path) -> Result<String, CliError> {
+    let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Refused);
+    let text = text.map_err(|why| CliError::usage(format!("{}: {why}", path.display())))?;
+    if text.trim().is_empty() {
+        return Err(CliError::usage(format!("{}: the file is empty", path.display())));
+    }
+    // Protobuf ends a comment only at a line feed, so a file with carriage returns alone would lose all behind it.
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// `.json` says nothing: Avro's schemas are often saved so.
+fn kind_of(path: &Path, text: &str) -> Kind {
+    match path.extension().map(|it| it.to_ascii_lowercase()).as_ref().and_then(|it| it.to_str()) {
+        Some("avsc") => return Kind::Avro,
+        Some("proto") => return Kind::Protobuf,
+        _ => {}
+    }
+    let is_avro_type = |name: &str| {
+        ["record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"].contains(&name)
+    };
+    match serde_json::from_str(text) {
+        Ok(Value::Object(schema)) => {
+            let is_avro = match schema.get("type").and_then(Value::as_str) {
+                Some(name) if is_avro_type(name) => true,
+                // Both languages have these types. Only JSON Schema has more to say about them, or schemas as items.
+                Some("string" | "boolean" | "null") => {
+                    schema.keys().all(|key| key == "type" || key == "logicalType" || key.contains('.'))
+                }
+                Some("array") => schema.get("items").is_some_and(|items| {
+                    !schema.contains_key("$schema") && kind_of(path, &items.to_string()) == Kind::Avro
+                }),
+                // A record with a mistake in its type.
+                _ => schema.get("fields").is_some_and(Value::is_array),
+            };
+            if is_avro { Kind::Avro } else { Kind::Json }
+        }
+        Ok(Value::Bool(_)) => Kind::Json,
+        Ok(_) => Kind::Avro,
+        // A mistake in the JSON is the same for both, but Avro's files may have comments.
+        Err(_) if text.contains("\"record\"") || text.trim_start().starts_with(['[', '"']) => Kind::Avro,
+        Err(_) if text.trim_start().starts_with('{') => Kind::Json,
+        Err(_) => Kind::Protobuf,
+    }
+}
+
+impl FileArgs {
+    pub(super) fn read(&self, path: &Path) -> Result<SchemaFile, CliError> {
+        let text = read_text(path)?;
+        let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
+        Ok(SchemaFile { name, kind: self.kind.unwrap_or_else(|| kind_of(path, &text)), text })
+    }
+
+    /// The file as a schema of `subject`, with references that name their versions.
+    pub(super) async fn resolve(
+        &self,
+        file: &SchemaFile,
+        subject: &str,
+        registry: &Registry,
+    ) -> Result<(Definition, Arc<Schema>), CliError> {
+        let mut references = Vec::new();
+        for (name, place) in &self.references {
+            let (used, version) = split_version(place);
+            let found = registry.version(&subject::referenced(subject, used), version, Deleted::Hidden).await;
+            let found = found.map_err(|error| error.of_command(format!("--reference {name}={place}")))?;
+            references.push(Reference {
+                name: name.clone(),
+                subject: used.to_owned(),
+                version: found.version,
+            });
+        }
+        let definition = Definition {
+            schema_type: Some(file.kind.to_string()),
+            schema: file.text.clone(),
+            references,
+            ..Definition::default()
+        };
+        match registry.parse(subject, &definition).await {
+            Ok(schema) => Ok((definition, schema)),
+            Err(RegistryError::Invalid(why)) => Err(file.invalid(&why)),
+            Err(error) => Err(error.of_command(format!("the references of {}", file.name))),
+        }
+    }
+
+    /// Parses files without a registry. References then name files, each behind those that it uses.
+    pub(super) fn parse_alone(&self, files: [&SchemaFile; 2]) -> Result<[Arc<Schema>; 2], CliError> {
+        let mut texts = Vec::new();
+        for (name, path) in &self.references {
+            let text = read_text(Path::new(path));
+            texts.push((
+                name,
+                text.map_err(|error| error.context("between two files, a reference is NAME=FILE"))?,
+            ));
+        }
+        let sources = Vec::from_iter(texts.iter().map(|(name, text)| Source { name, text }));
+        let [first, second] = files.map(|file| {
+            Schema::parse(file.kind, &file.text, &sources).map_err(|why| file.invalid(&why.to_string()))
+        });
+        Ok([Arc::new(first?), Arc::new(second?)])
+    }
+}
+
+impl SchemaFile {
+    fn invalid(&self, why: &str) -> CliError {
+        CliError::new(format!("{} is no valid {} schema: {why}", self.name, self.kind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_content_tells_the_type_where_the_name_does_not() {
+        for (name, text, kind) in [
+            ("a.AVSC", "{}", Kind::Avro),
+            ("a.proto", "{}", Kind::Protobuf),
+            ("a.json", r#"{"type":"record","name":"A","fields":[]}"#, Kind::Avro),
+            ("a.json", r#"{"type":"array","items":"long"}"#, Kind::Avro),
+            ("a.json", r#"{"type":"array","items":{"type":"object"}}"#, Kind::Json),
+            ("a.json", r#"{"type":"string","maxLength":3}"#, Kind::Json),
+            ("a.json", r#"{"properties":{"fields":{}}}"#, Kind::Json),
+            ("-", r#"{"type":"string"}"#, Kind::Avro),
+            ("-", r#"{"type":"Record","fields":[]}"#, Kind::Avro),
+            ("-", r#"["null","int"]"#, Kind::Avro),
+            ("-", "// Ours\n{\"type\":\"record\",\"fields\":[]}", Kind::Avro),
+            ("-", "// Ours\nmessage A {}", Kind::Protobuf),
+        ] {
+            assert_eq!(kind_of(Path::new(name), text), kind, "{name} {text}");
+        }
+    }
+
+    #[test]
+    fn a_version_is_told_from_the_colons_of_a_context() {
+        assert_eq!(split_version("a:2"), ("a", Some(2)));
+        assert_eq!(split_version(":.x:a:latest"), (":.x:a", None));
+        assert_eq!(split_version(":.x:7"), (":.x:7", None));
+        assert_eq!(split_version("urn:a"), ("urn:a", None));
+    }
+}

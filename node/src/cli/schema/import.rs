@@ -1,0 +1,238 @@
+//! `highwater schema import`
+
+use super::at;
+use super::export::{read, size};
+use clap::Args;
+use highwater_broker::config::text::{self, Legacy};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::{ConnectArgs, block_on};
+use highwater_cli_common::output::{count, note, progress};
+use highwater_cli_common::registry;
+use highwater_registry_client::import::{Changes, Contents, Import};
+use highwater_registry_client::{Registry, RegistryError, subject};
+use highwater_report::CliError;
+use serde::Serialize;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const FILE_BYTES_MAX: usize = 1 << 30;
+/// The shortest pause between two readings of a source that is followed. It is longer if the reading was.
+const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
+
+/// Flags of `highwater schema import`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater schema import --from http://old-registry:8081 --dry-run
+  highwater schema import --from https://registry.example --config client.properties --follow
+  highwater schema import --from schemas.json --context old
+
+It keeps ids, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It ends with 1 if a \
+subject could not be copied, for example because its id means another schema here; all others are copied.")]
+pub(in crate::cli) struct ImportArgs {
+    /// The address of a registry, or a file of `highwater schema export`, or - for standard input
+    #[arg(long, value_name = "URL|FILE")]
+    from: String,
+    /// Go on copying what changes there, until Ctrl-C
+    #[arg(short, long, conflicts_with = "dry_run")]
+    follow: bool,
+    /// Put all subjects into this context, which has ids of its own
+    #[arg(long, value_name = "NAME", value_parser = parse_context)]
+    context: Option<String>,
+    /// Say what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    // Settings and variables that name a registry mostly name the source, so only this flag chooses another target.
+    /// Import into the registry at this address [default: the cluster's own]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Outcome<'a> {
+    /// Of the source.
+    subjects: usize,
+    /// Of the source.
+    versions: usize,
+    #[serde(flatten)]
+    changes: &'a Changes,
+    is_dry_run: bool,
+}
+
+fn parse_context(text: &str) -> Result<String, String> {
+    let prefix = subject::prefix_of_context(text);
+    let is_context = !prefix.is_empty() && subject::split(&prefix).1.is_empty();
+    if is_context { Ok(prefix) } else { Err("a context has a name without colons, such as old".to_owned()) }
+}
+
+/// Imports once, or until the process is ended.
+pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
+    let path = Path::new(&args.from);
+    let is_file = args.from == "-" || path.exists() || !args.from.contains([':', '@']);
+    if is_file && args.follow {
+        return Err(CliError::usage(
+            "--follow needs the address of a registry in --from, such as http://HOST:8081",
+        ));
+    }
+    block_on(async {
+        if is_file {
+            let contents = text::read_file(path, FILE_BYTES_MAX, Legacy::Refused)
+                .and_then(|it| Contents::from_json(&it));
+            let contents = contents.map_err(|why| CliError::usage(format!("--from {}: {why}", args.from)))?;
+            return once(args, contents, target(args).await?, output).await;
+        }
+        let source = registry::remote("--from", &args.from, &args.connect)?;
+        let target = target(args).await?;
+        let contents = read(&source, &Contents::default()).await;
+        let contents = contents.map_err(|error| error.of_command("the source cannot be read"))?;
+        if args.follow {
+            follow(args, &source, contents, target, output).await
+        } else {
+            once(args, contents, target, output).await
+        }
+    })
+}
+
+async fn target(args: &ImportArgs) -> Result<Registry, CliError> {
+    match &args.schema_registry {
+        Some(url) => registry::remote("--schema-registry", url, &args.connect),
+        None => Ok(registry::own(args.connect.connect().await?)),
+    }
+}
+
+fn placed(args: &ImportArgs, contents: Contents) -> Result<Contents, CliError> {
+    match &args.context {
+        Some(prefix) => {
+            contents.into_context(prefix).map_err(|why| CliError::new(format!("--context: {why}")))
+        }
+        None => Ok(contents),
+    }
+}
+
+async fn copy(import: &mut Import, contents: &Contents) -> Result<Changes, RegistryError> {
+    let bar = progress(None, "{msg}");
+    bar.set_message("reading the target");
+    let show = |done: usize, all: usize| bar.set_message(format!("importing, step {done} of {all}"));
+    let changes = import.run(contents.clone(), &show).await;
+    bar.finish_and_clear();
+    changes
+}
+
+async fn once(
+    args: &ImportArgs,
+    contents: Contents,
+    target: Registry,
+    output: Output,
+) -> Result<(), CliError> {
+    let contents = placed(args, contents)?;
+    let mut import = Import::new(target.clone());
+    let changes =
+        if args.dry_run { import.preview(&contents).await } else { copy(&mut import, &contents).await };
+    let changes =
+        changes.map_err(|error| error.of_command("the import is not complete; run it again to go on"))?;
+    tell(args, &contents, &changes, &target, output)?;
+    if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run) {
+        note(format!(
+            "the registry has mode {mode}, as the source has; `highwater schema mode --set READWRITE` opens it"
+        ));
+    }
+    if changes.failed.is_empty() { Ok(()) } else { Err(CliError::new(failures(&changes))) }
+}
+
+/// Outlasts failures of either side, and tells each once.
+async fn follow(
+    args: &ImportArgs,
+    source: &Registry,
+    mut known: Contents,
+    target: Registry,
+    output: Output,
+) -> Result<(), CliError> {
+    let mut import = Import::new(target.clone());
+    let contents = placed(args, known.clone())?;
+    let changes =
+        copy(&mut import, &contents).await.map_err(|error| error.of_command("the import is not complete"))?;
+    tell(args, &contents, &changes, &target, output)?;
+    note(format!("following {source}; Ctrl-C ends it"));
+    let mut trouble = failures(&changes);
+    let mut told = String::new();
+    let mut pause = FOLLOW_PAUSE;
+    loop {
+        if trouble != told {
+            note(if trouble.is_empty() { "the import is complete again" } else { &trouble });
+            told = trouble;
+        }
+        tokio::time::sleep(pause).await;
+        let begun = Instant::now();
+        trouble = match Contents::read(source, &known, &|_, _| {}).await {
+            Ok(contents) => {
+                known = contents;
+                catch_up(args, &mut import, &placed(args, known.clone())?, &target, output).await?
+            }
+            Err(error) => format!("waiting: {error}"),
+        };
+        pause = FOLLOW_PAUSE.max(begun.elapsed());
+    }
+}
+
+/// One round of following. Returns what keeps the import from being complete, or nothing.
+async fn catch_up(
+    args: &ImportArgs,
+    import: &mut Import,
+    contents: &Contents,
+    target: &Registry,
+    output: Output,
+) -> Result<String, CliError> {
+    match copy(import, contents).await {
+        Ok(changes) => {
+            if changes.registered + changes.deleted + changes.configured > 0 {
+                tell(args, contents, &changes, target, output)?;
+            }
+            Ok(failures(&changes))
+        }
+        Err(error) => Ok(format!("waiting: {error}")),
+    }
+}
+
+fn tell(
+    args: &ImportArgs,
+    contents: &Contents,
+    changes: &Changes,
+    target: &Registry,
+    output: Output,
+) -> Result<(), CliError> {
+    let outcome = Outcome {
+        subjects: contents.subject_count(),
+        versions: contents.version_count(),
+        changes,
+        is_dry_run: args.dry_run,
+    };
+    output.print(&outcome, |_| {
+        let Changes { registered, deleted, configured, .. } = *changes;
+        format!(
+            "the source has {}; {}{}: {} added, {deleted} marked as deleted, {} set",
+            size(contents),
+            if args.dry_run { "would be done" } else { "done" },
+            at(target),
+            count(registered, "version", "versions"),
+            count(configured, "level", "levels"),
+        )
+    })
+}
+
+/// Empty if there are none.
+fn failures(changes: &Changes) -> String {
+    const NAMED_MAX: usize = 20;
+    if changes.failed.is_empty() {
+        return String::new();
+    }
+    let mut text =
+        format!("{} not copied whole", count(changes.failed.len() as u64, "subject is", "subjects are"));
+    for (subject, why) in changes.failed.iter().take(NAMED_MAX) {
+        text += &format!("\n  {}: {why}", if subject.is_empty() { "the whole registry" } else { subject });
+    }
+    if changes.failed.len() > NAMED_MAX {
+        text += "\n  --json names the others";
+    }
+    text + "\n  where ids or subjects are taken, --context NAME imports into a context of their own"
+}

@@ -1,0 +1,132 @@
+//! `highwater schema level` and `highwater schema mode`: the two settings of a subject, or of the whole registry.
+
+use super::{TargetArgs, at};
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_registry_client::{Config, Registry, RegistryError, subject};
+use highwater_report::CliError;
+use highwater_schema::Level;
+use serde_json::json;
+
+const LEVEL: &str = "compatibilityLevel";
+
+/// Flags of `highwater schema level`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater schema level orders-value
+  highwater schema level orders-value --set FULL_TRANSITIVE
+  highwater schema level --set FULL
+      holds for all subjects without a level of their own
+
+BACKWARD: the new schema reads old records. FORWARD: the old schema reads new records. FULL: both. NONE: anything goes. The first \
+three compare with the latest version, and with _TRANSITIVE behind them with all versions.")]
+pub(in crate::cli) struct LevelArgs {
+    /// Name of the subject, or a context such as :.test: [default: the whole registry]
+    subject: Option<String>,
+    /// Set this level
+    #[arg(long, value_name = "LEVEL", value_parser = parse_level)]
+    set: Option<Level>,
+    /// Remove the subject's own level
+    #[arg(long, conflicts_with = "set", requires = "subject")]
+    unset: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+/// Flags of `highwater schema mode`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater schema mode --set READONLY --schema-registry http://old-registry:8081
+  highwater schema mode --set READWRITE")]
+pub(in crate::cli) struct ModeArgs {
+    /// Name of the subject, or a context such as :.test: [default: the whole registry]
+    subject: Option<String>,
+    /// Set this mode
+    #[arg(long, value_name = "MODE", ignore_case = true, value_parser = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"])]
+    set: Option<String>,
+    /// Remove the subject's own mode
+    #[arg(long, conflicts_with = "set", requires = "subject")]
+    unset: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+/// Takes `full-transitive` for `FULL_TRANSITIVE`.
+pub(super) fn parse_level(text: &str) -> Result<Level, String> {
+    text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
+        "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE behind them"
+            .to_owned()
+    })
+}
+
+/// Shows or sets a level.
+pub(super) fn run(args: &LevelArgs, output: Output) -> Result<(), CliError> {
+    let scope = args.subject.as_deref().unwrap_or_default();
+    if args.set.is_none() && parse_level(scope).is_ok() {
+        return Err(CliError::usage(format!(
+            "{scope} stands where the subject belongs; --set {scope} sets that level"
+        )));
+    }
+    args.target.run(|registry| async move {
+        let (level, is_own) =
+            level(args, scope, &registry).await.map_err(|error| error.of_command("the level"))?;
+        let document =
+            json!({ "subject": args.subject, "level": level.to_string(), "is_inherited": !is_own });
+        output.print(&document, |_| sentence(&registry, scope, &format!("level {level}"), is_own))
+    })
+}
+
+/// Makes the change, and returns the level with whether it is the scope's own.
+async fn level(args: &LevelArgs, scope: &str, registry: &Registry) -> Result<(Level, bool), RegistryError> {
+    if let Some(level) = args.set {
+        let config = Config::from_iter([(LEVEL.to_owned(), level.to_string().into())]);
+        registry.set_config(scope, Some(&config)).await?;
+    } else if args.unset
+        && let Some(mut others) = registry.config(scope).await?
+    {
+        // The API removes all of a subject's settings or none.
+        registry.set_config(scope, None).await?;
+        others.remove(LEVEL);
+        if !others.is_empty() {
+            registry.set_config(scope, Some(&others)).await?;
+        }
+    }
+    let is_own = registry.config(scope).await?.is_some_and(|config| config.contains_key(LEVEL));
+    Ok((registry.level(scope).await?, is_own))
+}
+
+/// Shows or sets a mode.
+pub(super) fn run_mode(args: &ModeArgs, output: Output) -> Result<(), CliError> {
+    let scope = args.subject.as_deref().unwrap_or_default();
+    args.target.run(|registry| async move {
+        let (mode, is_own) =
+            mode(args, scope, &registry).await.map_err(|error| error.of_command("the mode"))?;
+        let document = json!({ "subject": args.subject, "mode": mode, "is_inherited": !is_own });
+        output.print(&document, |_| sentence(&registry, scope, &format!("mode {mode}"), is_own))
+    })
+}
+
+async fn mode(args: &ModeArgs, scope: &str, registry: &Registry) -> Result<(String, bool), RegistryError> {
+    if args.set.is_some() || args.unset {
+        registry.set_mode(scope, args.set.as_ref().map(|mode| mode.to_ascii_uppercase()).as_deref()).await?;
+    }
+    let global = registry.mode("").await?.unwrap_or_else(|| "READWRITE".to_owned());
+    if global != "READONLY_OVERRIDE" {
+        for from in [scope, subject::split(scope).0] {
+            if !from.is_empty()
+                && let Some(mode) = registry.mode(from).await?
+            {
+                return Ok((mode, from == scope));
+            }
+        }
+    }
+    Ok((global, scope.is_empty()))
+}
+
+fn sentence(registry: &Registry, scope: &str, setting: &str, is_own: bool) -> String {
+    match scope {
+        "" => format!("the registry{} has {setting}", at(registry)),
+        _ if is_own => format!("{scope}{} has {setting}", at(registry)),
+        _ => format!("{scope}{} inherits {setting}", at(registry)),
+    }
+}

@@ -1,0 +1,98 @@
+//! `highwater schema`: the subjects and schemas of a registry.
+
+mod check;
+mod delete;
+mod export;
+mod file;
+mod import;
+mod level;
+mod list;
+mod register;
+mod show;
+
+use clap::{Args, Subcommand};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::registry::RegistryArgs;
+use highwater_registry_client::Registry;
+use highwater_report::CliError;
+use std::future::Future;
+
+/// What to do with schemas.
+#[derive(Debug, Subcommand)]
+#[command(
+    after_help = "A subject holds the versions of one schema. Serializers use TOPIC-value and TOPIC-key.
+
+Examples:
+  highwater schema register orders-value order.avsc
+  highwater schema check orders-value order.avsc
+  highwater schema show orders-value --diff
+  highwater schema import --from http://old-registry:8081"
+)]
+pub(super) enum SchemaCommand {
+    /// List subjects with their latest versions
+    #[command(alias = "ls")]
+    List(list::ListArgs),
+    /// Print a schema, or its differences from an earlier version
+    #[command(aliases = ["get", "describe"])]
+    Show(show::ShowArgs),
+    /// Add a file as the next version of a subject
+    #[command(alias = "create")]
+    Register(register::RegisterArgs),
+    /// Say whether a file may follow a subject's versions, or another file
+    #[command(alias = "check-compatibility")]
+    Check(check::CheckArgs),
+    /// Delete a subject or one of its versions
+    Delete(delete::DeleteArgs),
+    /// Show or set which changes are allowed
+    #[command(aliases = ["compatibility", "compatibility-level"])]
+    Level(level::LevelArgs),
+    /// Show or set whether changes are taken at all
+    Mode(level::ModeArgs),
+    /// Copy another registry, or an export, with its ids
+    Import(import::ImportArgs),
+    /// Print all that a registry holds, as JSON that `import` reads
+    Export(export::ExportArgs),
+}
+
+/// Runs one of them.
+pub(super) fn run(command: &SchemaCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        SchemaCommand::List(args) => list::run(args, output),
+        SchemaCommand::Show(args) => show::run(args, output),
+        SchemaCommand::Register(args) => register::run(args, output),
+        SchemaCommand::Check(args) => check::run(args, output),
+        SchemaCommand::Delete(args) => delete::run(args, output),
+        SchemaCommand::Level(args) => level::run(args, output),
+        SchemaCommand::Mode(args) => level::run_mode(args, output),
+        SchemaCommand::Import(args) => import::run(args, output),
+        SchemaCommand::Export(args) => export::run(args),
+    }
+}
+
+/// The flags that say which registry is meant.
+#[derive(Debug, Args)]
+struct TargetArgs {
+    #[command(flatten)]
+    registry: RegistryArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+impl TargetArgs {
+    fn run<T, F>(&self, work: impl FnOnce(Registry) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
+        self.registry.run(&self.connect, work)
+    }
+}
+
+/// Words for the end of a result. A variable may have led the command to another registry than its user thinks.
+fn at(registry: &Registry) -> String {
+    registry.url().map(|url| format!(" at {url}")).unwrap_or_default()
+}
+
+fn numbers(versions: &[i32]) -> String {
+    Vec::from_iter(versions.iter().map(i32::to_string)).join(", ")
+}
