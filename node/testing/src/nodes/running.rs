@@ -4,7 +4,8 @@ use super::host::{Spawner, run_on};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_core::coordinator::group::questions::{DescribeGroups, Expire, Skip};
-use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
+use highwater_core::coordinator::schemas::{Catalog, Read};
 use highwater_core::coordinator::{Question, partition_for};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_protocol::messages::{DescribeGroupsRequest, DescribedRebalance};
@@ -86,13 +87,30 @@ impl Running {
             .collect()
     }
 
+    /// The schema registry's state, if this node leads it.
+    pub(crate) async fn schemas(&self) -> Option<Catalog> {
+        // What an id means is true without a lease, too.
+        let asked = self.ask_in(SCHEMAS_TOPIC, "", Read(false));
+        Some(tokio::time::timeout(DESCRIPTION_MAX, asked).await.ok()??.ok()?.catalog)
+    }
+
     async fn ask<Q: Question<Answer: Send> + Send + 'static>(
         &self,
         group: &str,
         question: Q,
     ) -> Option<Q::Answer> {
-        let topic = self.node.image().topic(OFFSETS_TOPIC)?.clone();
-        let partition = partition_for(group, topic.partition_count());
+        self.ask_in(OFFSETS_TOPIC, group, question).await
+    }
+
+    /// Asks the coordinator of `key` in an internal topic, if it is on this node.
+    async fn ask_in<Q: Question<Answer: Send> + Send + 'static>(
+        &self,
+        topic: &str,
+        key: &str,
+        question: Q,
+    ) -> Option<Q::Answer> {
+        let topic = self.node.image().topic(topic)?.clone();
+        let partition = partition_for(key, topic.partition_count());
         let coordinator = self.node.registry().get(TopicPartition { topic_id: topic.id, partition })?;
         run_on(&self.host, async move {
             let (tell, answer) = oneshot::channel();

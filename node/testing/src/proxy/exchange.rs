@@ -192,6 +192,7 @@ impl Connection {
         }
         let mut facts = std::mem::take(&mut it.outcome.facts);
         facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
+        shared.decode(&mut facts).await;
         let mut journal = shared.journal.lock();
         journal.see_node(&running.node);
         journal.request(it.seen, proxy.machine.id, facts, mishap);

@@ -5,7 +5,7 @@ use crate::Setup;
 use crate::nodes::network::Network;
 use crate::nodes::{Machine, Running};
 use crate::service::Services;
-use crate::timeline::{Journal, Lane};
+use crate::timeline::{Fact, Journal, Lane, Schemas};
 use crate::trouble::plan::Plan;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -22,6 +22,7 @@ pub(crate) struct Shared {
     pub(crate) services: Services,
     pub(crate) failed_tests: Mutex<SortedSet<String>>,
     pub(crate) readers: Mutex<Readers>,
+    schemas: Mutex<Schemas>,
     connections: AtomicU64,
 }
 
@@ -36,6 +37,7 @@ impl Shared {
             services: Services::new(),
             failed_tests: Mutex::default(),
             readers: Mutex::default(),
+            schemas: Mutex::default(),
             connections: AtomicU64::new(0),
         }
     }
@@ -48,6 +50,22 @@ impl Shared {
         let rebalances = coordinator.rebalances(group).await;
         let members = self.members.lock().get(group).cloned().unwrap_or_default();
         self.journal.lock().see_rebalances(group, rebalances, &members);
+    }
+
+    /// Has the timeline show records that name a schema as JSON.
+    pub(crate) async fn decode(&self, facts: &mut [Fact]) {
+        if self.journal.lock().is_full() {
+            return;
+        }
+        let lacks_schemas = self.schemas.lock().lacks_any(facts);
+        if lacks_schemas {
+            for running in self.reachable() {
+                if let Some(catalog) = running.schemas().await {
+                    self.schemas.lock().see(catalog);
+                }
+            }
+        }
+        self.schemas.lock().decode(facts);
     }
 
     /// The nodes that run and are not cut off.

@@ -1,6 +1,7 @@
 //! What a request did.
 
 use super::printable;
+use super::schemas::Encoded;
 use bytes::Bytes;
 use highwater_core::batch::Record;
 use std::fmt;
@@ -33,6 +34,8 @@ pub(crate) struct Excerpt {
     /// When the application made the record, if its timestamp looks like the time of day. Most client libraries keep it in a
     /// retry, so it tells their retries from records that the application sends anew.
     pub(super) made_ms: Option<i64>,
+    /// The parts that name a schema, until they are decoded.
+    pub(super) encoded: Vec<Encoded>,
 }
 
 /// What tells a client from others with the same `client.id`.
@@ -114,12 +117,13 @@ impl Excerpt {
     pub(crate) fn of(record: &Record) -> Self {
         let part_hash = |part: &Option<Bytes>| part.as_ref().filter(|bytes| !bytes.is_empty()).map(hash);
         Self {
-            key: record.key.as_ref().map(beginning),
-            value: record.value.as_ref().map(beginning),
+            key: record.key.as_deref().map(beginning),
+            value: record.value.as_deref().map(beginning),
             hash: hash(&(&record.key, &record.value)),
             key_hash: part_hash(&record.key),
             value_hash: part_hash(&record.value),
             made_ms: Some(record.timestamp.0).filter(|ms| *ms >= CLOCK_MS_MIN),
+            encoded: Encoded::of(record),
         }
     }
 
@@ -135,7 +139,7 @@ fn hash(content: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn beginning(bytes: &Bytes) -> String {
+pub(super) fn beginning(bytes: &[u8]) -> String {
     let (shown, more) = bytes.split_at(bytes.len().min(EXCERPT_BYTES_MAX));
     let text: String = shown
         .utf8_chunks()

@@ -303,6 +303,11 @@ impl Journal {
         }
     }
 
+    /// Whether the steps of the present test are left out.
+    pub(crate) fn is_full(&self) -> bool {
+        self.gaps.last().is_some_and(|gap| gap.end == self.next_serial && gap.end > self.spans.last_change())
+    }
+
     const fn has_room(&self, weight: usize) -> bool {
         self.entries.len() < STEPS_MAX && self.weight + weight <= RECORDS_MAX
     }

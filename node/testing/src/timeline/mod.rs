@@ -8,6 +8,7 @@ mod findings;
 mod html;
 mod journal;
 mod mishap;
+mod schemas;
 mod spans;
 #[cfg(test)]
 mod story;
@@ -18,6 +19,7 @@ pub use details::{Details, Heading};
 pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX};
 pub(crate) use mishap::{Failure, Mishap};
+pub(crate) use schemas::Schemas;
 
 use crate::{Error, Request, Trouble};
 use serde::{Deserialize, Serialize};

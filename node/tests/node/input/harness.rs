@@ -10,7 +10,7 @@ pub(crate) fn command<S: AsRef<OsStr>>(args: &[S]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().into_owned();
-        if text.starts_with("HIGHWATER_") || text.starts_with("KAFKA_") {
+        if text.starts_with("HIGHWATER_") || text.starts_with("KAFKA_") || text == "SCHEMA_REGISTRY_URL" {
             command.env_remove(name);
         }
     }

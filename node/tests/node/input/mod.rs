@@ -1,11 +1,13 @@
 //! Input as people bring it: files of other systems, the words of other tools, variables of container images.
 
-mod harness;
+pub(crate) mod harness;
 
 mod administration;
 mod groups;
 mod habits;
 mod records;
+mod schema_import;
+mod schemas;
 mod settings;
 mod testing;
 mod testing_access;

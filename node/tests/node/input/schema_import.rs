@@ -1,0 +1,100 @@
+//! `highwater schema import` and `export` between two real registries.
+
+use super::harness::{Broker, command};
+use super::schemas::{Background, ITEM, TIP, broker, order, register, url};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+const PLACE: &str = r#"{"type":"record","name":"Place","fields":[{"name":"city","type":"string"}]}"#;
+
+/// A registry with a gap in its ids, a reference against the order of names, a deleted version, a level, a mode and a context.
+fn lived_in() -> Broker {
+    let source = broker();
+    register(&source, "gone", "\"long\"");
+    source.run("schema delete gone --permanent").ok();
+    register(&source, "z/place", PLACE);
+    register(&source, "a-value --reference Place=z/place", &order(&[r#"{"name":"to","type":"Place"}"#]));
+    register(&source, "orders-value", &order(&[ITEM]));
+    register(&source, "orders-value", &order(&[ITEM, TIP]));
+    source.run("schema delete orders-value 1").ok();
+    source.run("schema level orders-value --set FULL").ok();
+    source.run("schema level --set FORWARD").ok();
+    source.run("schema mode z/place --set READONLY").ok();
+    register(&source, ":.test:orders-value", "\"int\"");
+    source
+}
+
+fn export(broker: &Broker) -> Value {
+    broker.run("schema export").json()
+}
+
+#[test]
+fn a_copy_equals_its_source_and_a_second_run_changes_nothing() {
+    let (source, target) = (lived_in(), broker());
+    let import = format!("schema import --from {} --json", url(&source));
+    let empty = export(&target);
+    assert_eq!(target.run(&format!("{import} --dry-run")).json()["registered"], 5);
+    assert_eq!(export(&target), empty);
+
+    // As an import leaves it that was killed halfway.
+    let mut part = export(&source);
+    part["subjects"] = json!({ "orders-value": { "mode": "IMPORT", "versions": [part["subjects"]["orders-value"]["versions"][0]] } });
+    part["subjects"]["orders-value"]["versions"][0]["deleted"] = false.into();
+    target.run_with("schema import --from -", part.to_string().as_bytes()).ok();
+
+    let done = target.run(&import).json();
+    assert_eq!((&done["registered"], &done["deleted"]), (&json!(4), &json!(1)));
+    assert_eq!(export(&target), export(&source));
+    let again = target.run(&import).json();
+    assert_eq!([&again["registered"], &again["deleted"], &again["configured"]], [0, 0, 0]);
+    assert_eq!(register(&target, "new-value", "\"double\"")["id"], 6, "new ids lie above the imported ones");
+}
+
+#[test]
+fn taken_ids_are_told_and_a_context_has_room() {
+    let (source, target) = (lived_in(), broker());
+    source.run("schema delete :.test:orders-value --permanent").ok();
+    register(&target, "own", "\"float\"");
+    // It gets id 2, which the source has given to the same subject for another schema.
+    register(&target, "z/place", &PLACE.replace("city", "town"));
+    let file = source.file("schemas.json", source.run("schema export").ok().as_bytes());
+
+    let import = format!("schema import --from {file}");
+    target
+        .run(&import)
+        .tells(1, &["z/place: version 1 (id 2) is another schema", "a-value: version 1 uses z/place"]);
+    let names = export(&target)["subjects"].as_object().unwrap().keys().cloned().collect::<Vec<_>>();
+    assert_eq!(names, ["orders-value", "own", "z/place"]);
+
+    target.run(&format!("{import} --context old")).ok();
+    let shown = target.run("schema show :.old:a-value --json").json();
+    assert_eq!((&shown["id"], &shown["level"], shown.get("unparsed")), (&json!(3), &json!("FORWARD"), None));
+    target.run("topic create a").ok();
+    target.run_with("produce a --schema :.old:a-value", br#"{"to":{"city":"Bern"}}"#).ok();
+    assert_eq!(target.run("consume a").ok(), "{\"to\":{\"city\":\"Bern\"}}\n");
+}
+
+#[test]
+fn a_follower_copies_what_changes_later() {
+    let (source, target) = (broker(), broker());
+    register(&source, "orders-value", &order(&[ITEM]));
+    register(&source, "scratch", "\"int\"");
+    let mut follow =
+        command(&["schema", "import", "--follow", "--json", "--from", url(&source), "-b", &target.address]);
+    let mut follower = Background(follow.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let rounds = BufReader::new(follower.0.stdout.take().unwrap()).lines();
+    let mut rounds = rounds.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+    assert_eq!(rounds.next().unwrap()["registered"], 2);
+
+    register(&source, "orders-value", &order(&[ITEM, TIP]));
+    assert_eq!(rounds.next().unwrap()["registered"], 1);
+    source.run("schema delete scratch --permanent").ok();
+    assert_eq!(rounds.next().unwrap()["deleted"], 1);
+    let copy = export(&target);
+    assert_eq!(copy["subjects"]["orders-value"], export(&source)["subjects"]["orders-value"]);
+    assert_eq!(
+        copy["subjects"]["scratch"]["versions"][0]["deleted"], true,
+        "its records can still be read here"
+    );
+}
