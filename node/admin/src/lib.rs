@@ -28,6 +28,7 @@ use highwater_broker::node::Node;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::{ACCEPT_BACKOFF, AcceptFailure, AcceptTrouble, Listen, Server, TcpListen, contained};
 use highwater_platform::{Keys, TlsListen};
+use highwater_registry_client::Remote;
 use lag::GroupLags;
 use metrics::Metrics;
 use page::{Entrance, Viewer};
@@ -45,6 +46,7 @@ use tokio::time::Instant;
 pub struct Admin {
     inner: Arc<Inner>,
     keys: Arc<Keys>,
+    other_registry: Option<Remote>,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl Admin {
         Self {
             inner: Arc::new(Inner { process, stage: Mutex::new(Stage::Starting), doors: Mutex::default() }),
             keys: Arc::default(),
+            other_registry: None,
         }
     }
 
@@ -99,6 +102,11 @@ impl Admin {
     pub fn secured(self, keys: Arc<Keys>, doors: Doors) -> Self {
         self.show_doors(doors);
         Self { keys, ..self }
+    }
+
+    /// The same with a page that reads schemas from this registry, if one is given, and not from the cluster's own.
+    pub fn with_schema_registry(self, other_registry: Option<Remote>) -> Self {
+        Self { other_registry, ..self }
     }
 
     /// Takes the table of doors again, once it has the addresses that were really bound.
@@ -121,7 +129,7 @@ impl Admin {
     }
 
     fn join(&self, node: &Arc<Node>, server: &Server<NodeService>, entrance: Entrance) {
-        let viewer = Viewer::new(node, entrance, self.keys.clone());
+        let viewer = Viewer::new(node, entrance, self.keys.clone(), self.other_registry.clone());
         self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
     }
 

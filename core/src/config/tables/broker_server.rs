@@ -39,6 +39,12 @@ definitions! {
     "highwater.admin.password", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
         "Password that the page asks for; any user name will do. Without one the page can be seen from \
          this machine only. Metrics and health need none.";
+    "highwater.admin.schema.registry.config", String, None, Valid::Any, Low, ReadOnly, Implemented,
+        "File with the login and the trust store for the schema registry of the page, as in a client.properties: \
+         basic.auth.user.info, bearer.auth.token, schema.registry.ssl.truststore.location.";
+    "highwater.admin.schema.registry.url", Password, None, Valid::Any, Low, ReadOnly, Implemented,
+        "Address of a schema registry whose schemas the page shows and decodes records with, in the \
+         place of the cluster's own. It may hold USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
         "Whether the page can send records.";
     "highwater.busy.poll.us", Long, Some("100"), Valid::Between(0, 1000), Medium, ReadOnly, Implemented,

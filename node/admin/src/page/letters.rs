@@ -9,6 +9,7 @@ use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contained;
+use highwater_registry_client::DecodedRecord;
 use highwater_report::letters::memory::Memory;
 use highwater_report::letters::reading::{Letter, Story};
 use highwater_report::letters::redrive::Redrive;
@@ -81,21 +82,23 @@ impl Letters {
             (self.group.is_empty() || letter.from.group_id == self.group).then(|| letter.given_up())
         };
         let found = records::search(&self.viewer, &self.asked, given_up).await?;
-        let letters = found.records.iter().rev().filter_map(Letter::read);
-        Ok(Look {
-            letters: letters.map(|letter| row(letter, sent)).collect(),
-            next: found.next,
-            notes: found.notes,
-        })
+        let schemas = self.viewer.schemas()?;
+        let mut letters = Vec::new();
+        for record in found.records.iter().rev() {
+            if let Some(letter) = Letter::read(record) {
+                letters.push(row(letter, &schemas.decode(record).await, sent));
+            }
+        }
+        Ok(Look { letters, next: found.next, notes: found.notes })
     }
 }
 
-fn row(letter: Letter, sent: &SortedMap<PartitionIndex, Sent>) -> LetterRow {
+fn row(letter: Letter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> LetterRow {
     let story = letter.story(sent);
     let timestamp = letter.record_time();
     let Letter { mut record, headers, .. } = letter;
     (record.headers, record.timestamp) = (headers, timestamp);
-    LetterRow { record: preview(&record), story }
+    LetterRow { record: preview(&record, decoded), story }
 }
 
 impl View for Letters {

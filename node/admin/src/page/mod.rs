@@ -7,6 +7,7 @@
 mod account;
 mod assets;
 mod cluster;
+mod decoding;
 mod groups;
 mod guard;
 mod late;
@@ -15,6 +16,7 @@ mod live;
 mod overview;
 mod passed_on;
 mod records;
+mod schemas;
 mod shared;
 mod sums;
 mod together;
@@ -64,6 +66,9 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/records", get(record_list))
         .route("/api/record", get(record))
         .route("/api/letters", get(letter_list))
+        .route("/api/subjects", get(subject_list))
+        .route("/api/subject", get(subject))
+        .route("/api/carried", get(carried))
         .route("/api/doors", get(doors))
         .route("/api/about", get(move |looking| about(looking, settings.may_write)));
     if settings.may_write {
@@ -140,6 +145,8 @@ struct About {
     may_write: bool,
     /// Where clients reach it.
     bootstrap: Option<String>,
+    /// The address of somebody else's registry, if the page uses one.
+    schema_registry: Option<String>,
 }
 
 async fn about(Looking(viewer): Looking, may_write: bool) -> Response {
@@ -151,6 +158,7 @@ async fn about(Looking(viewer): Looking, may_write: bool) -> Response {
             version: env!("CARGO_PKG_VERSION"),
             may_write,
             bootstrap: endpoint.map(|at| format!("{}:{}", at.host, at.port)),
+            schema_registry: viewer.other_registry.as_ref().map(ToString::to_string),
         }
     }))
 }
@@ -230,6 +238,19 @@ async fn letter_list(
     headers: HeaderMap,
 ) -> Response {
     live::show(&headers, letters::Letters::new(&viewer, asked, of)).await
+}
+
+async fn subject_list(Looking(viewer): Looking, Query(window): Query<topics::Window>) -> Response {
+    answer(schemas::subjects(&viewer, &window).await)
+}
+
+async fn subject(Looking(viewer): Looking, Query(chosen): Query<schemas::Chosen>) -> Response {
+    answer(schemas::subject(&viewer, &chosen).await)
+}
+
+/// The schemas that a topic's newest records carry.
+async fn carried(Looking(viewer): Looking, Query(named): Query<Named>) -> Response {
+    answer(schemas::sample(&viewer, &named.name).await)
 }
 
 async fn redrive(Looking(viewer): Looking, Json(chosen): Json<letters::Chosen>) -> Response {

@@ -1,5 +1,6 @@
 //! Records of a topic: from a time or an offset on, or those that come now; and sending one, where that is allowed.
 
+use super::decoding::{self, Schemas};
 use super::live::View;
 use super::viewer::Viewer;
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
+use highwater_registry_client::{DecodedRecord, Part};
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
 use highwater_report::offsets::{self, Place};
@@ -20,6 +22,7 @@ use highwater_report::start::{self, From};
 use highwater_report::transactions::marks::marks;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -50,6 +53,18 @@ pub(super) struct Asked {
     filter: Filter,
 }
 
+impl Asked {
+    /// The newest `count` records among the last ones of each partition.
+    pub(super) fn newest(topic: &str, per_partition: usize, count: usize) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            from: Some(format!("-{per_partition}")),
+            count: Some(count),
+            ..Self::default()
+        }
+    }
+}
+
 /// What a record must contain.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -60,17 +75,34 @@ struct Filter {
 }
 
 impl Filter {
-    fn lets_through(&self, record: &ConsumedRecord) -> bool {
+    /// Looks at the record as the page shows it, and decodes it only if its bytes do not settle the question.
+    async fn finds(&self, record: &ConsumedRecord, schemas: &Schemas) -> bool {
+        if self.lets_through(record, &DecodedRecord::default()) {
+            return true;
+        }
+        if self.key.is_empty() && self.text.is_empty() {
+            return false;
+        }
+        let decoded = schemas.decode(record).await;
+        decoded.parts().next().is_some() && self.lets_through(record, &decoded)
+    }
+
+    fn lets_through(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
         let has = |bytes: Option<&Bytes>, sought: &Sought| bytes.is_some_and(|bytes| sought.is_in(bytes));
         let in_headers = |sought: &Sought| {
             let mut headers = record.headers.iter();
             headers.any(|header| sought.is_in(&header.key) || has(header.value.as_ref(), sought))
         };
-        (self.key.is_empty() || has(record.key.as_ref(), &self.key))
+        let in_json = |part: Part, sought: &Sought| {
+            decoded.json(part).is_some_and(|json| sought.is_in(json.as_bytes()))
+        };
+        let in_key = |sought: &Sought| has(record.key.as_ref(), sought) || in_json(Part::Key, sought);
+        (self.key.is_empty() || in_key(&self.key))
             && (self.header.is_empty() || in_headers(&self.header))
             && (self.text.is_empty()
                 || has(record.value.as_ref(), &self.text)
-                || has(record.key.as_ref(), &self.text)
+                || in_json(Part::Value, &self.text)
+                || in_key(&self.text)
                 || in_headers(&self.text))
     }
 }
@@ -99,14 +131,19 @@ pub(super) struct Search {
 pub(super) async fn find(viewer: &Viewer, asked: &Asked) -> Result<Found, String> {
     let Search { records, read, next, notes } =
         search(viewer, asked, |record| Some(record.timestamp)).await?;
-    Ok(Found { records: marked_previews(&viewer.client()?, &records).await, read, next, notes })
+    Ok(Found {
+        records: marked_previews(&viewer.client()?, &*viewer.schemas()?, &records).await,
+        read,
+        next,
+        notes,
+    })
 }
 
 /// The previews of records. One that a reader of committed records does not get says why, under `transaction`.
-async fn marked_previews(client: &Client, records: &[ConsumedRecord]) -> Vec<Value> {
+async fn marked_previews(client: &Client, schemas: &Schemas, records: &[ConsumedRecord]) -> Vec<Value> {
     let mut previews = Vec::with_capacity(records.len());
     for (record, mark) in records.iter().zip(marks(client, records).await) {
-        let mut preview = preview(record);
+        let mut preview = preview(record, &schemas.decode(record).await);
         if let Some(mark) = mark {
             preview["transaction"] = serde_json::json!(mark);
         }
@@ -122,6 +159,7 @@ pub(super) async fn search(
     time_of: impl Fn(&ConsumedRecord) -> Option<Timestamp>,
 ) -> Result<Search, String> {
     let client = viewer.client()?;
+    let schemas = viewer.schemas()?;
     let notes = Mutex::new(Vec::new());
     let tell = |note| notes.lock().push(note);
     let (begins, ends, newest) = begins(&client, asked, &tell).await?;
@@ -149,7 +187,7 @@ pub(super) async fn search(
                 continue;
             }
             read += 1;
-            if asked.filter.lets_through(&record) && time_of(&record).is_some() {
+            if time_of(&record).is_some() && asked.filter.finds(&record, &schemas).await {
                 found.push(record);
             }
         }
@@ -218,7 +256,7 @@ fn consumer(client: Client, begins: &Offsets) -> Consumer<Route> {
 }
 
 /// A record with the beginnings of its key and value, and how long they are.
-pub(super) fn preview(record: &ConsumedRecord) -> Value {
+pub(super) fn preview(record: &ConsumedRecord, decoded: &DecodedRecord) -> Value {
     #[derive(Serialize)]
     struct Preview<'a> {
         #[serde(flatten)]
@@ -232,7 +270,9 @@ pub(super) fn preview(record: &ConsumedRecord) -> Value {
     short.value = short.value.map(beginning);
     let preview =
         Preview { record: short, key_bytes: length(&record.key), value_bytes: length(&record.value) };
-    serde_json::to_value(preview).unwrap_or_default()
+    let mut preview = serde_json::to_value(preview).unwrap_or_default();
+    decoding::add_to(&mut preview, decoded, PREVIEW_BYTES_MAX);
+    preview
 }
 
 /// Does not end within a character.
@@ -255,14 +295,15 @@ pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i6
             let records = consumer.poll().await;
             let records =
                 records.map_err(|error| CliError::call("the record cannot be read", &error).to_string())?;
-            if let Some(first) = records.first() {
-                let is_it = first.offset.0 == offset;
-                let json = serde_json::to_value(RecordJson::new(first)).unwrap_or_default();
-                return if is_it { Ok(json) } else { Err(gone()) };
+            if let Some(first) = records.into_iter().next() {
+                return if first.offset.0 == offset { Ok(first) } else { Err(gone()) };
             }
         }
     };
-    timeout(SEARCH_MAX, read).await.unwrap_or_else(|_| Err(gone()))
+    let record = timeout(SEARCH_MAX, read).await.unwrap_or_else(|_| Err(gone()))?;
+    let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
+    decoding::add_to(&mut json, &viewer.schemas()?.decode(&record).await, usize::MAX);
+    Ok(json)
 }
 
 /// Records as they come.
@@ -270,6 +311,7 @@ pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i6
 pub(super) struct Tail {
     filter: Filter,
     client: Client,
+    schemas: Arc<Schemas>,
     consumer: Consumer<Route>,
     /// How many were passed over since the last look.
     skipped: usize,
@@ -297,7 +339,8 @@ impl Tail {
             skipped += usize::try_from(first - offset.0).unwrap_or(0);
             offset.0 = offset.0.max(first);
         }
-        Ok(Self { filter: asked.filter, consumer: consumer(client.clone(), &begins), client, skipped })
+        let consumer = consumer(client.clone(), &begins);
+        Ok(Self { filter: asked.filter, consumer, client, schemas: viewer.schemas()?, skipped })
     }
 }
 
@@ -306,16 +349,21 @@ impl View for Tail {
 
     async fn next(&mut self) -> Result<TailLook, String> {
         loop {
-            let records = self.consumer.poll().await;
-            let mut records =
-                records.map_err(|error| CliError::call("records cannot be read", &error).to_string())?;
-            records.retain(|record| self.filter.lets_through(record));
+            let polled = self.consumer.poll().await;
+            let polled =
+                polled.map_err(|error| CliError::call("records cannot be read", &error).to_string())?;
+            let mut records = Vec::new();
+            for record in polled {
+                if self.filter.finds(&record, &self.schemas).await {
+                    records.push(record);
+                }
+            }
             if !records.is_empty() {
                 sleep(TAIL_INTERVAL).await;
                 let skipped = records.len().saturating_sub(TAIL_RECORDS_MAX);
                 return Ok(TailLook {
                     at: positions(&self.consumer),
-                    records: marked_previews(&self.client, &records[skipped..]).await,
+                    records: marked_previews(&self.client, &self.schemas, &records[skipped..]).await,
                     skipped: skipped + std::mem::take(&mut self.skipped),
                 });
             }
@@ -376,7 +424,7 @@ mod tests {
         let record = record("rider-7", "{\"street\":\"Main\"}", ("trace", "abc"));
         let passes = |key: &str, header: &str, text: &str| {
             let [key, header, text] = [key, header, text].map(Sought::new);
-            Filter { key, header, text }.lets_through(&record)
+            Filter { key, header, text }.lets_through(&record, &DecodedRecord::default())
         };
         assert!(passes("", "", "") && passes("RIDER", "", "") && passes("", "TRACE", "main"));
         assert!(passes("", "", "abc") && passes("", "", "rider"), "text is looked for everywhere");
@@ -387,7 +435,7 @@ mod tests {
     fn a_preview_ends_between_characters() {
         let text = "a".repeat(PREVIEW_BYTES_MAX - 1) + "\u{20ac}\u{20ac}";
         assert_eq!(beginning(text.as_bytes()), "a".repeat(PREVIEW_BYTES_MAX - 1).as_bytes());
-        let shown = preview(&record("k", &text, ("h", "v")));
+        let shown = preview(&record("k", &text, ("h", "v")), &DecodedRecord::default());
         assert_eq!(shown["value_bytes"], text.len());
         assert_eq!(shown["value"].as_str().map(str::len), Some(PREVIEW_BYTES_MAX - 1));
     }

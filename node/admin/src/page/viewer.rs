@@ -1,6 +1,7 @@
 //! What the page looks through: the node, its own client of the cluster, and what all browsers share.
 
 use super::cluster::{self, Snapshot};
+use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::shared::Shared;
 use super::transactions;
@@ -8,6 +9,7 @@ use highwater_broker::node::Node;
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
 use highwater_core::sync::Mutex;
 use highwater_platform::{InnerDial, Keys};
+use highwater_registry_client::{Registry, Remote};
 use highwater_report::client::{Client, Route};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -38,13 +40,21 @@ pub(crate) struct Viewer {
     entrance: Entrance,
     pub(crate) keys: Arc<Keys>,
     client: Mutex<Option<Client>>,
+    /// It takes the place of the cluster's own schema registry.
+    pub(super) other_registry: Option<Remote>,
+    schemas: Mutex<Option<Arc<Schemas>>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
     pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
 }
 
 impl Viewer {
-    pub(crate) fn new(node: &Arc<Node>, entrance: Entrance, keys: Arc<Keys>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        entrance: Entrance,
+        keys: Arc<Keys>,
+        other_registry: Option<Remote>,
+    ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             Self {
@@ -52,6 +62,8 @@ impl Viewer {
                 entrance,
                 keys,
                 client: Mutex::new(None),
+                other_registry,
+                schemas: Mutex::new(None),
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
                     Box::new(move |last| Box::pin(cluster::look(of_cluster.clone(), last))),
@@ -71,6 +83,15 @@ impl Viewer {
     /// The node, while it runs.
     pub(crate) fn node(&self) -> Result<Arc<Node>, String> {
         self.node.upgrade().ok_or_else(|| "the node stops".to_owned())
+    }
+
+    /// The schema registry. It is first asked when a view needs it.
+    pub(super) fn schemas(&self) -> Result<Arc<Schemas>, String> {
+        let registry = match &self.other_registry {
+            Some(remote) => Registry::at(remote.clone()),
+            None => Registry::of_cluster(self.client()?),
+        };
+        Ok(self.schemas.lock().get_or_insert_with(|| Arc::new(Schemas::new(registry))).clone())
     }
 
     /// The node's own client of its cluster. It connects when it is first used.

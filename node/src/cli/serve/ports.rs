@@ -118,6 +118,7 @@ impl AdminPort {
         keys: &Arc<Keys>,
     ) -> Result<Self, CliError> {
         let pages = Admin::new(log.losses()).secured(keys.clone(), config.doors.clone());
+        let pages = pages.with_schema_registry(highwater_cli_common::registry::of_page(&config.fixed)?);
         let listener = match &config.admin {
             AdminListener::None => None,
             AdminListener::Usual => usual(clients, wish).await,

@@ -9,8 +9,8 @@ import { ask } from "./live.js";
 /** Where commands look if nobody says where. */
 const USUAL = "127.0.0.1:9092";
 
-/** @type {{ id: number, version: string, may_write: boolean, bootstrap: string | null }} */
-export const about = { id: -1, version: "", may_write: false, bootstrap: null };
+/** @type {{ id: number, version: string, may_write: boolean, bootstrap: string | null, schema_registry: string | null }} */
+export const about = { id: -1, version: "", may_write: false, bootstrap: null, schema_registry: null };
 
 /** Asks the node who it is. */
 export async function introduce() {
@@ -37,7 +37,9 @@ export function quoted(word) {
  */
 export function command(...words) {
   const where = about.bootstrap && about.bootstrap !== USUAL ? ["--bootstrap", about.bootstrap] : [];
-  const text = ["highwater", ...words, ...where].map(quoted).join(" ");
+  const usesSchemas = ["consume", "schema"].includes(words[0]) || (words[0] === "dlq" && words[1] === "show");
+  const registry = usesSchemas && about.schema_registry ? ["--schema-registry", about.schema_registry] : [];
+  const text = ["highwater", ...words, ...where, ...registry].map(quoted).join(" ");
   return h(
     "p",
     { class: "command" },

@@ -11,6 +11,8 @@ import { openGroups } from "./groups.js";
 import { openLetters } from "./letters.js";
 import { openMessages } from "./messages.js";
 import { openOverview } from "./overview.js";
+import { openSchemas } from "./schemas.js";
+import { openSubject } from "./subject.js";
 import { openTopic } from "./topic.js";
 import { openTopics } from "./topics.js";
 import { openTransactions } from "./transactions.js";
@@ -27,12 +29,14 @@ const VIEWS = {
   messages: { label: "Messages", open: openMessages },
   groups: { label: "Groups", open: openGroups },
   transactions: { label: "Transactions", open: openTransactions },
+  schemas: { label: "Schemas", open: openSchemas },
   topic: { open: openTopic },
   group: { open: openGroup },
   letters: { open: openLetters },
+  subject: { open: openSubject },
 };
 /** Which entry of the navigation a view without one belongs to. */
-const PARENTS = /** @type {Record<string, string>} */ ({ topic: "topics", group: "groups", letters: "groups" });
+const PARENTS = /** @type {Record<string, string>} */ ({ topic: "topics", group: "groups", letters: "groups", subject: "schemas" });
 
 const main = /** @type {HTMLElement} */ (document.querySelector("main"));
 const nav = /** @type {HTMLElement} */ (document.querySelector("nav"));
@@ -104,7 +108,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key === "/") {
     event.preventDefault();
     openFinder();
-  } else if (/^[1-5]$/.test(event.key)) {
+  } else if (/^[1-6]$/.test(event.key)) {
     location.hash = `#/${Object.keys(VIEWS)[Number(event.key) - 1]}`;
   }
 });

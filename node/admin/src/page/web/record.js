@@ -7,6 +7,7 @@ import { h, visible } from "./dom.js";
 import { bytes, number, time } from "./format.js";
 import { begin, isNested, members } from "./json.js";
 import { ask } from "./live.js";
+import { schemaName } from "./schemas.js";
 
 /** So many entries of a JSON document are folded out at once. */
 const ENTRIES_MAX = 200;
@@ -70,7 +71,11 @@ function tree(document, { start, end }, name, depth) {
  * @param {unknown} content
  */
 function isDocument(content) {
-  if (typeof content !== "string" || !isNested(content, begin(content))) return false;
+  return typeof content === "string" && isNested(content, begin(content)) && isJson(content);
+}
+
+/** @param {string} content */
+function isJson(content) {
   try {
     JSON.parse(content);
     return true;
@@ -80,11 +85,21 @@ function isDocument(content) {
 }
 
 /**
- * A key or value: text, or bytes that are none.
+ * A key or value: as its schema reads it, or else as it was sent.
  * @param {any} record
  * @param {"key" | "value"} part
  */
 export function text(record, part) {
+  const json = record[`${part}_json`];
+  return json === undefined ? stored(record, part) : h("span", null, json);
+}
+
+/**
+ * A key or value as it was sent: text, or bytes that are none.
+ * @param {any} record
+ * @param {"key" | "value"} part
+ */
+function stored(record, part) {
   const base64 = record[`${part}_base64`];
   if (base64 !== undefined) return h("span", null, h("span", { class: "tag" }, "base64"), " ", base64);
   const content = record[part];
@@ -96,18 +111,30 @@ export function text(record, part) {
  * @param {any} record
  */
 export function line(record) {
-  if (typeof record.value !== "string" || !/^\s*[{["]/.test(record.value)) return text(record, "value");
+  if (record.value_undecoded !== undefined) return h("span", null, h("span", { class: "tag warn undecoded", title: record.value_undecoded }, "not decoded"), stored(record, "value"));
+  if (record.value_json !== undefined || typeof record.value !== "string" || !/^\s*[{["]/.test(record.value)) return text(record, "value");
   const letter = (/** @type {string} */ escape, /** @type {string | undefined} */ code) => (code && parseInt(code, 16) >= 0xa0 ? String.fromCharCode(parseInt(code, 16)) : escape);
   return h("span", null, record.value.replace(/\\(?:u([0-9a-fA-F]{4})|.)/g, letter));
 }
 
+/**
+ * Which schema a key or value names, and why it is shown as bytes if it is.
+ * @param {any} record
+ * @param {"key" | "value"} part
+ */
+function schemaOf(record, part) {
+  const [schema, reason] = [record[`${part}_schema`], record[`${part}_undecoded`]];
+  if (reason !== undefined) return h("div", { class: "late" }, `The ${part} is shown as bytes: ${reason}`);
+  return schema !== undefined && h("div", null, h("span", { class: "quiet" }, `Schema of the ${part} `), `${schema.type}, ${schemaName(schema)}`);
+}
+
 /** @param {any} record */
 function whole(record) {
-  const { value: content } = record;
-  const asSent = () => h("pre", null, typeof content === "string" ? long(content) : text(record, "value"));
+  const content = record.value_json ?? record.value;
+  const asSent = () => h("pre", null, typeof record.value === "string" ? long(record.value) : stored(record, "value"));
   /** @type {HTMLElement} */
   let value = asSent();
-  if (isDocument(content)) {
+  if (record.value_json === undefined ? isDocument(content) : isJson(content)) {
     const start = begin(content);
     const raw = h("details", { class: "raw", ontoggle: () => raw.childElementCount === 1 && raw.append(asSent()) }, h("summary", { class: "quiet" }, "As it was sent"));
     value = h("div", null, h("pre", null, tree(content, { start, end: content.length }, undefined, 0)), raw);
@@ -115,6 +142,8 @@ function whole(record) {
   const headers = record.headers.map((/** @type {any} */ header) => h("tr", null, h("th", { scope: "row" }, text(header, "key")), h("td", null, text(header, "value"))));
   return [
     h("div", null, h("span", { class: "quiet" }, "Key "), h("code", null, text(record, "key"))),
+    schemaOf(record, "key"),
+    schemaOf(record, "value"),
     headers.length > 0 && h("table", { class: "headers" }, h("tbody", null, headers)),
     value,
   ];
@@ -129,7 +158,7 @@ export function unfolding(record) {
   const unfold = async (/** @type {Event} */ event) => {
     if (!(/** @type {HTMLDetailsElement} */ (event.currentTarget).open) || content.hasChildNodes()) return;
     const { topic, partition, offset, headers } = record;
-    const isShort = record.value_bytes + record.key_bytes > 8000;
+    const isShort = record.value_bytes + record.key_bytes > 8000 || record.value_json_is_cut || record.key_json_is_cut;
     try {
       const all = isShort ? { ...(await ask("record", { topic, partition, offset })), headers } : record;
       content.append(...whole(all).filter((part) => part instanceof Node));

@@ -9,6 +9,7 @@ import { bytes, counted, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 import { staleness } from "./parts.js";
+import { carriedBy } from "./schemas.js";
 import { reader } from "./topics.js";
 
 const ROW_HEIGHT = 32;
@@ -83,6 +84,7 @@ export function openTopic(main, name) {
   main.append(
     h("div", { class: "tools" }, h("h1", null, name), h("a", { class: "button", href: `#/messages?topic=${encodeURIComponent(name)}` }, "Messages")),
     summary,
+    carriedBy(name),
     h("p", { class: "legends" }, h("span", { class: "quiet" }, "Nodes: "), legend),
     h("div", { class: "sheet", id: "grid", role: "table" }, heading, list.element),
     command("topic", "describe", name),

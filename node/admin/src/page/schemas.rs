@@ -1,0 +1,137 @@
+//! Subjects, their versions, and the versions that a topic's newest records carry.
+//!
+//! Whoever passes the page's guard may read every record, and so every schema. A registry of somebody else shows what the login
+//! in the node's settings may read.
+
+use super::records::{self, Asked};
+use super::topics::Window;
+use super::viewer::Viewer;
+use highwater_core::sorted::SortedMap;
+use highwater_registry_client::detail::{Detail, Wanted};
+use highwater_registry_client::summary::{Summary, summaries};
+use highwater_registry_client::{Decoded, Deleted, Part, RegistryError, SubjectVersion};
+use highwater_schema::frame::SchemaId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::cmp::Reverse;
+
+/// How many of a topic's newest records are looked at.
+const SAMPLE_RECORDS: usize = 200;
+/// How many of their schemas are named.
+const CARRIED_MAX: usize = 20;
+
+#[derive(Serialize)]
+pub(super) struct Subjects {
+    /// How many there are with the text in their name.
+    total: usize,
+    from: usize,
+    subjects: Vec<Summary>,
+}
+
+/// Which version of which subject somebody looks at.
+#[derive(Debug, Deserialize)]
+pub(super) struct Chosen {
+    name: String,
+    version: Option<i32>,
+    /// The version that it is compared with.
+    earlier: Option<i32>,
+}
+
+/// The schemas of a topic's newest records.
+#[derive(Default, Serialize)]
+pub(super) struct Sample {
+    /// How many records were looked at. None are if the registry is empty.
+    records: usize,
+    /// The most frequent first, values before keys.
+    carried: Vec<Carried>,
+    /// How many more schemas they name.
+    others: usize,
+}
+
+#[derive(Serialize)]
+struct Carried {
+    part: Part,
+    /// As a record has it.
+    schema: Value,
+    records: usize,
+    /// How many of them stay bytes.
+    undecoded: usize,
+    /// Why the newest of those does.
+    reason: Option<String>,
+    /// Where the schema is registered: under the topic's own subject, or else under others.
+    versions: Vec<SubjectVersion>,
+}
+
+fn text(error: RegistryError) -> String {
+    error.to_string()
+}
+
+pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, String> {
+    let registry = viewer.schemas()?.registry.clone();
+    let mut names = registry.subjects(Deleted::Hidden).await.map_err(text)?;
+    names.retain(|name| window.finds(name));
+    let total = names.len();
+    let subjects = summaries(&registry, &window.of(names)).await.map_err(text)?;
+    Ok(Subjects { total, from: window.from(), subjects })
+}
+
+pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, String> {
+    let wanted = Wanted { version: chosen.version, compares: true, earlier: chosen.earlier };
+    Detail::of(&viewer.schemas()?.registry, &chosen.name, wanted).await.map_err(text)
+}
+
+pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, String> {
+    let schemas = viewer.schemas()?;
+    match schemas.registry.has_subjects().await {
+        Ok(true) => {}
+        // With 422, a cluster says that its feature level has no registry yet.
+        Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
+        Err(error) => return Err(text(error)),
+    }
+    let partitions = viewer.node()?.image().topic(topic).map_or(1, |topic| topic.partitions.len());
+    // A topic of a thousand partitions must not cost a thousand times as much.
+    let per_partition = (10 * SAMPLE_RECORDS / partitions.max(1)).clamp(1, SAMPLE_RECORDS);
+    let asked = Asked::newest(topic, per_partition, SAMPLE_RECORDS);
+    let found = records::search(viewer, &asked, |record| Some(record.timestamp)).await?;
+
+    let mut tally: SortedMap<(Part, SchemaId), Carried> = SortedMap::new();
+    for record in &found.records {
+        for (part, decoded) in schemas.decode(record).await.parts() {
+            tally.entry((part, decoded.id)).or_insert_with(|| Carried::new(part, decoded)).count(decoded);
+        }
+    }
+    let mut tally = Vec::from_iter(tally);
+    tally.sort_by_key(|((part, _), carried)| (Reverse(*part), Reverse(carried.records)));
+    let others = tally.len().saturating_sub(CARRIED_MAX);
+    let mut sample = Sample { records: found.records.len(), carried: Vec::new(), others };
+    for ((part, id), mut carried) in tally.into_iter().take(CARRIED_MAX) {
+        let is_registered = carried.schema.get("type").is_some();
+        if is_registered {
+            let own_subject = part.subject(topic);
+            carried.versions = match schemas.registry.places(id, &own_subject).await {
+                Err(error) if error.is_not_found() => Vec::new(),
+                places => places.map_err(text)?,
+            };
+            if carried.versions.iter().any(|it| it.subject == own_subject) {
+                carried.versions.retain(|it| it.subject == own_subject);
+            }
+            carried.versions.truncate(CARRIED_MAX);
+        }
+        sample.carried.push(carried);
+    }
+    Ok(sample)
+}
+
+impl Carried {
+    fn new(part: Part, decoded: &Decoded) -> Self {
+        Self { part, schema: decoded.schema(), records: 0, undecoded: 0, reason: None, versions: Vec::new() }
+    }
+
+    fn count(&mut self, decoded: &Decoded) {
+        self.records += 1;
+        if let Err(reason) = &decoded.json {
+            self.undecoded += 1;
+            self.reason = Some(reason.to_string());
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Schemas on the page: subjects, differences, and records that are decoded.
+
+use super::browser::Browser;
+use super::{MARKUP, pictures, unfolded};
+use crate::input::harness::Broker;
+use serde_json::json;
+
+fn word<'a>(broker: &'a Broker, name: &str) -> &'a str {
+    broker.ready.split_whitespace().find_map(|word| word.strip_prefix(name)).expect("the ready line has it")
+}
+
+/// Two versions of `orders-value`, records of both, and one whose schema nobody has.
+fn shop() -> Broker {
+    let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
+    let order = |scale: u8, more: &[serde_json::Value]| {
+        let price = json!({ "type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale });
+        let fields = [json!({ "name": "item", "type": "string" }), json!({ "name": "price", "type": price })];
+        let fields = [&fields[..], more].concat();
+        json!({ "type": "record", "name": "Order", "fields": fields }).to_string()
+    };
+    broker.run("topic create orders").ok();
+    broker.run_with("schema register orders-value -", order(2, &[]).as_bytes()).ok();
+    let old = "{\"item\":\"Margherita\",\"price\":9.50}\n{\"item\":\"Ramen\",\"price\":12.00}";
+    broker.run_with("produce orders --key table-1 --schema orders-value", old.as_bytes()).ok();
+    let tip = json!({ "name": "tip", "type": "int", "default": 0, "doc": "In cents" });
+    broker.run_with("schema register orders-value -", order(4, &[tip]).as_bytes()).ok();
+    broker.run_with("produce orders --key table-2", b"\0\0\0\0\x63\xff").ok();
+    let new = json!({ "item": MARKUP, "price": 7.5, "tip": 424242 }).to_string();
+    broker.run_with("produce orders --key table-3 --schema orders-value", new.as_bytes()).ok();
+    for schema in [json!("int"), json!({ "type": "long", "note": MARKUP })] {
+        broker.run_words(&["schema", "register", MARKUP, "-"], schema.to_string().as_bytes()).ok();
+    }
+    broker
+}
+
+#[test]
+fn schemas_are_shown_as_text_and_records_are_decoded() {
+    let Some(mut browser) = Browser::start() else { return };
+    let broker = shop();
+    let page = word(&broker, "page=");
+    browser.look(1280, 800, false);
+
+    browser.open(&format!("{page}#/schemas"));
+    browser.until("document.querySelectorAll('.rows .row').length === 2");
+    browser.until("document.querySelector('.rows').innerText.includes('<script>')");
+    pictures(&mut browser, "schemas");
+    browser.value("document.querySelector('.rows a[href*=script]').click()");
+    browser.until("document.querySelector('#differences').innerText.includes('<script>')");
+    browser.until("document.querySelector('.remarks').innerText.startsWith('FORWARD')");
+    browser.open(&format!("{page}#/subject/orders-value"));
+    browser.until("document.querySelector('#differences del').innerText.includes('scale')");
+    browser.until(
+        "[...document.querySelectorAll('#verdict b')].map((it) => it.innerText).join() === 'yes,yes,1'",
+    );
+    browser.until("document.querySelector('.remarks').innerText.includes('price')");
+    pictures(&mut browser, "subject");
+
+    browser.open(&format!("{page}#/topic/orders"));
+    browser.until(r"/value\s+2\s+AVRO, id 1\s+orders-value version 1/.test(document.querySelector('#carried').innerText)");
+    browser.until("document.querySelector('#carried').innerText.includes('has no schema 99')");
+    pictures(&mut browser, "carried");
+    browser.value("document.querySelector('#carried a').click()");
+    browser.until("document.querySelector('#schema').innerText.includes('price') && !document.querySelector('#differences')");
+
+    browser.open(&format!("{page}#/messages?topic=orders"));
+    browser.until("document.querySelectorAll('.record').length === 4");
+    browser.until("document.querySelector('.undecoded').title.includes('has no schema 99')");
+    unfolded(&mut browser, "document.querySelector('.record .whole').innerText.includes('tip: 424242')");
+    pictures(&mut browser, "decoded");
+    found_also_as_it_comes(&mut browser, page, &broker);
+    assert_eq!(browser.value("window.harmed ?? null"), serde_json::Value::Null);
+
+    // Another node's page, with this registry as somebody else's.
+    let url = word(&broker, "schemas=").replace("://", "://ann:secret@");
+    let other = Broker::with(&["--listen", "127.0.0.1:0"], &[("HIGHWATER_ADMIN_SCHEMA_REGISTRY_URL", &url)]);
+    other.run("topic create copy").ok();
+    other.run_with("produce copy --raw", b"\0\0\0\0\x03\x54").ok();
+    browser.open(&format!("{}#/messages?topic=copy", word(&other, "page=")));
+    browser.until("document.querySelector('.record .value').innerText === '42'");
+    browser.until("/--schema-registry http:..127/.test(document.querySelector('.command code').innerText)");
+}
+
+/// The number is in no record's bytes.
+fn found_also_as_it_comes(browser: &mut Browser, page: &str, broker: &Broker) {
+    browser.open(&format!("{page}#/messages?topic=orders&text=424242"));
+    browser.until("document.querySelectorAll('.record').length === 1");
+    browser.value(
+        "[...document.querySelectorAll('button')].find((button) => button.innerText === 'Live').click()",
+    );
+    let records =
+        "{\"item\":\"other\",\"price\":1,\"tip\":1}\n{\"item\":\"live\",\"price\":1,\"tip\":424242}";
+    // The view begins at the topic's end, some time after the click.
+    let has_come = (0..300).any(|_| {
+        broker.run_with("produce orders --schema orders-value", records.as_bytes()).ok();
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        browser.value("document.querySelector('.record').innerText.includes('\"live\"')") == true
+    });
+    assert!(has_come);
+    assert_eq!(browser.value("document.querySelector('#records').innerText.includes('other')"), false);
+}
