@@ -1,4 +1,4 @@
-//! The README's commands, pasted in order into a shell whose home is empty.
+//! The commands of the README and of docs/schemas.md, pasted in order into a shell whose home is empty.
 //!
 //! The lines that begin with `cargo` install and test the project itself; `.ci/run` runs those.
 
@@ -11,15 +11,37 @@ const BINARY: &str = env!("CARGO_BIN_EXE_highwater");
 
 #[test]
 fn the_commands_of_the_readme_work_when_they_are_pasted_in_order() {
+    let said = paste("README.md");
+    for record in [r#"{"lat":52.52,"lon":13.40}"#, r#"{"lat":52.50,"lon":13.45}"#] {
+        assert!(said.contains(record), "{record} is not consumed:\n{said}");
+    }
+}
+
+#[test]
+fn the_commands_about_schemas_work_when_they_are_pasted_in_order() {
+    let said = paste("docs/schemas.md");
+    let page = std::fs::read_to_string(root().join("docs/schemas.md")).expect("the page can be read");
+    let refusal =
+        page.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("it shows output");
+    for expected in
+        [r#"{"item":"Margherita","cents":950}"#, refusal, "refused", "may follow version 1 at level FORWARD"]
+    {
+        assert!(said.contains(expected), "{expected} is missing:\n{said}");
+    }
+}
+
+/// Runs the commands of a page, and returns their standard output.
+fn paste(page: &str) -> String {
     let home = tempfile::tempdir().expect("a directory can be made");
     let port = cluster_ports();
-    let blocks = blocks(&root().join("README.md")).concat();
+    let blocks = blocks(&root().join(page)).concat();
     let commands: String =
         blocks.lines().filter(|line| !line.starts_with("cargo ")).collect::<Vec<_>>().join("\n");
     // The usual ports may be taken where the tests run.
     let commands = commands
         .replace("highwater serve", &format!("highwater serve --listen 127.0.0.1:{port}"))
         .replace("highwater dev ", &format!("highwater dev --port {port} "))
+        .replace("--schemas 127.0.0.1:8081", "--schemas 127.0.0.1:0")
         .replace("127.0.0.1:9093", &format!("127.0.0.1:{}", port + 1));
     let programs = Path::new(BINARY).parent().expect("a program lies in a directory");
     let path = std::env::var("PATH").unwrap_or_default();
@@ -35,9 +57,7 @@ fn the_commands_of_the_readme_work_when_they_are_pasted_in_order() {
         .expect("bash runs");
     let (said, complaints) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success(), "{}\n{said}\n{complaints}", ran.status);
-    for record in [r#"{"lat":52.52,"lon":13.40}"#, r#"{"lat":52.50,"lon":13.45}"#] {
-        assert!(said.contains(record), "{record} is not consumed:\n{said}\n{complaints}");
-    }
+    said.into_owned()
 }
 
 #[test]
