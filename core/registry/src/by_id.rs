@@ -89,9 +89,7 @@ impl Asked {
         if subject.is_context() || !subject.is_in_default_context() {
             return None;
         }
-        let contexts =
-            std::iter::successors(Some(subject.context.clone()), |last| self.catalog.context_after(last));
-        let mut ids = contexts.map(|context| SchemaId { context, number });
+        let mut ids = self.contexts().map(|context| SchemaId { context, number });
         ids.find(|id| self.catalog.uses_in(id, &subject.name).next().is_some())
     }
 

@@ -135,8 +135,8 @@ impl Request {
         matches!(self.route, Route::Schema(_) | Route::SchemaText(_) | Route::Guid(_))
     }
 
-    /// Whether it parses or lists, and so has to run on a worker.
-    pub fn is_costly(&self) -> bool {
+    /// Whether it parses or lists.
+    pub(crate) fn is_costly(&self) -> bool {
         let is_one_look_up = self.is_by_id()
             || matches!(
                 self.route,

@@ -76,9 +76,7 @@ impl Asked {
         if !subject.is_in_default_context() {
             return subject.clone();
         }
-        let contexts =
-            std::iter::successors(Some(subject.context.clone()), |last| self.catalog.context_after(last));
-        let mut candidates = contexts.map(|context| Subject { context, name: subject.name.clone() });
+        let mut candidates = self.contexts().map(|context| Subject { context, name: subject.name.clone() });
         candidates
             .find(|candidate| self.catalog.versions(candidate).is_some())
             .unwrap_or_else(|| subject.clone())

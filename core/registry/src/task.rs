@@ -4,10 +4,13 @@ use crate::comparison::Comparison;
 use crate::listing::Listing;
 use crate::request::Route;
 use crate::{Code, Problem, Proposal, RESPONSE_BYTES_MAX, Request, Response, contracts};
-use highwater_core::coordinator::schemas::{Catalog, Subject};
+use highwater_core::coordinator::schemas::{Catalog, SchemaId, Subject};
 use highwater_core::security::{Operation, Resource};
 use std::fmt;
 use std::sync::Arc;
+
+/// How many contexts or versions a quick task tries at most.
+const QUICK_TRIES_MAX: usize = 32;
 
 /// What the client may do.
 pub trait Rights: Send + Sync {
@@ -98,6 +101,26 @@ impl Task {
         }
     }
 
+    /// Whether all steps together are a few look-ups. Any other task has to run on a worker.
+    ///
+    /// A look-up may have to try each context, and each subject that has an id. Clients choose how many of those there are.
+    pub fn is_quick(&self) -> bool {
+        let Asked { request, catalog, .. } = &self.asked;
+        let contexts = Vec::from_iter(self.asked.contexts().take(QUICK_TRIES_MAX + 1));
+        if request.is_costly() || contexts.len() > QUICK_TRIES_MAX {
+            return false;
+        }
+        let ids = match request.route {
+            Route::Schema(number) | Route::SchemaText(number) => {
+                Vec::from_iter(contexts.into_iter().map(|context| SchemaId { context, number }))
+            }
+            Route::Guid(guid) => Vec::from_iter(catalog.ids_of_guid(guid).take(QUICK_TRIES_MAX + 1).cloned()),
+            _ => Vec::new(),
+        };
+        ids.len() <= QUICK_TRIES_MAX
+            && ids.iter().flat_map(|id| catalog.uses(id)).nth(QUICK_TRIES_MAX).is_none()
+    }
+
     /// Takes all steps.
     pub fn run(mut self) -> Outcome {
         loop {
@@ -143,6 +166,12 @@ impl Asked {
             Route::SetMode(scope) => self.set_mode(scope)?.into(),
             Route::DeleteMode(scope) => self.delete_mode(scope)?.into(),
         })
+    }
+
+    /// The default context, and all others that have a subject.
+    pub(crate) fn contexts(&self) -> impl Iterator<Item = Arc<str>> {
+        let default: Arc<str> = Subject::DEFAULT_CONTEXT.into();
+        std::iter::successors(Some(default), |last| self.catalog.context_after(last))
     }
 
     /// The subject that a name stands for, if the client has this right on both.

@@ -22,13 +22,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a handshake of TLS may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// How long a connection may take for the head of its next request. So long it may be idle.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The longest time from one request to the next. It ends a client that does not read, whose response would hold memory for ever.
+const STALLED_MAX: Duration = Duration::from_secs(300);
 /// The longest head of a request.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The memory for the bodies of all requests under way.
@@ -121,8 +123,9 @@ impl RegistryPort {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         client: Client,
     ) {
-        let host = client.host;
-        let service = service_fn(move |request| {
+        let (host, begun) = (client.host, Notify::new());
+        let service = service_fn(|request| {
+            begun.notify_one();
             let (port, client) = (self.clone(), client.clone());
             async move { Ok::<_, Infallible>(port.exchange(&client, request).await) }
         });
@@ -132,8 +135,15 @@ impl RegistryPort {
             .max_buf_size(HEAD_BYTES_MAX)
             .title_case_headers(true);
         let connection = http.serve_connection(TokioIo::new(stream), service);
-        if let Err(error) = contained("a connection to the schema registry", connection).await {
-            tracing::debug!(%host, %error, "a connection to the schema registry has ended");
+        let stalled = async { while timeout(STALLED_MAX, begun.notified()).await.is_ok() {} };
+        tokio::select! {
+            biased;
+            ended = contained("a connection to the schema registry", connection) => {
+                if let Err(error) = ended {
+                    tracing::debug!(%host, %error, "a connection to the schema registry has ended");
+                }
+            }
+            () = stalled => tracing::debug!(%host, "a client of the schema registry does not read its response"),
         }
     }
 

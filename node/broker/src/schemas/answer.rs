@@ -125,7 +125,7 @@ impl Schemas {
         catalog: Catalog,
     ) -> Result<Outcome, Miss> {
         let task = Task::new(request.clone(), catalog, Arc::new(self.rights(call)));
-        if request.is_costly() { work::run(&self.shell.patterns, task).await } else { Ok(task.run()) }
+        if task.is_quick() { Ok(task.run()) } else { work::run(&self.shell.patterns, task).await }
     }
 }
 
