@@ -1,7 +1,10 @@
 """Clusters with TLS, a login and the page, with librdkafka."""
 
+import base64
 import http.client
 import json
+import os
+import ssl
 import time
 from urllib.parse import urlsplit
 
@@ -63,3 +66,17 @@ def test_the_page_moves_on_when_its_node_dies(kafka: Cluster) -> None:
     kafka.kill(1)
     until_shown("/api/about", b'"id":2')
     until_shown("/api/records?topic=orders", b"pizza")
+
+
+@pytest.mark.highwater(tls=True, login=("ada", PASSWORD))
+def test_the_schema_registry_has_the_clusters_tls_and_login(kafka: Cluster) -> None:
+    assert os.environ["SCHEMA_REGISTRY_URL"] == kafka.schema_registry
+    trust = ssl.create_default_context(cafile=os.environ["SCHEMA_REGISTRY_SSL_CA_LOCATION"])
+
+    def register(user_info: str) -> int:
+        registry = http.client.HTTPSConnection(urlsplit(kafka.schema_registry).netloc, context=trust)
+        login = {"Authorization": f"Basic {base64.b64encode(user_info.encode()).decode()}"}
+        registry.request("POST", "/subjects/orders-value/versions", json.dumps({"schema": '"int"'}), login)
+        return registry.getresponse().status
+
+    assert [register("ada:wrong"), register(os.environ["SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO"])] == [401, 200]

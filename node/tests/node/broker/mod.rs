@@ -37,6 +37,7 @@ mod repeating;
 mod requests;
 mod retention;
 mod roles;
+pub(crate) mod schemas;
 mod security;
 mod serving;
 mod share_consumer;

@@ -3,6 +3,7 @@
 use super::markdown::{code, prose, table};
 use super::subjects::{Subjects, subject};
 use crate::broker::harness::{PATIENCE, Serve};
+use crate::broker::schemas::register_one;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
@@ -29,12 +30,13 @@ const SUBJECTS: Subjects = &[
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),
+    ("Schema registry", "highwater_schema"),
     ("Connections between nodes", "highwater_peer"),
     ("Process", "process_ highwater_build highwater_log_lines"),
 ];
 
 /// Labels with more values than a table has room for.
-const OPEN_LABELS: [&str; 4] = ["api", "group", "topic", "version"];
+const OPEN_LABELS: [&str; 5] = ["api", "group", "status", "topic", "version"];
 
 pub(crate) fn part() -> String {
     let metrics = read(&page());
@@ -126,7 +128,7 @@ fn read(page: &str) -> Vec<Metric> {
     metrics
 }
 
-/// What a broker shows that has a topic, groups, a certificate and a finished check of its segments. Without these, some
+/// What a broker shows that has a topic, groups, a schema, a certificate and a finished check of its segments. Without these, some
 /// metrics would have no labels, and others would be absent.
 fn page() -> String {
     let dir = tempfile::tempdir().expect("a directory can be made");
@@ -134,7 +136,7 @@ fn page() -> String {
     succeed(&mut command(dir, "secure init ."));
     let settings = dir.join("node-1.properties").display().to_string();
     let broker = Serve::at(&dir.join("data"))
-        .args([&settings, "--admin", "127.0.0.1:0"])
+        .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0"])
         .set("group.initial.rebalance.delay.ms=0")
         .set("highwater.scrub.initial.delay.ms=0")
         .start();
@@ -144,6 +146,10 @@ fn page() -> String {
         client.env("HIGHWATER_COMMAND_CONFIG", "admin.properties");
         client
     };
+    register_one(
+        &broker,
+        &std::fs::read_to_string(dir.join("admin.properties")).expect("the settings are there"),
+    );
     succeed(&mut client("topic create docs"));
     succeed(&mut client("produce docs --raw --file ca.pem"));
     succeed(&mut client("consume docs --group readers --from earliest"));
