@@ -177,16 +177,17 @@ impl<T: Stream, S: Service> Connection<T, S> {
             }) {
                 return Poll::Ready(closing.reason);
             }
-            if self.turn_bytes >= TURN_BYTES_MAX {
-                step_back(cx);
-                return Poll::Pending;
-            }
             let moment = self.shared.courtesy.now();
             if self.hand_over(now) {
                 if self.lets_others_first(moment, cx) {
                     return Poll::Pending;
                 }
                 continue;
+            }
+            // Only now: what was read is handled while it is in the processor's cache.
+            if self.turn_bytes >= TURN_BYTES_MAX {
+                step_back(cx);
+                return Poll::Pending;
             }
             let moved = match self.poll_read(cx, now) {
                 Poll::Pending => self.poll_clock(cx, now),

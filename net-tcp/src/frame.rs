@@ -23,6 +23,8 @@ use tokio::time::Instant;
 const READ_BYTES_MIN: usize = 4 << 10;
 /// Largest frame whose like is given room at once.
 const TRUSTED_BYTES_MAX: usize = 4 << 20;
+/// The buffer of a client whose requests wait in the socket. It takes five batches of 64 KiB, which then reach the log in one write.
+const WIDE_BYTES: usize = 384 << 10;
 const PREFIX: usize = 4;
 /// How much of a long frame must be there before it is looked at: key, version and correlation id.
 const HEAD_BYTES_MIN: usize = 8;
@@ -55,6 +57,8 @@ pub(crate) struct FrameReader {
     read_bytes: usize,
     /// The longest frame received since the buffer was last released, up to [`TRUSTED_BYTES_MAX`].
     trusted_bytes: usize,
+    /// The last read has filled the buffer, although that had its full size.
+    is_backlogged: bool,
     /// Released, and nothing read since: memory is held only while the stream is asked.
     quiet: bool,
 }
@@ -109,6 +113,7 @@ impl FrameReader {
             read_bytes_max: read_bytes_max.max(READ_BYTES_MIN),
             read_bytes: READ_BYTES_MIN,
             trusted_bytes: 0,
+            is_backlogged: false,
             quiet: true,
         }
     }
@@ -134,6 +139,7 @@ impl FrameReader {
         match read {
             Poll::Ready(Ok(n)) => {
                 self.quiet = false;
+                self.is_backlogged = n == room && self.read_bytes == self.read_bytes_max;
                 if n == room {
                     self.read_bytes = (self.read_bytes * 2).min(self.read_bytes_max);
                 }
@@ -347,6 +353,9 @@ impl FrameReader {
             // Back to the buffer's beginning while that is free: a frame that does not fit behind the last one is moved there.
             let _ = self.buf.try_reclaim(self.buf.capacity() + 1);
         }
+        if std::mem::take(&mut self.is_backlogged) {
+            self.widen();
+        }
         let have = self.buf.len();
         let room = self.buf.capacity() - have;
         let is_dropping = self.is_dropping();
@@ -364,6 +373,19 @@ impl FrameReader {
             _ => {}
         }
         Poll::Ready(())
+    }
+
+    /// Takes a buffer for several short frames, if there is memory to spare.
+    fn widen(&mut self) {
+        let is_long =
+            self.announced().is_some_and(|length| PREFIX + length.unsigned_abs() as usize > FREE_BYTES);
+        if self.claim.is_some() || is_long || self.buf.len() > FREE_BYTES {
+            return;
+        }
+        if let Some(claim) = self.memory.as_ref().and_then(|memory| memory.try_claim_spare(WIDE_BYTES as u64))
+        {
+            self.reallocate(WIDE_BYTES, Some(Arc::new(claim)));
+        }
     }
 
     /// Makes the buffer `wanted` bytes large, for a frame that has `whole`.

@@ -19,6 +19,8 @@ use tokio::time::Instant;
 
 /// What each connection may hold without a claim.
 pub(crate) const FREE_BYTES: usize = 128 << 10;
+/// Memory that is only good to have is given while no more than this part of all is claimed.
+const SPARE_PART: u64 = 8;
 /// How long nothing more is said of a lack of memory that goes on.
 const QUIET: Duration = Duration::from_secs(60);
 
@@ -125,6 +127,17 @@ impl RequestMemory {
         let mut books = self.books.lock();
         let is_free = books.waiting.is_empty() && books.have_room(bytes);
         is_free.then(|| {
+            books.claimed += bytes;
+            Claim { memory: self.clone(), bytes }
+        })
+    }
+
+    /// Claims memory that is only good to have. Such claims leave most of it to long requests, which need it.
+    pub(crate) fn try_claim_spare(self: &Arc<Self>, bytes: u64) -> Option<Claim> {
+        let mut books = self.books.lock();
+        let is_spare =
+            books.waiting.is_empty() && books.claimed.saturating_add(bytes) <= books.bytes_max / SPARE_PART;
+        is_spare.then(|| {
             books.claimed += bytes;
             Claim { memory: self.clone(), bytes }
         })

@@ -58,6 +58,9 @@ pub use share::{Claimed, ShareCell, ShareTask, ShareView, share_begins_at, share
 pub use share_fetch::{ShareAnswer, ShareAnswers, ShareFetchCell, ShareLeader, ShareWanted};
 pub use transactions::InTransaction;
 
+/// The most batches that a log is offered at once. Each takes two of the 1,024 buffers that Linux allows for one write.
+const APPENDED_TOGETHER_MAX: usize = 256;
+
 /// The result of an operation on a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogResult<T> {
@@ -71,8 +74,9 @@ pub enum LogResult<T> {
 
 /// A partition's log, as its cell uses it.
 pub trait Log {
-    /// Appends a batch; the log's end then.
-    fn append(&mut self, now: Now, batch: StampedBatch) -> LogResult<Offset>;
+    /// Appends the first batch, and as many of the others as the same write can take. Returns how many it took, and the
+    /// log's end behind them.
+    fn append(&mut self, now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>);
 
     /// Cuts everything from `to` on. Returns the log's new end, and with `rebuilds_producers` the producers' state there.
     fn truncate(
@@ -311,10 +315,7 @@ impl<W, L: 'static> Cell<W, L> {
             return;
         }
         match effect {
-            Effect::Append(batch) => {
-                let outcome = log.append(now, batch);
-                self.appended(now, outcome);
-            }
+            Effect::Append(batch) => self.append(now, batch, log),
             Effect::AdvanceLogStart { to } => {
                 let is_leader = matches!(self.replica.role(), Role::Leader(_));
                 let outcome = log.advance_start(now, to, is_leader);
@@ -347,6 +348,27 @@ impl<W, L: 'static> Cell<W, L> {
             }
             Effect::Reply { token, reply } => self.reply(now, token, reply, deliveries),
         }
+    }
+
+    /// Appends a batch together with those that are queued right behind it: one long write costs less than several short ones.
+    fn append(&mut self, now: Now, first: StampedBatch, log: &mut impl Log) {
+        if !matches!(self.queue.front(), Some(Effect::Append(_))) {
+            let (_, outcome) = log.append(now, &[first]);
+            return self.appended(now, outcome);
+        }
+        let mut batches = vec![first];
+        while batches.len() < APPENDED_TOGETHER_MAX
+            && let Some(Effect::Append(next)) =
+                self.queue.pop_front_if(|effect| matches!(effect, Effect::Append(_)))
+        {
+            batches.push(next);
+        }
+        let (taken, outcome) = log.append(now, &batches);
+        assert!((1..=batches.len()).contains(&taken), "a log takes at least the first batch");
+        for left in batches.drain(taken..).rev() {
+            self.queue.push_front(Effect::Append(left));
+        }
+        self.appended(now, outcome);
     }
 
     fn truncated(&mut self, now: Now, outcome: LogResult<(Offset, Option<Producers>)>) {

@@ -16,18 +16,22 @@ const NOW: Now = Now { mono: Instant::ZERO, wall: Timestamp(1) };
 struct Fake {
     end: i64,
     appends: usize,
+    /// How many batches one write takes beside the first.
+    takes_more: usize,
     is_slow: bool,
     is_broken: bool,
 }
 
 impl Log for Fake {
-    fn append(&mut self, _: Now, batch: StampedBatch) -> LogResult<Offset> {
+    fn append(&mut self, _: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
         self.appends += 1;
         if self.is_broken {
-            return LogResult::Failed;
+            return (1, LogResult::Failed);
         }
-        self.end = batch.header.next_offset().0;
-        if self.is_slow { LogResult::Owed } else { LogResult::Done(Offset(self.end)) }
+        assert_eq!(batches[0].header.base_offset.0, self.end, "batches come in order, and once");
+        let taken = batches.len().min(1 + self.takes_more);
+        self.end = batches[taken - 1].header.next_offset().0;
+        (taken, if self.is_slow { LogResult::Owed } else { LogResult::Done(Offset(self.end)) })
     }
 
     fn truncate(
@@ -111,6 +115,17 @@ fn everything_behind_an_outcome_that_the_log_owes_waits() {
     host.cell.appended(NOW, LogResult::Done(Offset(2)));
     assert_eq!(host.run(), (vec![(2, Some(1)), (3, Some(2))], false));
     assert_eq!(host.log.appends, 3);
+}
+
+#[test]
+fn batches_that_are_queued_together_share_writes_as_far_as_the_log_takes_them() {
+    let mut host = Host::new();
+    host.log.is_slow = true;
+    (1..=6).for_each(|who| assert_eq!(host.produce(who), (vec![], false)));
+    (host.log.is_slow, host.log.takes_more) = (false, 2);
+    host.cell.appended(NOW, LogResult::Done(Offset(1)));
+    assert_eq!(host.run().0, Vec::from_iter((1..=6).map(|who| (who, Some(i64::from(who) - 1)))));
+    assert_eq!(host.log.appends, 3, "one batch, then three, then two");
 }
 
 #[test]

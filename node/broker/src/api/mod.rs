@@ -74,6 +74,8 @@ pub struct ConnState {
     librdkafka_reader: Option<Arc<()>>,
     /// What the client has produced while the device could not keep up.
     pace: Pace,
+    /// Produce requests that were read together, until the last of them is checked.
+    produces: produce::ProduceQueue,
     /// Whether the client pauses when it is served too fast.
     fetch_pace: fetch::FetchPace,
     /// Fetches that wait; they end with the connection.
@@ -94,6 +96,7 @@ impl Default for ConnState {
             offsets_watch: librdkafka::OffsetsWatch::default(),
             librdkafka_reader: None,
             pace: Pace::default(),
+            produces: produce::ProduceQueue::default(),
             fetch_pace: fetch::FetchPace::default(),
             fetches: Vec::new(),
             share_fetches: Vec::new(),
@@ -264,6 +267,7 @@ impl forward::Serve for Node {
         let client_id = request.header.client_id.clone();
         let caller = Caller::new(&conn.state.principal, client_id, self.throttles());
         serve(&self, &mut conn, caller, request, now, responder);
+        conn.state.produces.append();
     }
 }
 
@@ -364,6 +368,8 @@ impl Service for NodeService {
         for request in batch {
             self.handle_one(conn, request, replies);
         }
+        // Requests of other APIs have not overtaken them: `holds_back` keeps those until the produces are answered.
+        conn.state.produces.append();
     }
 
     fn disconnected(&self, conn: ConnCtx<ConnState>, _reason: &CloseReason) {

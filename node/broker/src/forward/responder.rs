@@ -138,6 +138,11 @@ impl Responder {
         self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.throttle())
     }
 
+    /// Whether the handler's time counts against a quota.
+    pub(crate) const fn is_timed(&self) -> bool {
+        self.handler_time.is_some()
+    }
+
     /// What stands before the answer.
     pub const fn header(&self) -> ResponseHeader {
         self.header

@@ -169,6 +169,15 @@ impl From<CellBroken> for ErrorCode {
     }
 }
 
+/// The reply to a produce.
+fn produced(reply: Result<Reply, CellBroken>) -> Result<Produced, ProduceError> {
+    match reply {
+        Ok(Reply::Produced(result)) => result,
+        Ok(Reply::RecordsDeleted(_)) => panic!("a produce was answered as a deletion"),
+        Err(CellBroken) => Err(OFFLINE.into()),
+    }
+}
+
 impl Partition {
     /// Topic id and number.
     pub const fn id(&self) -> TopicPartition {
@@ -332,17 +341,41 @@ impl Partition {
         self.append(|cell, now, token| cell.input(now, input(token)), waiter)
     }
 
+    /// As [`Partition::produce`] for several batches, which then reach the log in one write. `waiter` is given the place
+    /// in the list of each batch that has to wait.
+    pub(crate) fn produce_together(
+        &self,
+        batches: Vec<(ValidBatch, Acks)>,
+        mut waiter: impl FnMut(usize) -> Waiter,
+    ) -> Vec<Option<Result<Produced, ProduceError>>> {
+        let count = batches.len();
+        let replies = self.under_lock(|state, now, deliveries| {
+            let mut tokens = Vec::with_capacity(count);
+            for (batch, acks) in batches {
+                let token = state.cell.token();
+                state.cell.input(now, Input::Produce { token, batch, acks, leader_epoch: None });
+                tokens.push(token);
+            }
+            state.run(now, deliveries);
+            let reply_or_wait = |(index, token)| {
+                let reply = deliveries.take_direct(token);
+                if reply.is_none() {
+                    state.cell.wait(token, waiter(index));
+                }
+                reply.map(|reply| produced(Ok(reply)))
+            };
+            tokens.into_iter().enumerate().map(reply_or_wait).collect()
+        });
+        replies.unwrap_or_else(|broken| vec![Some(produced(Err(broken))); count])
+    }
+
     /// Hands in a request that is answered as a produce.
     fn append(
         &self,
         hand_in: impl FnOnce(&mut Cell<Waiter, ()>, Now, Token),
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<Result<Produced, ProduceError>> {
-        self.request(hand_in, waiter).map(|reply| match reply {
-            Ok(Reply::Produced(result)) => result,
-            Ok(Reply::RecordsDeleted(_)) => panic!("a produce was answered as a deletion"),
-            Err(CellBroken) => Err(OFFLINE.into()),
-        })
+        self.request(hand_in, waiter).map(produced)
     }
 
     /// Deletes the records before an offset, −1 for all (KIP-107). As [`Partition::produce`].

@@ -149,14 +149,17 @@ impl Storage {
 }
 
 impl cell::Log for Storage {
-    fn append(&mut self, now: Now, batch: StampedBatch) -> LogResult<Offset> {
-        match self.log.append(&batch.header, batch.head(), batch.rest(), now.wall) {
+    fn append(&mut self, now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
+        let (taken, submitted) = self.log.append_together(batches, now.wall);
+        self.unmarked_bytes += batches[..taken].iter().map(|batch| batch.size_bytes() as u64).sum::<u64>();
+        let outcome = match submitted {
             Submitted::Done(result) => self.append_done(result),
             Submitted::Pending(id) => {
                 self.owed = Some(id);
                 LogResult::Owed
             }
-        }
+        };
+        (taken, outcome)
     }
 
     /// What was derived from the part that went is derived anew.

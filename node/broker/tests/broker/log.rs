@@ -434,6 +434,49 @@ fn segments_roll_by_size_time_index_and_offset() {
 }
 
 #[test]
+fn batches_that_are_appended_together_leave_the_files_that_single_appends_leave() {
+    let by_time = LogConfig { segment_ms: 7, ..LogConfig::default() };
+    let by_index =
+        LogConfig { index_interval_bytes: 150, segment_index_bytes_max: 24, ..LogConfig::default() };
+    let of_epoch = |at: i64| batch(Offset(2 * at), (at / 9) as i32, &[at, at], Codec::None);
+    let batches = Vec::from_iter((0..40).map(of_epoch));
+    for config in [small_segments(), by_time, by_index] {
+        let (mut singly, mut together) = (House::new(config.clone()), House::new(config.clone()));
+        let (mut one, mut other) = (singly.open().0, together.open().0);
+        for batch in &batches {
+            append_batch(&mut one, batch).unwrap();
+        }
+        let (mut left, mut writes) = (&batches[..], 0);
+        while !left.is_empty() {
+            let (taken, outcome) = other.append_together(left, Timestamp(0));
+            let end = left[taken - 1].header.next_offset();
+            assert!(matches!(outcome, Submitted::Done(Ok(appended)) if appended.end == end));
+            (left, writes) = (&left[taken..], writes + 1);
+        }
+        assert!(writes < batches.len() && one.segments().len() > 2, "{writes} writes");
+        assert_eq!(offsets(&other, 75, 1 << 20, 80), offsets(&one, 75, 1 << 20, 80));
+        singly.close(one);
+        together.close(other);
+        let contents = |house: &House| {
+            Vec::from_iter(
+                house.files().into_iter().map(|name| (std::fs::read(house.file(&name)).unwrap(), name)),
+            )
+        };
+        assert!(contents(&singly) == contents(&together), "{config:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_does_not_continue_the_one_before_is_no_part_of_its_write() {
+    let house = House::new(LogConfig::default());
+    let (mut log, _) = house.open();
+    let batches = [0, 1, 1].map(|base| batch(Offset(base), 0, &[1], Codec::None));
+    assert!(matches!(log.append_together(&batches, Timestamp(0)), (2, Submitted::Done(Ok(_)))));
+    let refused = log.append_together(&batches[2..], Timestamp(0));
+    assert!(matches!(refused, (1, Submitted::Done(Err(LogError::OutOfOrder { .. })))));
+}
+
+#[test]
 fn timestamps_are_found_exactly_inside_batches_too() {
     for codec in [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Snappy, Codec::Zstd] {
         let house = House::new(small_segments());

@@ -1,7 +1,7 @@
 //! What is asked right behind a change, without waiting for its answer, is answered from after the change: on the active
 //! controller, and on a node that carries the change to it.
 
-use super::client::Client;
+use super::client::{Client, batch_of, produce_request};
 use super::harness::{Broker, Serve};
 use super::quorum::done;
 use highwater_protocol::messages::*;
@@ -105,4 +105,30 @@ async fn deleted_records_are_gone_for_whoever_asks_behind() {
     let seen = ask_behind(&client, &cut, &question).await;
     assert_eq!(seen.topics[0].partitions[0].offset, 2);
     broker.stop_cleanly();
+}
+
+#[tokio::test]
+async fn produce_requests_that_are_read_together_keep_their_order_and_get_their_own_answers() {
+    let broker = Serve::ephemeral().start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("t", 2, &[]).await;
+    // Long enough that the connection takes its wide buffer. Partition 2 does not exist.
+    let value = |number: i32| vec![number as u8; if number % 5 == 0 { 10 } else { 60_000 }];
+    let mut sent = Vec::new();
+    for number in 0..90 {
+        let request = produce_request("t", number % 3, batch_of(&[&value(number)]));
+        sent.push(client.connection.begin_in(&request, 9).await.unwrap());
+    }
+    for (number, pending) in (0..).zip(sent) {
+        let answer = pending.answer().await.unwrap().responses.remove(0).partition_responses.remove(0);
+        let expected = match number % 3 {
+            2 => (ErrorCode::UnknownTopicOrPartition, -1),
+            _ => (ErrorCode::None, i64::from(number / 3)),
+        };
+        assert_eq!((answer.index, (answer.error_code, answer.base_offset)), (number % 3, expected));
+    }
+    for partition in 0..2 {
+        let stored = client.read_all("t", partition).await.into_iter().map(|(_, value)| value.to_vec());
+        assert!(stored.eq((partition..90).step_by(3).map(value)), "partition {partition}");
+    }
 }

@@ -81,6 +81,13 @@ impl Disk<'_> {
         self.storage.has_failed
     }
 
+    fn begin_append(&mut self, batch: StampedBatch) -> LogResult<Offset> {
+        let Some(delay) = self.env.append_delay() else { return self.store(batch) };
+        self.storage.owed = Some(batch);
+        self.env.plan(self.env.now + delay, Due::Cell(self.storage.id, CellDue::Appended));
+        LogResult::Owed
+    }
+
     fn store(&mut self, batch: StampedBatch) -> LogResult<Offset> {
         if self.fails("append") {
             return LogResult::Failed;
@@ -104,11 +111,15 @@ impl Disk<'_> {
 }
 
 impl Log for Disk<'_> {
-    fn append(&mut self, _now: Now, batch: StampedBatch) -> LogResult<Offset> {
-        let Some(delay) = self.env.append_delay() else { return self.store(batch) };
-        self.storage.owed = Some(batch);
-        self.env.plan(self.env.now + delay, Due::Cell(self.storage.id, CellDue::Appended));
-        LogResult::Owed
+    /// A write ends with the first batch that is slow or fails. A crash may fall between any two of its batches.
+    fn append(&mut self, _now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
+        for (index, batch) in batches.iter().enumerate() {
+            let outcome = self.begin_append(batch.clone());
+            if !matches!(outcome, LogResult::Done(_)) {
+                return (index + 1, outcome);
+            }
+        }
+        (batches.len(), LogResult::Done(self.storage.log.end()))
     }
 
     fn truncate(

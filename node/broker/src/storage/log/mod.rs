@@ -7,7 +7,7 @@
 //! | to do | call |
 //! | --- | --- |
 //! | open or make | [`DataDir::open_log`] |
-//! | write | [`Log::append`], and [`Log::complete`] if it answered `Pending` |
+//! | write | [`Log::append`] or [`Log::append_together`], and [`Log::complete`] if it answered `Pending` |
 //! | read | [`Log::read`], [`Log::batches_from`], [`Log::offset_for_timestamp`], [`Log::max_timestamp_offset`] |
 //! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] outside, [`Log::flushed`] under the lock |
 //! | cut | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_cut`] |
@@ -15,7 +15,7 @@
 //! | read again what is finished | [`Log::scrub`], [`Scrub::step`] outside the lock |
 //! | compact | [`Log::plan_cleaning`], [`Cleaning::step`] outside the lock, [`Log::swap_cleaned`] |
 //!
-//! Files: [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
+//! Files: [`append`], [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
 //! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`data_dir`] (the directory
 //! of all logs), [`owner`] (whose it is), [`removal`] (logs that go), [`file`] (descriptors), [`trust`] and [`damage`]
 //! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions).
@@ -24,6 +24,7 @@
 //! below the recovery point is ever cut away because it does not parse (ST-01, ST-05, ST-06).
 
 mod aborted;
+mod append;
 mod blocks;
 mod checkpoint;
 mod cleaner;
@@ -50,6 +51,7 @@ mod time_search;
 mod trust;
 
 pub use aborted::AbortedFile;
+pub use append::Appended;
 pub(crate) use checkpoint::RECOVERY_POINTS_FILE;
 pub use checkpoint::{LastRun, RecoveryPlace, RecoveryPoint, RecoveryPoints};
 pub use cleaner::{Cleaning, CleaningRules, CleaningStats, CleaningStep};
@@ -76,8 +78,8 @@ pub use search::{BatchSearch, Searched};
 pub use segment::{LogContext, SegmentStats};
 pub(crate) use time_search::LogAccess;
 
-use crate::storage::disk::{OpId, Submitted};
-use highwater_core::batch::BatchHeader;
+use crate::storage::disk::OpId;
+use append::PendingAppend;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::retention::{RetentionLimits, SegmentSummary, retention};
 use highwater_core::time::Timestamp;
@@ -86,9 +88,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// How many of the newest batches' places are kept in memory: consumers at the tail never touch the index.
-const RECENT_MAX: usize = 32;
 
 /// One partition's log.
 #[derive(Debug)]
@@ -121,26 +120,6 @@ pub struct Log {
 struct Doomed {
     segment: Segment,
     due: Timestamp,
-}
-
-/// What an append did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
-    /// The offset of the batch's first record.
-    pub base_offset: Offset,
-    /// The log end now.
-    pub end: Offset,
-    /// Whether a segment was finished: it is time to flush it ([`FlushScope::Sealed`]).
-    pub has_rolled: bool,
-}
-
-/// An append whose outcome the disk owes.
-#[derive(Clone, Copy, Debug)]
-struct PendingAppend {
-    id: OpId,
-    appended: Appended,
-    /// Where the batch lies in the active segment.
-    position: u64,
 }
 
 impl Log {
@@ -219,81 +198,6 @@ impl Log {
 
     fn active_mut(&mut self) -> &mut Segment {
         self.segments.last_mut().expect("a log has at least one segment")
-    }
-
-    /// Writes a batch behind the last one: `head` and then `rest`, together exactly the batch of this header.
-    /// The bytes go to the page cache by one call and are not copied.
-    ///
-    /// `Pending` means that the batch is in order but its outcome is not known: hold what depends on it, append
-    /// nothing more, and call [`Log::complete`] when the disk has told. After an error the log is poisoned.
-    pub fn append(
-        &mut self,
-        header: &BatchHeader,
-        head: &[u8],
-        rest: &[u8],
-        now: Timestamp,
-    ) -> Submitted<Appended, LogError> {
-        assert_eq!(head.len() + rest.len(), header.size_bytes(), "head and rest are the batch of the header");
-        assert!(self.pending.is_none(), "one append at a time: the shell queues while one is pending");
-        match self.append_checked(header, head, rest, now) {
-            Ok((appended, None)) => Submitted::Done(Ok(appended)),
-            Ok((appended, Some(id))) => {
-                let position = self.active().size - header.size_bytes() as u64;
-                self.pending = Some(PendingAppend { id, appended, position });
-                Submitted::Pending(id)
-            }
-            Err(error) => Submitted::Done(Err(error)),
-        }
-    }
-
-    fn append_checked(
-        &mut self,
-        header: &BatchHeader,
-        head: &[u8],
-        rest: &[u8],
-        now: Timestamp,
-    ) -> Result<(Appended, Option<OpId>), LogError> {
-        self.check_writable()?;
-        let end = self.end();
-        if header.base_offset < end || header.leader_epoch < self.epoch || header.last_offset_delta < 0 {
-            let (base_offset, epoch) = (header.base_offset, header.leader_epoch);
-            return Err(LogError::OutOfOrder { base_offset, epoch, end, epoch_last: self.epoch });
-        }
-        let has_rolled = self.active().should_roll(header, &self.config, now);
-        if has_rolled {
-            // A segment begins where the one before ends. Only a leap that the offsets of one segment cannot span
-            // leaves a gap.
-            let is_leap = header.last_offset().0 - end.0 > i64::from(i32::MAX);
-            self.roll_to(if is_leap { header.base_offset } else { end }, now)?;
-        }
-        let active = self.segments.last_mut().expect("a log has at least one segment");
-        let position = active.size;
-        let written = active.append(header, head, rest, &self.config, &self.context.writeback);
-        let pending = self.poison_on_error(written)?;
-        self.epoch = header.leader_epoch;
-        self.remember(Located { position, header: *header });
-        let appended = Appended { base_offset: header.base_offset, end: self.end(), has_rolled };
-        Ok((appended, pending))
-    }
-
-    /// Takes the outcome of an append that was `Pending`.
-    pub(crate) fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
-        let pending = self.pending.take().expect("only a pending append has an outcome to come");
-        assert_eq!(pending.id, id, "the outcome is that of the pending append");
-        if result.is_err() {
-            self.recent.clear();
-            self.active_mut().withdraw(pending.position, pending.appended.base_offset);
-        }
-        let written = result.map_err(LogError::io("append to", &self.active().file.path()));
-        self.poison_on_error(written)?;
-        Ok(pending.appended)
-    }
-
-    fn remember(&mut self, batch: Located) {
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(batch);
     }
 
     /// Finishes the active segment, if it has batches, and begins another: retention and cleaning touch finished

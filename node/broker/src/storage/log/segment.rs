@@ -1,5 +1,6 @@
 //! One segment: a file of batches, its index, and what is known about both without reading them.
 
+use super::append::NewBatch;
 use super::blocks::Blocks;
 use super::error::{Corruption, LogError};
 use super::file::{OpenFiles, SegmentFile};
@@ -10,7 +11,6 @@ use crate::storage::disk::{Disk, OpId, Submitted, Writeback};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::time::Timestamp;
-use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -105,6 +105,14 @@ pub(super) struct Segment {
     blocks: Blocks,
 }
 
+/// What a segment holds before a batch.
+#[derive(Clone, Copy)]
+struct Ahead {
+    size: u64,
+    entries: usize,
+    first_timestamp: Option<Timestamp>,
+}
+
 impl Segment {
     /// Makes the files of a new segment.
     pub(super) fn create(
@@ -155,32 +163,55 @@ impl Segment {
             // Only the offsets can make an empty segment unfit.
             return header.last_offset().0 - self.base.0 > i64::from(i32::MAX);
         }
-        let waited_ms = match self.first_timestamp {
+        let ahead =
+            Ahead { size: self.size, entries: self.index.len(), first_timestamp: self.first_timestamp };
+        self.is_full_for(header, ahead, config, now)
+    }
+
+    fn is_full_for(&self, header: &BatchHeader, ahead: Ahead, config: &LogConfig, now: Timestamp) -> bool {
+        let waited_ms = match ahead.first_timestamp {
             Some(first) if first.0 >= 0 && header.max_timestamp.0 >= 0 => {
                 header.max_timestamp.ms_since(first)
             }
             _ => now.ms_since(self.created),
         };
-        self.size + header.size_bytes() as u64 > u64::from(config.segment_bytes)
+        ahead.size + header.size_bytes() as u64 > u64::from(config.segment_bytes)
             || waited_ms > config.segment_ms
-            || self.index.len() >= config.index_entries_max()
+            || ahead.entries >= config.index_entries_max()
             || header.last_offset().0 - self.base.0 > i64::from(i32::MAX)
     }
 
-    /// Writes a batch behind the last one.
+    /// How many of these batches can be appended without a roll. The first one always can.
+    pub(super) fn fitting(&self, batches: &[NewBatch<'_>], config: &LogConfig, now: Timestamp) -> usize {
+        let first_timestamp = self.first_timestamp.or(Some(batches[0].header.max_timestamp));
+        let mut ahead = Ahead { size: self.size, entries: self.index.len(), first_timestamp };
+        for (index, batch) in batches.iter().enumerate() {
+            if index > 0 && self.is_full_for(batch.header, ahead, config, now) {
+                return index;
+            }
+            ahead.size += batch.header.size_bytes() as u64;
+            // At most. If it is too many, the next write asks `should_roll`, which knows.
+            ahead.entries += 1;
+        }
+        batches.len()
+    }
+
+    /// Writes batches behind the last one, in one call.
     pub(super) fn append(
         &mut self,
-        header: &BatchHeader,
-        head: &[u8],
-        rest: &[u8],
+        batches: &[NewBatch<'_>],
         config: &LogConfig,
         writeback: &Writeback,
     ) -> Result<Option<OpId>, LogError> {
         let file = self.file.clone();
         let path = || file.path();
         let handle = file.handle().map_err(|e| LogError::io("open", &path())(e))?;
-        self.blocks.before_append(&*handle, self.size, header.size_bytes() as u64, config);
-        let submitted = handle.append(self.size, &[IoSlice::new(head), IoSlice::new(rest)]);
+        let bytes = batches.iter().map(|batch| batch.header.size_bytes() as u64).sum();
+        self.blocks.before_append(&*handle, self.size, bytes, config);
+        let submitted = match batches {
+            [only] => handle.append(self.size, &only.slices()),
+            _ => handle.append(self.size, &Vec::from_iter(batches.iter().flat_map(NewBatch::slices))),
+        };
         let pending = match submitted {
             Submitted::Done(result) => {
                 result.map_err(|e| LogError::io("append to", &path())(e))?;
@@ -188,11 +219,13 @@ impl Segment {
             }
             Submitted::Pending(id) => Some(id),
         };
-        self.index.observe(self.size, header);
-        self.size += header.size_bytes() as u64;
-        self.end = header.next_offset();
-        self.first_timestamp.get_or_insert(header.max_timestamp);
-        writeback.appended(header.size_bytes() as u64);
+        for NewBatch { header, .. } in batches {
+            self.index.observe(self.size, header);
+            self.size += header.size_bytes() as u64;
+            self.end = header.next_offset();
+            self.first_timestamp.get_or_insert(header.max_timestamp);
+        }
+        writeback.appended(bytes);
         if let Some((from, len)) = self.blocks.due(self.size) {
             writeback.offer(&handle, from, len);
         }

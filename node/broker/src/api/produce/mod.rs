@@ -1,8 +1,12 @@
 //! Produce (0): batches to partitions.
 //!
 //! Every batch is checked before its partition's lock is taken, and its bytes go to the log as the client sent
-//! them. A request whose partitions all answer at once is answered without ever being kept; only one that waits
+//! them. Requests that were read together are appended together ([`queue`]). Only one that waits
 //! (for replicas, or for the disk under `highwater.acks.durable`) becomes a [`Pending`].
+
+mod queue;
+
+pub(super) use queue::ProduceQueue;
 
 use super::{Call, Responder, transactions};
 use crate::api::doors::Access;
@@ -18,6 +22,7 @@ use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::ids::BrokerId;
 use highwater_core::quota::QuotaKind;
 use highwater_core::replica::{Acks, ProduceError, Produced};
+use highwater_core::time::Instant;
 use highwater_protocol::messages::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse,
 };
@@ -36,8 +41,8 @@ const ABORTABLE_SINCE: i16 = 11;
 /// From this version the broker adds partitions to transactions (KIP-890).
 const IMPLIED_SINCE: i16 = 12;
 
-/// Serves a produce request.
-pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
+/// Checks a produce request, and puts it into its connection's queue.
+pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
     let acks = match request.acks {
         0 | 1 => Acks::Leader,
         -1 => Acks::All,
@@ -51,54 +56,96 @@ pub(super) fn handle(call: Call<'_>, request: &ProduceView) {
     if transaction.is_some() && !call.broker.has(&TRANSACTIONS) && !call.broker.serves_transactions() {
         return refuse_all(call, request, &BatchRejection::NoTransactions);
     }
-    let mut answers = Answers::begin(request, call.broker.id());
+    if transaction.is_some() {
+        // Its batches do not wait in the queue, and must not overtake those that do.
+        call.conn.state.produces.append();
+    }
+    let mut open = Open {
+        broker: call.broker.clone(),
+        answers: Answers::begin(request, call.broker.id()),
+        waiting: None,
+    };
     let mut bytes = 0;
-    let mut waiting: Option<Arc<Gathering<Pending>>> = None;
     for asked in request.partitions() {
         bytes += asked.partition.records.as_ref().map_or(0, Bytes::len);
-        let index = answers.add(&asked);
-        let waiter = || {
-            let pending = waiting.get_or_insert_with(Gathering::new).clone();
-            pending.expect_one();
-            Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
-        };
-        let done = match prepare(&call, &asked, transaction.is_some()) {
-            Ok((partition, batch)) => {
-                match transaction.filter(|_| batch.header().attributes.is_transactional()) {
-                    Some(transaction) => partition.produce_in(transaction, batch, acks, waiter),
-                    None => partition.produce(batch, acks, waiter),
-                }
+        let index = open.answers.add(&asked);
+        match (prepare(&call, &asked, transaction.is_some()), transaction) {
+            (Ok((partition, batch)), None) => {
+                call.conn.state.produces.push_batch(index, partition, batch, acks);
             }
-            Err(refusal) => {
+            (Ok((partition, batch)), Some(transaction)) => {
+                let done = if batch.header().attributes.is_transactional() {
+                    partition.produce_in(transaction, batch, acks, || open.waiter(index))
+                } else {
+                    partition.produce(batch, acks, || open.waiter(index))
+                };
+                open.take(index, done);
+            }
+            (Err(refusal), _) => {
                 call.broker.counters().produce_errors.fetch_add(1, Relaxed);
-                answers.refuse(index, &refusal);
-                continue;
+                open.answers.refuse(index, &refusal);
             }
-        };
-        if let Some(result) = done {
-            if result.is_err() {
-                call.broker.counters().produce_errors.fetch_add(1, Relaxed);
-            }
-            answers.complete(call.broker, index, result);
         }
     }
     call.broker.counters().bytes_in.fetch_add(bytes as u64, Relaxed);
-    let now = call.broker.clock().mono();
-    let worth = call.broker.data_dir().context().writeback.worth(bytes as u64);
+    pause_for_device(&mut call, bytes as u64);
+    let throttle = call.caller.charge(QuotaKind::Produce, bytes as u64);
+    // A throttled answer stops the requests behind it, and a quota of time must count the append.
+    let is_limited = !throttle.is_zero() || call.responder.is_timed();
+    let deadline = call.deadline(request.timeout_ms);
+    let finish = Finish { responder: call.responder, is_silent: request.acks == 0, throttle };
+    call.conn.state.produces.push_request(open, finish, deadline);
+    if is_limited {
+        call.conn.state.produces.append();
+    }
+}
+
+/// Holds the producer back while the device cannot keep up.
+fn pause_for_device(call: &mut Call<'_>, bytes: u64) {
+    let worth = call.broker.data_dir().context().writeback.worth(bytes);
     if !worth.is_zero()
-        && let Some(pause) = call.conn.state.pace.brought(now, worth)
+        && let Some(pause) = call.conn.state.pace.brought(call.broker.clock().mono(), worth)
     {
         call.broker.counters().produce_pauses.fetch_add(1, Relaxed);
         call.conn.pause = call.conn.pause.max(Some(pause));
     }
-    let throttle = call.caller.charge(QuotaKind::Produce, bytes as u64);
-    let deadline = call.deadline(request.timeout_ms);
-    let finish = Finish { responder: call.responder, is_silent: request.acks == 0, throttle };
-    match waiting {
-        None => finish.send(answers),
-        Some(pending) => {
-            let pended = Pending { broker: call.broker.clone(), finish, answers };
-            pending.start_until(pended, deadline, call.broker.timers());
+}
+
+/// A request whose batches are on their way to their partitions.
+#[derive(Debug)]
+struct Open {
+    broker: Access,
+    answers: Answers,
+    /// Present once a partition cannot answer at once.
+    waiting: Option<Arc<Gathering<Pending>>>,
+}
+
+impl Open {
+    /// What completes the answer of the partition at `index` later.
+    fn waiter(&mut self, index: usize) -> Waiter {
+        let pending = self.waiting.get_or_insert_with(Gathering::new).clone();
+        pending.expect_one();
+        Waiter::Produced(Box::new(move |result| pending.complete((index, result))))
+    }
+
+    /// Takes the answer of the partition at `index`, if it gave one at once.
+    fn take(&mut self, index: usize, done: Option<Result<Produced, ProduceError>>) {
+        let Some(result) = done else { return };
+        if result.is_err() {
+            self.broker.counters().produce_errors.fetch_add(1, Relaxed);
+        }
+        self.answers.complete(&self.broker, index, result);
+    }
+
+    /// Every partition has its batch: answers now, or when the last of them has answered.
+    fn close(self, finish: Finish, deadline: Instant) {
+        let Self { broker, answers, waiting } = self;
+        match waiting {
+            None => finish.send(answers),
+            Some(waiting) => {
+                let pending = Pending { broker: broker.clone(), finish, answers };
+                waiting.start_until(pending, deadline, broker.timers());
+            }
         }
     }
 }

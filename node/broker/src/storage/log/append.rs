@@ -1,0 +1,172 @@
+//! Appending batches to a log, several of them in one write.
+
+use super::scan::Located;
+use super::{Log, LogError};
+use crate::storage::disk::{OpId, Submitted};
+use highwater_core::batch::{BatchHeader, StampedBatch};
+use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::time::Timestamp;
+use std::io::{self, IoSlice};
+
+/// How many of the newest batches' places are kept in memory: consumers at the tail never touch the index.
+const RECENT_MAX: usize = 32;
+
+/// What an append did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The offset of the first record.
+    pub base_offset: Offset,
+    /// The log end now.
+    pub end: Offset,
+    /// Whether a segment was finished: it is time to flush it ([`FlushScope::Sealed`](super::FlushScope::Sealed)).
+    pub has_rolled: bool,
+}
+
+/// An append whose outcome the disk owes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingAppend {
+    pub(super) id: OpId,
+    pub(super) appended: Appended,
+    /// Where its first batch lies in the active segment.
+    position: u64,
+}
+
+/// A batch that is to be written: `head` and then `rest` are exactly the batch of the header.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewBatch<'a> {
+    pub(super) header: &'a BatchHeader,
+    pub(super) head: &'a [u8],
+    pub(super) rest: &'a [u8],
+}
+
+impl<'a> NewBatch<'a> {
+    fn of(batch: &'a StampedBatch) -> Self {
+        Self { header: &batch.header, head: batch.head(), rest: batch.rest() }
+    }
+
+    pub(super) fn slices(&self) -> [IoSlice<'a>; 2] {
+        [IoSlice::new(self.head), IoSlice::new(self.rest)]
+    }
+}
+
+/// Whether a batch may follow one that ends at `end` in `epoch`.
+fn continues(header: &BatchHeader, end: Offset, epoch: LeaderEpoch) -> bool {
+    header.base_offset >= end && header.leader_epoch >= epoch && header.last_offset_delta >= 0
+}
+
+impl Log {
+    /// Writes a batch behind the last one: `head` and then `rest`, together exactly the batch of this header.
+    /// The bytes go to the page cache by one call and are not copied.
+    ///
+    /// `Pending` means that the batch is in order but its outcome is not known: hold what depends on it, append
+    /// nothing more, and call [`Log::complete`] when the disk has told. After an error the log is poisoned.
+    pub fn append(
+        &mut self,
+        header: &BatchHeader,
+        head: &[u8],
+        rest: &[u8],
+        now: Timestamp,
+    ) -> Submitted<Appended, LogError> {
+        assert_eq!(head.len() + rest.len(), header.size_bytes(), "head and rest are the batch of the header");
+        self.append_leading(&[NewBatch { header, head, rest }], now).1
+    }
+
+    /// As [`Log::append`], for the first batch and all behind it that belong into the same segment. Also returns how many
+    /// batches the outcome is about.
+    pub fn append_together(
+        &mut self,
+        batches: &[StampedBatch],
+        now: Timestamp,
+    ) -> (usize, Submitted<Appended, LogError>) {
+        match batches {
+            [only] => self.append_leading(&[NewBatch::of(only)], now),
+            _ => self.append_leading(&Vec::from_iter(batches.iter().map(NewBatch::of)), now),
+        }
+    }
+
+    fn append_leading(
+        &mut self,
+        batches: &[NewBatch<'_>],
+        now: Timestamp,
+    ) -> (usize, Submitted<Appended, LogError>) {
+        assert!(self.pending.is_none(), "one append at a time: the shell queues while one is pending");
+        let has_rolled = match self.make_room(batches[0].header, now) {
+            Ok(has_rolled) => has_rolled,
+            Err(error) => return (1, Submitted::Done(Err(error))),
+        };
+        let in_order = batches.windows(2).take_while(|pair| {
+            let before = pair[0].header;
+            continues(pair[1].header, before.next_offset(), before.leader_epoch)
+        });
+        let batches = &batches[..=in_order.count()];
+        let batches = &batches[..self.active().fitting(batches, &self.config, now)];
+        (batches.len(), self.write(batches, has_rolled))
+    }
+
+    /// Checks that the batch may come next, and begins a new segment if it needs one. Whether it did.
+    fn make_room(&mut self, header: &BatchHeader, now: Timestamp) -> Result<bool, LogError> {
+        self.check_writable()?;
+        let end = self.end();
+        if !continues(header, end, self.epoch) {
+            let (base_offset, epoch) = (header.base_offset, header.leader_epoch);
+            return Err(LogError::OutOfOrder { base_offset, epoch, end, epoch_last: self.epoch });
+        }
+        if !self.active().should_roll(header, &self.config, now) {
+            return Ok(false);
+        }
+        // A segment begins where the one before ends. Only a leap that the offsets of one segment cannot span
+        // leaves a gap.
+        let is_leap = header.last_offset().0 - end.0 > i64::from(i32::MAX);
+        self.roll_to(if is_leap { header.base_offset } else { end }, now)?;
+        Ok(true)
+    }
+
+    fn write(&mut self, batches: &[NewBatch<'_>], has_rolled: bool) -> Submitted<Appended, LogError> {
+        let active = self.segments.last_mut().expect("a log has at least one segment");
+        let position = active.size;
+        let written = active.append(batches, &self.config, &self.context.writeback);
+        let owed = match self.poison_on_error(written) {
+            Ok(owed) => owed,
+            Err(error) => return Submitted::Done(Err(error)),
+        };
+        let mut next_position = position;
+        for NewBatch { header, .. } in batches {
+            let located = Located { position: next_position, header: **header };
+            next_position = located.end();
+            self.epoch = header.leader_epoch;
+            self.remember(located);
+        }
+        let appended = Appended { base_offset: batches[0].header.base_offset, end: self.end(), has_rolled };
+        let Some(id) = owed else { return Submitted::Done(Ok(appended)) };
+        self.pending = Some(PendingAppend { id, appended, position });
+        Submitted::Pending(id)
+    }
+
+    /// Takes the outcome of an append that was `Pending`.
+    pub(crate) fn complete(&mut self, id: OpId, result: io::Result<()>) -> Result<Appended, LogError> {
+        let pending = self.pending.take().expect("only a pending append has an outcome to come");
+        assert_eq!(pending.id, id, "the outcome is that of the pending append");
+        if result.is_err() {
+            self.recent.clear();
+            self.active_mut().withdraw(pending.position, pending.appended.base_offset);
+        }
+        let written = result.map_err(LogError::io("append to", &self.active().file.path()));
+        self.poison_on_error(written)?;
+        Ok(pending.appended)
+    }
+
+    /// Nothing was appended for a while: gives back the disk space that a busy log reserves.
+    pub fn note_quiet(&mut self) -> Result<(), LogError> {
+        if self.is_deleted || self.pending.is_some() {
+            return Ok(());
+        }
+        self.segments.last_mut().expect("a log has at least one segment").note_quiet(&self.config)
+    }
+
+    fn remember(&mut self, batch: Located) {
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(batch);
+    }
+}
