@@ -158,6 +158,10 @@ guards! {
     SnapshotFitsLog,
     /// Batches that an index leads to are those that were appended to this very segment (O41).
     IndexSpan,
+    /// What was read for a follower counts only if the log was not cut since the read was planned.
+    ReadPlanNotCut,
+    /// Batches go from their file only to a follower that accepts none of an older epoch in their place.
+    FileForFollowerEpoch,
     /// No batch is served or copied before it was checked (O41).
     RecordsChecked,
     /// The page cache counts as kept only since all logs were recovered on it.

@@ -3,8 +3,8 @@
 use crate::close::CloseReason;
 use crate::courtesy::{Courtesy, WokenConnection};
 use bytes::{Buf, Bytes};
-pub use highwater_client::FilePart;
 use highwater_core::sync::{Mutex, MutexGuard};
+pub use highwater_core::transport::{FilePart, Part as ReplyPart};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,33 +17,6 @@ use tokio::time::Instant;
 /// A request's place in its connection's order, from 0. With the [`ReplyQueue`] it names one answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(pub u64);
-
-/// A piece of an answer behind its head.
-#[derive(Clone)]
-pub enum ReplyPart {
-    /// Bytes in memory, never copied if they are many.
-    Bytes(Bytes),
-    /// Bytes in a file.
-    File(Arc<dyn FilePart>),
-}
-
-impl ReplyPart {
-    fn len(&self) -> u64 {
-        match self {
-            Self::Bytes(bytes) => bytes.len() as u64,
-            Self::File(file) => file.len(),
-        }
-    }
-}
-
-impl fmt::Debug for ReplyPart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bytes(bytes) => write!(f, "Bytes({})", bytes.len()),
-            Self::File(file) => write!(f, "File({})", file.len()),
-        }
-    }
-}
 
 /// What becomes of one request.
 #[derive(Debug)]
@@ -70,7 +43,7 @@ impl Reply {
     /// An answer of `head` (response header and the body's beginning, without the length) and what follows it.
     pub fn with_parts(head: impl Into<Bytes>, parts: Vec<ReplyPart>) -> Self {
         let head = head.into();
-        let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.len()));
+        let len = parts.iter().fold(head.len() as u64, |sum, part| sum.saturating_add(part.size()));
         Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, last: None }
     }
 

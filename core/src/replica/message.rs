@@ -97,6 +97,21 @@ pub struct PartitionAnswer {
     pub outcome: FetchOutcome,
 }
 
+impl PartitionAnswer {
+    /// Whether the leader may send this answer's batches from their file, without a copy.
+    ///
+    /// A socket refers to the file's pages until the follower has them, and a cut of the log can change those pages even then. So
+    /// the follower must hold a batch of this leader's epoch already. It then accepts batches of that epoch alone, and nobody writes
+    /// other ones: whatever it gets instead fails its checks.
+    ///
+    /// A follower behind the high watermark may need batches that have left memory, for which the link's task must not wait.
+    pub fn may_be_sent_from_file(&self) -> bool {
+        let FetchOutcome::Data { high_watermark, .. } = self.outcome else { return false };
+        self.offset >= high_watermark
+            && crate::guard!(FileForFollowerEpoch, self.last_epoch == self.leader_epoch)
+    }
+}
+
 /// The answer to a partition's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchOutcome {

@@ -10,7 +10,7 @@
 //! encoded again. Header and parts of a received frame are slices of one buffer. Lengths must fill the frame exactly.
 //! A format is agreed upon in the hello; kinds and versions of messages are the business of who sends them.
 
-use super::Class;
+use super::{Class, Part};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -203,19 +203,34 @@ impl Frame {
 
     /// The bytes it takes on the wire in format 1, its length prefix included: what queues count.
     pub fn wire_bytes(&self) -> u64 {
-        let fixed = FRAME_LENGTH_BYTES + FIXED_BYTES + 4 * self.payload.len() + self.header.len();
-        self.payload.iter().fold(fixed as u64, |sum, part| sum + part.len() as u64)
+        self.wire_bytes_with(&[])
+    }
+
+    /// The same, if these parts follow its payload.
+    pub fn wire_bytes_with(&self, more: &[Part]) -> u64 {
+        let fixed = FRAME_LENGTH_BYTES + FIXED_BYTES + self.header.len();
+        self.part_lengths(more).fold(fixed as u64, |sum, length| sum + 4 + length)
+    }
+
+    fn part_lengths(&self, more: &[Part]) -> impl Iterator<Item = u64> {
+        self.payload.iter().map(|part| part.len() as u64).chain(more.iter().map(Part::size))
     }
 
     /// Whether the frame keeps to the limits of its class.
     pub fn check(&self, class: Class) -> Result<(), FrameError> {
+        self.check_with(&[], class)
+    }
+
+    /// The same, if these parts follow its payload.
+    pub fn check_with(&self, more: &[Part], class: Class) -> Result<(), FrameError> {
         if self.header.len() > FRAME_HEADER_BYTES_MAX {
             return Err(FrameError::HeaderLength(self.header.len()));
         }
-        if self.payload.len() > FRAME_PARTS_MAX {
-            return Err(FrameError::Parts(self.payload.len()));
+        let parts = self.payload.len() + more.len();
+        if parts > FRAME_PARTS_MAX {
+            return Err(FrameError::Parts(parts));
         }
-        let length = self.wire_bytes() - FRAME_LENGTH_BYTES as u64;
+        let length = self.wire_bytes_with(more) - FRAME_LENGTH_BYTES as u64;
         if length > class.frame_bytes_max() as u64 { Err(FrameError::Length(length)) } else { Ok(()) }
     }
 }
@@ -256,8 +271,13 @@ impl Format {
     /// Everything of a frame before its payload, without the length prefix: the payload's parts follow as they are.
     /// The frame has passed [`Frame::check`].
     pub fn encode_head(self, frame: &Frame) -> Bytes {
-        let mut head =
-            BytesMut::with_capacity(FIXED_BYTES + 4 * frame.payload.len() + frame.header.len() + 1);
+        self.encode_head_with(frame, &[])
+    }
+
+    /// The same, if these parts follow the frame's payload.
+    pub fn encode_head_with(self, frame: &Frame, more: &[Part]) -> Bytes {
+        let parts = frame.payload.len() + more.len();
+        let mut head = BytesMut::with_capacity(FIXED_BYTES + 4 * parts + frame.header.len() + 1);
         head.put_u8(frame.kind.code());
         head.put_u8(frame.version);
         #[cfg(test)]
@@ -265,10 +285,10 @@ impl Format {
             // A field more than V1 has.
             head.put_u8(0xee);
         }
-        head.put_u16(u16::try_from(frame.payload.len()).expect("a checked frame has few parts"));
+        head.put_u16(u16::try_from(parts).expect("a checked frame has few parts"));
         head.put_u32(u32::try_from(frame.header.len()).expect("a checked frame has a short header"));
-        for part in &frame.payload {
-            head.put_u32(u32::try_from(part.len()).expect("a checked frame has short parts"));
+        for length in frame.part_lengths(more) {
+            head.put_u32(u32::try_from(length).expect("a checked frame has short parts"));
         }
         head.put_slice(&frame.header);
         head.freeze()

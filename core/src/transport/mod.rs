@@ -17,6 +17,7 @@
 mod frame;
 mod hello;
 mod notice;
+mod part;
 mod questions;
 
 pub use frame::{
@@ -28,6 +29,7 @@ pub use hello::{
     HelloError, LocalPeer, hello_bytes,
 };
 pub use notice::Notice;
+pub use part::{FilePart, Part};
 pub use questions::OpenQuestions;
 
 use crate::ids::BrokerId;
@@ -154,6 +156,22 @@ pub trait PeerTransport: Send + Sync {
     /// Sends a frame, or says why it did not. A frame to the node itself comes back to its own handler, later and
     /// from another task, so that a machine need not know where its peer is.
     fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError>;
+
+    /// As [`PeerTransport::try_send`], with `parts` behind the frame's payload. A transport that can send from files
+    /// reads them only then. This one reads them now, and loses the frame if it cannot.
+    fn try_send_parts(
+        &self,
+        to: BrokerId,
+        class: Class,
+        mut frame: Frame,
+        parts: Vec<Part>,
+    ) -> Result<(), SendError> {
+        for part in parts {
+            let Ok(bytes) = part.into_bytes() else { return Ok(()) };
+            frame.payload.push(bytes);
+        }
+        self.try_send(to, class, frame)
+    }
 
     /// Tells where a peer listens, or that it is gone. Connections are made and made again from then on, whether or
     /// not anything is sent. The newest word is tried first, and where nobody is found so, what was told before it; an

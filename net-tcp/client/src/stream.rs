@@ -1,6 +1,6 @@
 //! The byte stream under a connection. Servers and links between nodes use the same trait, so one simulated network carries all.
 
-use std::any::Any;
+pub use highwater_core::transport::FilePart;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -27,6 +27,9 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     fn read_now(&mut self, _buf: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }
+
+    /// The connection has been silent for a while: gives back the memory that only a busy one needs.
+    fn release(&mut self) {}
 
     /// Whether [`Stream::poll_send_file`] works on this stream for this part.
     fn sends_files(&self, _part: &dyn FilePart) -> bool {
@@ -70,26 +73,3 @@ impl Stream for TcpStream {
 }
 
 impl Stream for DuplexStream {}
-
-/// A stretch of a file that belongs to an answer, read only when the socket can take it.
-///
-/// `Any` is a supertrait so that a [`crate::Stream`] which sends files by itself can look for its own type.
-pub trait FilePart: Any + Send + Sync {
-    /// How many bytes the stretch has. All of them are promised to the peer: a file that turns out shorter
-    /// costs the connection.
-    fn len(&self) -> u64;
-
-    /// Whether there is nothing to send.
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Reads at `pos`, counted from the beginning of the stretch, into `buf`. May read less, but not nothing.
-    fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize>;
-
-    /// As [`FilePart::read_at`], for files whose bytes may have to be brought in first: `Pending` parks the
-    /// connection until the waker is woken.
-    fn poll_read_at(&self, _cx: &mut Context<'_>, pos: u64, buf: &mut [u8]) -> Poll<io::Result<usize>> {
-        Poll::Ready(self.read_at(pos, buf))
-    }
-}

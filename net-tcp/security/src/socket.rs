@@ -151,6 +151,14 @@ impl Socket {
         Ok(Self(State::Secured(Secured::new(stream, check))))
     }
 
+    /// The socket itself, if it has no TLS.
+    pub const fn without_tls(&self) -> Option<&TcpStream> {
+        match &self.0 {
+            State::Plain(stream) => Some(stream),
+            _ => None,
+        }
+    }
+
     /// Whether the first bytes that arrive begin so. They stay unread.
     pub async fn begins_with<const N: usize>(&mut self, start: [u8; N]) -> io::Result<bool> {
         std::future::poll_fn(|cx| self.poll_ready(cx)).await?;

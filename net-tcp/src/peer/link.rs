@@ -4,6 +4,7 @@
 //! the queue, write, read and deliver, look at the clock; and park when nothing moved. A turn is bounded, so that a
 //! peer that never pauses does not keep others from running.
 
+use super::queue::Outgoing;
 use super::{PeerCounters, PeerOptions, SendQueue, Shared};
 use crate::close::CloseReason;
 use crate::connection::Timer;
@@ -14,8 +15,8 @@ use crate::reply::ReplyPart;
 use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
-    Accepted, Class, Format, Frame, FrameError, FrameKind, HandshakeRefusal, Notice, PeerAddress,
-    PeerHandler, PeerIdentity,
+    Accepted, Class, Format, FrameError, FrameKind, HandshakeRefusal, Notice, PeerAddress, PeerHandler,
+    PeerIdentity,
 };
 use std::fmt;
 use std::future::poll_fn;
@@ -138,7 +139,7 @@ pub(super) struct Link<T> {
     /// Given to the output and not yet written.
     unwritten_bytes: u64,
     /// Reused between turns.
-    taken: Vec<Frame>,
+    taken: Vec<Outgoing>,
     closing: Option<Closing>,
     read_at: Instant,
     wrote_at: Instant,
@@ -244,13 +245,13 @@ impl<T: Stream> Link<T> {
     }
 
     /// Queues a frame for writing.
-    fn push(&mut self, frame: Frame, now: Instant) {
+    fn push(&mut self, Outgoing { frame, parts }: Outgoing, now: Instant) {
         if self.output.is_empty() {
             self.wrote_at = now;
         }
-        let head = self.format.encode_head(&frame);
-        let length = frame.payload.iter().fold(head.len() as u64, |sum, part| sum + part.len() as u64);
-        let parts = frame.payload.into_iter().map(ReplyPart::Bytes).collect();
+        let head = self.format.encode_head_with(&frame, &parts);
+        let parts: Vec<_> = frame.payload.into_iter().map(ReplyPart::Bytes).chain(parts).collect();
+        let length = parts.iter().fold(head.len() as u64, |sum, part| sum + part.size());
         self.unwritten_bytes += 4 + length;
         assert!(self.output.push_frame(head, parts, length), "a checked frame is far below 2 GiB");
     }
@@ -355,7 +356,7 @@ impl<T: Stream> Link<T> {
         let farewell = end.farewell();
         let linger = if farewell.is_some() { self.options.linger_max } else { Duration::ZERO };
         if let Some(notice) = farewell {
-            self.push(notice.frame(), now);
+            self.push(notice.frame().into(), now);
         }
         self.closing = Some(Closing { end, deadline: now + linger, has_shut_down: false });
     }
@@ -374,7 +375,8 @@ impl<T: Stream> Link<T> {
             Alarm::Idle => return Err(LinkEnd::Idle),
             Alarm::WriteStalled => return Err(LinkEnd::WriteStalled),
             Alarm::KeepAlive => {
-                self.push(Notice::KeepAlive.frame(), now);
+                self.push(Notice::KeepAlive.frame().into(), now);
+                self.stream.release();
                 self.frames.release();
                 self.output.release();
             }

@@ -43,11 +43,11 @@ use highwater_core::random::SplitMix64;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
-    CLUSTER_ID_BYTES_MAX, Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler,
+    CLUSTER_ID_BYTES_MAX, Class, Frame, FrameKind, LinkEvent, LocalPeer, Part, PeerAddress, PeerHandler,
     PeerIdentity, PeerTransport, SendError,
 };
 use link::{Hearsay, LinkEnd};
-use queue::SendQueue;
+use queue::{Outgoing, SendQueue};
 use roster::Roster;
 use std::fmt;
 use std::net::SocketAddr;
@@ -162,11 +162,21 @@ impl<D: Dial> TcpPeers<D> {
 
 impl<D: Dial> PeerTransport for TcpPeers<D> {
     fn try_send(&self, to: BrokerId, class: Class, frame: Frame) -> Result<(), SendError> {
+        self.try_send_parts(to, class, frame, Vec::new())
+    }
+
+    fn try_send_parts(
+        &self,
+        to: BrokerId,
+        class: Class,
+        frame: Frame,
+        parts: Vec<Part>,
+    ) -> Result<(), SendError> {
         assert_ne!(frame.kind, FrameKind::Link, "the transport's own frames are not for others to send");
         let shared = &*self.shared;
-        let sent = match frame.check(class) {
+        let sent = match frame.check_with(&parts, class) {
             Err(_) => Err(SendError::TooLarge),
-            Ok(()) => shared.queue_to(to, class).and_then(|queue| queue.push(frame)),
+            Ok(()) => shared.queue_to(to, class).and_then(|queue| queue.push(Outgoing { frame, parts })),
         };
         if sent.is_err() {
             shared.counters.frames_not_sent.fetch_add(1, Relaxed);
@@ -266,7 +276,12 @@ impl<D: Dial> Shared<D> {
         let me = self.local().identity;
         let mut frames = Vec::new();
         while queue.wait(&mut frames).await {
-            for frame in frames.drain(..) {
+            for Outgoing { mut frame, parts } in frames.drain(..) {
+                let Ok(more) = parts.into_iter().map(Part::into_bytes).collect::<Result<Vec<_>, _>>() else {
+                    self.counters.frames_lost.fetch_add(1, Relaxed);
+                    continue;
+                };
+                frame.payload.extend(more);
                 let Some(handler) = self.handler.upgrade() else { return };
                 handler.received(&me, class, frame);
             }

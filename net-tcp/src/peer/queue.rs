@@ -3,10 +3,29 @@
 use super::QueueLimits;
 use super::link::LinkEnd;
 use highwater_core::sync::Mutex;
-use highwater_core::transport::{Frame, SendError};
+use highwater_core::transport::{Frame, Part, SendError};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
+
+/// A frame, and the parts that follow its payload.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) frame: Frame,
+    pub(super) parts: Vec<Part>,
+}
+
+impl Outgoing {
+    pub(super) fn wire_bytes(&self) -> u64 {
+        self.frame.wire_bytes_with(&self.parts)
+    }
+}
+
+impl From<Frame> for Outgoing {
+    fn from(frame: Frame) -> Self {
+        Self { frame, parts: Vec::new() }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct SendQueue {
@@ -16,7 +35,7 @@ pub(super) struct SendQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    frames: VecDeque<Frame>,
+    frames: VecDeque<Outgoing>,
     bytes: u64,
     end: Option<LinkEnd>,
     waker: Option<Waker>,
@@ -28,7 +47,7 @@ impl SendQueue {
     }
 
     /// Queues a frame, or says why not.
-    pub(super) fn push(&self, frame: Frame) -> Result<(), SendError> {
+    pub(super) fn push(&self, frame: Outgoing) -> Result<(), SendError> {
         let waker = {
             let mut state = self.state.lock();
             if state.end.is_some() {
@@ -52,7 +71,7 @@ impl SendQueue {
 
     /// Takes frames of about `bytes_max` bytes, at least one if there is any, and tells whether the connection is to
     /// end.
-    pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<Frame>) -> Option<LinkEnd> {
+    pub(super) fn take(&self, bytes_max: u64, into: &mut Vec<Outgoing>) -> Option<LinkEnd> {
         let mut state = self.state.lock();
         let mut taken = 0;
         while taken < bytes_max
@@ -102,7 +121,7 @@ impl SendQueue {
     }
 
     /// Waits for frames and takes them; false once the queue is closed.
-    pub(super) async fn wait(&self, into: &mut Vec<Frame>) -> bool {
+    pub(super) async fn wait(&self, into: &mut Vec<Outgoing>) -> bool {
         poll_fn(|cx| {
             loop {
                 if self.take(u64::MAX, into).is_some() {
@@ -125,8 +144,8 @@ mod tests {
     use super::*;
     use highwater_core::transport::FrameKind;
 
-    fn frame(bytes: usize) -> Frame {
-        Frame::new(FrameKind::Quorum, 0, vec![0; bytes])
+    fn frame(bytes: usize) -> Outgoing {
+        Frame::new(FrameKind::Quorum, 0, vec![0; bytes]).into()
     }
 
     #[test]
@@ -154,7 +173,7 @@ mod tests {
         }
         let mut taken = Vec::new();
         queue.take(150, &mut taken);
-        let lengths: Vec<_> = taken.iter().map(|frame| frame.header.len()).collect();
+        let lengths: Vec<_> = taken.iter().map(|taken| taken.frame.header.len()).collect();
         assert_eq!(lengths, [100, 200]);
     }
 

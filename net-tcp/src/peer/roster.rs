@@ -173,7 +173,7 @@ impl Roster {
         for peer in self.peers.iter().filter(|(id, _)| **id != but).map(|(_, peer)| peer) {
             if let Some(link) = peer.links.iter().rev().find(|link| link.class == Class::Control) {
                 // One that ends hears of it when it connects again.
-                let _ = link.queue.push(notice.frame());
+                let _ = link.queue.push(notice.frame().into());
             }
         }
     }
@@ -182,7 +182,7 @@ impl Roster {
     fn tell_moved(&self, to: BrokerId, queue: &SendQueue) {
         for (id, peer) in self.peers.iter().filter(|(id, _)| **id != to) {
             if let Some(at) = &peer.moved_to {
-                let _ = queue.push(Notice::Moved { peer: *id, to: at.clone() }.frame());
+                let _ = queue.push(Notice::Moved { peer: *id, to: at.clone() }.frame().into());
             }
         }
     }

@@ -12,6 +12,7 @@
 use crate::Keys;
 use crate::door::Door;
 use crate::node_login::{self, NodeLogin};
+use crate::sendfile::SendfileStream;
 use highwater_broker::config::Demand;
 use highwater_broker::view::View;
 use highwater_client::{Dial, TcpDial};
@@ -209,9 +210,9 @@ impl Listen for Visitors {
 pub(crate) struct NodeDial(pub(crate) Arc<Keys>);
 
 impl Dial for NodeDial {
-    type Stream = Socket;
+    type Stream = SendfileStream<Socket>;
 
-    async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Self::Stream> {
         let call = async |protocol| {
             self.0.call_node(protocol, Some(host), TcpDial::default().dial(host, port).await?).await
         };
@@ -222,9 +223,9 @@ impl Dial for NodeDial {
             && controllers.iter().any(|at| at.host == host && at.port == port)
             && (is_turned_away(error) || error.kind() == io::ErrorKind::Unsupported)
         {
-            return call(*protocol).await;
+            return call(*protocol).await.map(SendfileStream::new);
         }
-        called
+        called.map(SendfileStream::new)
     }
 }
 

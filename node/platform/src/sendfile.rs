@@ -1,13 +1,12 @@
-//! Sends stretches of segment files to TCP clients inside the kernel, without passing them through user space.
+//! Sends stretches of segment files to TCP clients and followers inside the kernel, without passing them through user space.
 //!
 //! Only on Linux and for plain sockets. The simulator's streams have no descriptor, and TLS must see the bytes: they
 //! read and write.
 
 use highwater_broker::runtime::os;
-use highwater_broker::storage::log::FileRegion;
-use highwater_broker::storage::region::RegionPart;
+use highwater_broker::storage::region::sendable;
 use highwater_net_tcp::{FilePart, Listen, Stream, TcpListen};
-use std::any::Any;
+use highwater_security::Socket;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -28,7 +27,7 @@ impl Listen for SendfileListen {
 
     async fn accept(&mut self) -> io::Result<(SendfileStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
-        Ok((SendfileStream { stream, is_refused: false }, peer))
+        Ok((SendfileStream::new(stream), peer))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -39,50 +38,83 @@ impl Listen for SendfileListen {
 /// How much is read at once of a file that the kernel does not send.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// A TCP stream that sends files.
+/// A stream that may be a bare TCP socket.
+pub trait MaybePlain: Stream {
+    /// The socket, if nothing stands between it and the stream's bytes.
+    fn plain(&self) -> Option<&TcpStream>;
+}
+
+impl MaybePlain for TcpStream {
+    fn plain(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl MaybePlain for Socket {
+    fn plain(&self) -> Option<&TcpStream> {
+        self.without_tls()
+    }
+}
+
+/// A stream that sends files if it is plain TCP.
 #[derive(Debug)]
-pub struct SendfileStream {
-    stream: TcpStream,
+pub struct SendfileStream<S = TcpStream> {
+    stream: S,
     /// The kernel has refused to send a file of ours: not every file system lets it.
     is_refused: bool,
 }
 
-impl SendfileStream {
-    /// Calls `send` when the socket has room, and again after it found none.
-    fn poll_send(
-        &self,
-        cx: &mut Context<'_>,
-        send: impl Fn(BorrowedFd<'_>) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            ready!(self.stream.poll_write_ready(cx))?;
-            match self.stream.try_io(Interest::WRITABLE, || send(self.stream.as_fd())) {
-                // The runtime has noted that the socket is full.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                sent => return Poll::Ready(sent),
-            }
+/// Calls `send` when the socket has room, and again after it found none.
+fn poll_send(
+    socket: &TcpStream,
+    cx: &mut Context<'_>,
+    send: impl Fn(BorrowedFd<'_>) -> io::Result<usize>,
+) -> Poll<io::Result<usize>> {
+    loop {
+        ready!(socket.poll_write_ready(cx))?;
+        match socket.try_io(Interest::WRITABLE, || send(socket.as_fd())) {
+            // The runtime has noted that the socket is full.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            sent => return Poll::Ready(sent),
         }
     }
+}
 
-    /// Reads a piece of a file and writes what the socket takes of it.
+impl<S: MaybePlain> SendfileStream<S> {
+    pub(crate) const fn new(stream: S) -> Self {
+        Self { stream, is_refused: false }
+    }
+
+    /// Reads a piece of a part and writes what the socket takes of it.
     fn poll_read_and_write(
         &mut self,
         cx: &mut Context<'_>,
-        region: &FileRegion,
-        from: u64,
+        part: &dyn FilePart,
+        pos: u64,
         wanted: usize,
     ) -> Poll<io::Result<usize>> {
-        // Not before there is room: what is not written now is read again.
-        ready!(self.stream.poll_write_ready(cx))?;
+        if let Some(socket) = self.stream.plain() {
+            // Not before there is room: what is not written now is read again.
+            ready!(socket.poll_write_ready(cx))?;
+        }
         let mut piece = vec![0; wanted.min(READ_BYTES_MAX)];
-        match region.file.handle()?.read_at(&mut piece, from)? {
-            0 => Poll::Ready(Ok(0)),
+        match part.read_at(pos, &mut piece)? {
+            // A region that a response has promised is there.
+            0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             read => Pin::new(&mut self.stream).poll_write(cx, &piece[..read]),
         }
     }
 }
 
-impl Stream for SendfileStream {
+impl<S: MaybePlain> Stream for SendfileStream<S> {
+    fn adopted(self) -> io::Result<Self> {
+        Ok(Self { stream: self.stream.adopted()?, ..self })
+    }
+
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<String>>> {
+        self.stream.poll_handshake(cx)
+    }
+
     fn read_now(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.stream.read_now(buf)
     }
@@ -99,41 +131,41 @@ impl Stream for SendfileStream {
         pos: u64,
         len: u64,
     ) -> Poll<io::Result<usize>> {
-        let Some(RegionPart(region)) = (part as &dyn Any).downcast_ref::<RegionPart>() else {
-            return Poll::Ready(Err(io::ErrorKind::Unsupported.into()));
-        };
         let wanted = usize::try_from(len.min(SEND_BYTES_MAX)).unwrap_or(usize::MAX);
-        let from = region.from + pos;
-        if !self.is_refused {
-            let sent = ready!(self.poll_send(cx, |socket| {
-                let sent = region.with_descriptor(|file| os::send_file(socket, file, from, wanted))?;
+        if let Some((socket, region)) = self.stream.plain().zip(sendable(part)).filter(|_| !self.is_refused) {
+            let sent = ready!(poll_send(socket, cx, |socket| {
+                let sent =
+                    region.with_descriptor(|file| os::send_file(socket, file, region.from + pos, wanted))?;
                 sent.unwrap_or_else(|| Err(io::ErrorKind::Unsupported.into()))
             }));
-            self.is_refused = matches!(&sent, Err(error) if os::is_refusal(error));
-            if !self.is_refused {
-                return Poll::Ready(none_is_eof(sent).inspect_err(|error| region.read_failed(error)));
+            match sent {
+                Ok(sent @ 1..) => return Poll::Ready(Ok(sent)),
+                Err(error) if is_peer_gone(&error) => return Poll::Ready(Err(error)),
+                Err(error) => self.is_refused = os::is_refusal(&error),
+                Ok(0) => {}
             }
         }
-        // Only the rest of this one file: those behind it are read as on every other stream.
-        let sent = self.poll_read_and_write(cx, region, from, wanted).map(none_is_eof);
-        sent.map(|sent| sent.inspect_err(|error| region.read_failed(error)))
+        // The part knows what it means that its file cannot be read. Parts behind it are read as on every other stream.
+        self.poll_read_and_write(cx, part, pos, wanted)
     }
 
     fn poll_write_before_file(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll_send(cx, |socket| os::send_before_more(socket, buf))
+        match self.stream.plain() {
+            Some(socket) => poll_send(socket, cx, |socket| os::send_before_more(socket, buf)),
+            None => Pin::new(&mut self.stream).poll_write(cx, buf),
+        }
     }
 }
 
-/// A region that a response has promised is there.
-fn none_is_eof(sent: io::Result<usize>) -> io::Result<usize> {
-    sent.and_then(|sent| if sent == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(sent) })
+fn is_peer_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
 }
 
-impl AsyncRead for SendfileStream {
+impl<S: MaybePlain> AsyncRead for SendfileStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -143,7 +175,7 @@ impl AsyncRead for SendfileStream {
     }
 }
 
-impl AsyncWrite for SendfileStream {
+impl<S: MaybePlain> AsyncWrite for SendfileStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
@@ -175,6 +207,7 @@ mod tests {
     use super::*;
     use highwater_broker::storage::disk::{Disk, RealDisk};
     use highwater_broker::storage::log::{FileRegion, OpenFiles, SegmentFile};
+    use highwater_broker::storage::region::RegionPart;
     use highwater_net_tcp::{
         ApiTable, CloseReason, ConnCtx, ConnInfo, Limits, Reply, ReplyPart, ReplyQueue, Requests, Server,
         Service, SocketOptions,

@@ -64,6 +64,8 @@ const SILENT: &[Reason] = &[
             Guard::LogNamesOnceSynced,
             Guard::SnapshotFitsLog,
             Guard::IndexSpan,
+            Guard::ReadPlanNotCut,
+            Guard::FileForFollowerEpoch,
             Guard::MarkerOutlivesRecords,
             Guard::LostTailEndsLife,
             Guard::RetentionOnLeader,

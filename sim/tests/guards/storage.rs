@@ -5,12 +5,17 @@ use highwater_broker::storage::disk::{Disk, Submitted};
 use highwater_broker::storage::log::{
     DataDir, DataDirConfig, Log, LogConfig, LogContext, LogError, METADATA_FILE,
 };
-use highwater_core::batch::{Builder, Codec, stamp};
+use highwater_broker::storage::region::{FollowerPart, sendable};
+use highwater_core::batch::{self, Builder, Codec, StampedBatch, stamp};
+use highwater_core::cell::replicated;
 use highwater_core::guard::Guard;
 use highwater_core::ids::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
-use highwater_core::time::Timestamp;
+use highwater_core::machine::{Machine, Outbox};
+use highwater_core::replica::{Effect, FetchOutcome, Input, PartitionAnswer, Recovery, Replica, Settings};
+use highwater_core::time::{Instant, Now, Timestamp};
+use highwater_core::transport::Part;
 use highwater_sim::cluster::{ClusterPlan, run};
 use highwater_sim::direct::{Fault, PlannedFault, Profile};
 use highwater_sim::disk::SimDisk;
@@ -20,6 +25,8 @@ use std::sync::Arc;
 pub(crate) const PROOFS: &[Proof] = &[
     (a_segment_of_another_topic_is_refused, &[Guard::IndexSpan]),
     (records_without_a_topic_id_go_to_no_new_topic, &[Guard::UnnamedRecordsRemoved]),
+    (a_cut_voids_the_batches_that_wait_for_a_follower, &[Guard::ReadPlanNotCut]),
+    (a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there, &[Guard::FileForFollowerEpoch]),
 ];
 
 /// Only a whole node reports a clean stop to the controller, so this guard has a search.
@@ -82,6 +89,67 @@ fn records_without_a_topic_id_go_to_no_new_topic() {
     disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file is there");
     let log = open_log(&open_dir(&disk), "a", 3).expect("the name is free");
     assert_eq!(log.end(), Offset(0));
+}
+
+fn batch_at(offset: i64, epoch: i32) -> StampedBatch {
+    let mut builder = Builder::new(Codec::None);
+    builder.push(NOW, None, Some(b"a"), &[]);
+    stamp(&builder.build(), Offset(offset), LeaderEpoch(epoch), None)
+}
+
+/// The reply waits in a link's queue. Meanwhile its leader becomes a follower, and writes another batch in the same place.
+fn a_cut_voids_the_batches_that_wait_for_a_follower() {
+    let disk = two_topics();
+    let dir = open_dir(&disk);
+    let mut log = open_log(&dir, "a", 1).expect("it was closed");
+    let plan = log.read(Offset(19), 1 << 20, log.end(), true).expect("the offset is there");
+    let part = Arc::new(FollowerPart::new(plan).expect("it lies in one file"));
+    let received = || batch::replicated(&Part::File(part.clone()).into_bytes().expect("it is always read"));
+    assert!(received().is_ok() && sendable(&*part).is_some());
+
+    log.truncate_to(Offset(19), NOW).expect("the disk has no faults");
+    assert!(received().is_err(), "the file ends before the part");
+    assert!(matches!(log.append_together(&[batch_at(19, 1)], NOW).1, Submitted::Done(Ok(_))));
+    assert!(received().is_err() && sendable(&*part).is_none());
+}
+
+/// The leader of epoch 3 has handed the file's pages to the socket, and then fills them with batches of the next leader.
+fn a_follower_that_is_sent_a_file_takes_nothing_that_a_cut_puts_there() {
+    let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(3));
+    let now = Now { mono: Instant::ZERO, wall: NOW };
+    let partition = TopicPartition::default();
+    let mut files_sent = 0;
+    for (last_epoch, foreign_epoch) in [(1, 2), (2, 2), (3, 2), (3, 4)] {
+        let mut recovery = Recovery::from_log_start(Offset(0));
+        let last = batch_at(0, last_epoch);
+        recovery.observe(&last.header, last.content).expect("it is the first batch");
+        let recovered = recovery.finish(Offset(1), Offset(0));
+        let mut follower = Replica::new(partition, BrokerId(1), Settings::default(), recovered);
+        let mut out = Outbox::new();
+        follower.handle(
+            now,
+            Input::Follow { leader: Some(leader), leader_epoch, partition_epoch: PartitionEpoch(1) },
+            &mut out,
+        );
+
+        let outcome = FetchOutcome::Data { high_watermark: Offset(1), log_start: Offset(0), bytes: 1 };
+        let answer = PartitionAnswer {
+            partition,
+            leader_epoch,
+            offset: Offset(1),
+            last_epoch: LeaderEpoch(last_epoch),
+            outcome,
+        };
+        follower.handle(
+            now,
+            Input::Replicate(replicated(leader, &answer, vec![batch_at(1, foreign_epoch)])),
+            &mut out,
+        );
+        let is_taken = out.drain().any(|effect| matches!(effect, Effect::Append(_)));
+        assert_ne!(is_taken, answer.may_be_sent_from_file(), "epoch {foreign_epoch} behind {last_epoch}");
+        files_sent += usize::from(!is_taken);
+    }
+    assert_eq!(files_sent, 2);
 }
 
 /// PR-06 (KIP-966): all nodes go down, and node 1 loses power. It is back before node 3, and must not pass for complete.

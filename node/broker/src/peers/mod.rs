@@ -22,8 +22,8 @@ use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::transport::{
-    Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
-    SendError,
+    Class, Frame, FrameKind, LinkEvent, LocalPeer, Part, PeerAddress, PeerHandler, PeerIdentity,
+    PeerTransport, SendError,
 };
 use highwater_net_tcp::peer::PeerCounters;
 use std::fmt;
@@ -134,6 +134,17 @@ impl Peers {
     /// From now on `watcher` hears what happens to links, as long as it lives.
     pub fn watch_links(&self, watcher: Weak<dyn LinkWatcher>) {
         self.dispatch.handlers.write().links.push(watcher);
+    }
+
+    /// As [`Peers::send`], with parts behind the frame's payload that may lie in files.
+    pub(crate) fn send_parts(
+        &self,
+        to: BrokerId,
+        class: Class,
+        frame: Frame,
+        parts: Vec<Part>,
+    ) -> Result<(), SendError> {
+        self.transport.try_send_parts(to, class, frame, parts)
     }
 
     /// Sends a frame, or says why it did not.

@@ -1,6 +1,4 @@
-//! Buffers for the batches that go to followers. A new one would have to be zeroed before the kernel fills it.
-//!
-//! The batches are copied, not sent from their file: a reply may wait in a queue while its log is cut and written anew.
+//! Buffers for the batches that go to followers that catch up. A new one would have to be zeroed before the kernel fills it.
 
 use bytes::Bytes;
 use highwater_core::sync::Mutex;

@@ -66,10 +66,11 @@ impl ColdReads {
         (known == position(answer)).then_some(read)
     }
 
-    /// The partition is not followed any more.
+    /// Nobody will take what was read of this partition.
     pub(super) fn forget(&mut self, partition: TopicPartition) {
-        self.ready.remove(&partition);
-        self.sum();
+        if self.ready.remove(&partition).is_some() {
+            self.sum();
+        }
     }
 
     /// The session is another: nobody asks for what is ready.

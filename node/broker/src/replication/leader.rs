@@ -8,6 +8,7 @@ use super::throttle;
 use super::{Replication, millis};
 use crate::partition::{Partition, Waiter, Woken};
 use crate::storage::log::ReadPlan;
+use crate::storage::region::FollowerPart;
 use crate::view::View;
 use bytes::Bytes;
 use highwater_core::cell::{self, Ask, Leader, Loaded, Served};
@@ -21,15 +22,18 @@ use highwater_core::replica::{
 };
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use highwater_core::transport::{Class, FRAME_PARTS_MAX, Frame, FrameKind};
+use highwater_core::transport::{Class, FRAME_PARTS_MAX, Frame, FrameKind, Part};
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long a high watermark waits for records to travel with.
 const OFFSETS_LINGER: Duration = Duration::from_millis(5);
+
+/// A reply of so many bytes is long.
+const STREAMING_BYTES_MIN: u64 = 32 << 10;
 
 /// Why a place is to be read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub(super) struct SessionCell {
     state: Mutex<State>,
     /// What is to be read again.
     woken: Mutex<Vec<News>>,
+    /// The last reply was long: fewer replies are worth more than an early one.
+    is_streaming: AtomicBool,
     bell: Notify,
 }
 
@@ -78,6 +84,7 @@ impl SessionCell {
             me: me.clone(),
             state: Mutex::new(state),
             woken: Mutex::default(),
+            is_streaming: AtomicBool::new(false),
             bell: Notify::new(),
         })
     }
@@ -105,6 +112,10 @@ impl SessionCell {
             let clock = hub.clock.clone();
             drop(hub);
             clock.before(next, self.bell.notified()).await;
+            if self.is_streaming.load(Relaxed) {
+                // Other producers' batches that have arrived go with the same reply.
+                tokio::task::yield_now().await;
+            }
         }
     }
 
@@ -191,13 +202,13 @@ impl SessionCell {
         hub: &Replication,
         (session, sequence): (u64, u64),
         body: ReplicaFetchBody,
-        payload: Vec<Bytes>,
+        payload: Vec<Part>,
     ) {
+        self.is_streaming.store(payload.iter().map(Part::size).sum::<u64>() >= STREAMING_BYTES_MIN, Relaxed);
         let broker_epoch = hub.view().map_or(BrokerEpoch(-1), |view| view.broker_epoch());
         let reply = ReplicaFetchReply { broker_epoch, session, sequence, body };
-        let frame =
-            Frame::with_payload(FrameKind::ReplicaFetchReply, REPLICATION_VERSION, reply.encode(), payload);
-        if let Err(error) = hub.peers.send(self.follower, Class::Bulk, frame) {
+        let frame = Frame::new(FrameKind::ReplicaFetchReply, REPLICATION_VERSION, reply.encode());
+        if let Err(error) = hub.peers.send_parts(self.follower, Class::Bulk, frame, payload) {
             // The follower opens another session when nothing comes.
             tracing::debug!(follower = self.follower.0, %error, "a reply was not sent");
         }
@@ -231,7 +242,7 @@ struct Partitions<'a> {
 impl Leader for Partitions<'_> {
     type Watch = Watch;
     type Batches = Batches;
-    type Payload = Bytes;
+    type Payload = Part;
 
     fn begin_look(&mut self, _is_second: bool) -> bool {
         self.throttled_bytes = 0;
@@ -268,20 +279,20 @@ impl Leader for Partitions<'_> {
         Served { outcome, batches, is_cut, watch: watch.map(|token| (Arc::downgrade(&replica), token)) }
     }
 
-    fn load(&mut self, slot: Slot, answer: &PartitionAnswer, batches: Batches) -> Loaded<Bytes> {
+    fn load(&mut self, slot: Slot, answer: &PartitionAnswer, batches: Batches) -> Loaded<Part> {
         if self.parts == FRAME_PARTS_MAX {
             return Loaded::Full;
         }
-        match self.read(slot, answer, batches.plan) {
+        match self.part(slot, answer, batches.plan) {
             Ok(None) => Loaded::Later,
-            Ok(Some(bytes)) => {
+            Ok(Some(part)) => {
                 self.parts += 1;
-                self.hub.counters.bytes_out.fetch_add(bytes.len() as u64, Relaxed);
+                let bytes = part.size();
+                self.hub.counters.bytes_out.fetch_add(bytes, Relaxed);
                 if batches.is_throttled {
-                    self.hub.throttles.leading.record(self.hub.clock.mono(), bytes.len());
+                    self.hub.throttles.leading.record(self.hub.clock.mono(), bytes as usize);
                 }
-                let len = bytes.len() as u32;
-                Loaded::Now(bytes, len)
+                Loaded::Now(part, bytes as u32)
             }
             Err(error) => {
                 tracing::error!(%error, "a segment cannot be read for a follower");
@@ -298,6 +309,20 @@ impl Leader for Partitions<'_> {
 }
 
 impl Partitions<'_> {
+    /// A plan's batches where they lie, or else as [`Partitions::read`] gives them.
+    fn part(&mut self, slot: Slot, answer: &PartitionAnswer, mut plan: ReadPlan) -> io::Result<Option<Part>> {
+        if answer.may_be_sent_from_file() && plan.is_checked() {
+            match FollowerPart::new(plan) {
+                Ok(part) => {
+                    self.cold.forget(answer.partition);
+                    return Ok(Some(Part::File(Arc::new(part))));
+                }
+                Err(in_several_files) => plan = in_several_files,
+            }
+        }
+        Ok(self.read(slot, answer, plan)?.map(Part::Bytes))
+    }
+
     /// The bytes of a plan; none if the device is asked for them, or if they are checked first, which wakes the session.
     fn read(&mut self, slot: Slot, answer: &PartitionAnswer, plan: ReadPlan) -> io::Result<Option<Bytes>> {
         if let Some(read) = self.cold.take(answer) {
@@ -307,6 +332,7 @@ impl Partitions<'_> {
         if plan.is_checked()
             && let Some(bytes) =
                 self.hub.buffers.filled(plan.bytes, |bytes| cold::read_cached(&plan, bytes))?
+            && !plan.is_void()
         {
             return Ok(Some(bytes));
         }
@@ -316,7 +342,10 @@ impl Partitions<'_> {
             let replica = self.view.registry().get(answer.partition);
             self.hub.cold.submit(move || {
                 let read = match plan.check() {
-                    Ok(()) => plan.read(),
+                    Ok(()) => plan.read().and_then(|bytes| match plan.is_void() {
+                        true => Err(io::Error::other("the log was cut while it was read")),
+                        false => Ok(bytes),
+                    }),
                     Err(error) => {
                         if let Some(replica) = replica {
                             replica.read_failed(&error);

@@ -92,6 +92,7 @@ pub struct SegmentFile {
     state: Mutex<State>,
     used: AtomicBool,
     removed: AtomicBool,
+    cuts: AtomicU64,
     /// What is to be checked of its batches, and what is damaged.
     trust: Trust,
     this: Weak<SegmentFile>,
@@ -130,6 +131,7 @@ impl SegmentFile {
             state: Mutex::new(State { path, handle, is_pinned: false }),
             used: AtomicBool::new(true),
             removed: AtomicBool::new(false),
+            cuts: AtomicU64::new(0),
             trust: Trust::default(),
             this: this.clone(),
         })
@@ -198,18 +200,14 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Writes the bytes of a range over themselves, so that their pages are dirty and the next sync writes them.
-    pub(super) fn rewrite(&self, from: u64, until: u64) -> io::Result<()> {
-        let handle = self.handle()?;
-        let mut piece = vec![0; REWRITE_BYTES];
-        let mut at = from;
-        while at < until {
-            let len = usize::try_from(until - at).map_or(REWRITE_BYTES, |left| left.min(REWRITE_BYTES));
-            read_exact_at(&*handle, &mut piece[..len], at)?;
-            handle.write_now(at, &piece[..len])?;
-            at += len as u64;
-        }
-        Ok(())
+    /// Its log is about to cut it: other batches may come to lie where regions of it were planned.
+    pub(super) fn cut_begins(&self) {
+        self.cuts.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// How often it was cut.
+    pub(crate) fn cuts(&self) -> u64 {
+        self.cuts.load(Ordering::SeqCst)
     }
 
     /// Reads exactly `buf.len()` bytes at `position`.

@@ -7,6 +7,7 @@ use super::scan::{Headers, Located};
 use super::segment::Segment;
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{BatchHeader, Content};
+use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 use std::io;
@@ -27,9 +28,17 @@ pub struct ReadPlan {
     pub bytes_there: usize,
     /// The base offset of the first batch, if there is one.
     pub first_offset: Option<Offset>,
+    /// How often the files of the regions had been cut when the plan was made.
+    cuts: u64,
 }
 
 impl ReadPlan {
+    /// Whether the log was cut since: other batches may lie in the regions now. Ask after reading.
+    pub fn is_void(&self) -> bool {
+        let cuts: u64 = self.regions.iter().map(|region| region.file.cuts()).sum();
+        !guard!(ReadPlanNotCut, cuts == self.cuts)
+    }
+
     /// Checks those batches that this process has neither written nor checked yet. May take as long as a disk takes.
     ///
     /// # Errors
@@ -157,6 +166,7 @@ impl Log {
         if len > 0 {
             plan.regions.push(FileRegion { file: segment.file.clone(), from, len });
             plan.bytes += len;
+            plan.cuts += segment.file.cuts();
         }
         Ok(())
     }
@@ -242,6 +252,7 @@ fn grow_first(plan: &mut ReadPlan, first_bytes: usize, is_first_whole: bool) -> 
     }
     let Some(region) = plan.regions.first_mut() else { return false };
     region.len = first_bytes;
+    plan.cuts = region.file.cuts();
     plan.regions.truncate(1);
     plan.bytes = first_bytes;
     plan.bytes_there = first_bytes;

@@ -334,6 +334,7 @@ impl Segment {
     pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<Offset, LogError> {
         assert!(position <= self.size, "a cut lies within the segment");
         let path = self.file.path();
+        self.file.cut_begins();
         self.file.trust().cut(position);
         self.index.truncate(position);
         self.index.cut_file()?;
