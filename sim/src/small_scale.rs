@@ -5,7 +5,8 @@ pub(crate) const TRANSACTION_EPOCH_MAX: i16 = 12;
 
 /// The settings of every whole node, unless a run draws its own.
 #[cfg(madsim)]
-pub(crate) const SMALL_SCALE: [(&str, i64); 12] = [
+pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
+    ("highwater.checkpoint.grown.bytes", 8 << 10),
     ("highwater.checkpoint.rolled.interval.ms", 10),
     ("highwater.cleaner.step.bytes", 1 << 10),
     ("highwater.cleaner.steps.per.turn", 8),

@@ -179,6 +179,8 @@ pub struct OffsetsConfig {
 /// The sizes and intervals of work in the background. The defaults suit real disks; the simulator shrinks them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpkeepConfig {
+    /// `highwater.checkpoint.grown.bytes`
+    pub grown_bytes: u64,
     /// `highwater.checkpoint.rolled.interval.ms`
     pub rolled_interval: Duration,
     /// `highwater.cleaner.step.bytes`
@@ -352,6 +354,7 @@ impl UpkeepConfig {
     fn resolve(read: &Reader<'_>) -> Self {
         // The table allows no negative value for any of them.
         Self {
+            grown_bytes: read.long("highwater.checkpoint.grown.bytes").unsigned_abs(),
             rolled_interval: Duration::from_millis(
                 read.long("highwater.checkpoint.rolled.interval.ms").unsigned_abs(),
             ),

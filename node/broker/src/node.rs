@@ -8,7 +8,7 @@ pub use crate::start::setup::{NodeSetup, OpenMetaStore, Platform, StartError};
 use crate::config::Roles;
 use crate::controller::{ControllerCell, Host};
 use crate::forward::Forwarder;
-use crate::partition::{Rolled, Shell, TransactionPost};
+use crate::partition::{Grown, Rolled, Shell, TransactionPost};
 use crate::peers::Peers;
 use crate::registration::{BrokerRegistrar, Membership, peer_address};
 use crate::registry::Registry;
@@ -130,6 +130,7 @@ impl Node {
         let image = starting.image().clone();
         let view = Arc::new(View::new(config.node_id, config.fixed.clone(), clock.clone(), image.clone()));
         let replication = Replication::new(Arc::downgrade(&view), clock.clone(), peers.clone());
+        let rolled = Rolled::new();
         let shell = Arc::new(Shell {
             replication: replication.clone(),
             transactions: TransactionPost::new(Arc::downgrade(&view), peers.clone()),
@@ -142,7 +143,8 @@ impl Node {
             jobs: Arc::new(Jobs::new()),
             patterns: Turns::new(&clock.steady(), 1, Bounds::PATTERNS),
             reads: Turns::new(&clock.steady(), READERS, Bounds::READS),
-            rolled: Rolled::new(),
+            grown: Grown::new(view.broker_config().upkeep.grown_bytes, rolled.bell().clone()),
+            rolled,
             integrity: Integrity::default(),
             notices: Mutex::default(),
         });

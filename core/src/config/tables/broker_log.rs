@@ -29,9 +29,12 @@ definitions! {
         "Whether a producer with acks=all gets its answer only once the records are on the disks of \
          the in-sync replicas. Turn it on if records must survive a power cut of every replica at \
          once. Topics can override it.";
+    "highwater.checkpoint.grown.bytes", Long, Some("1048576"), Valid::AtLeast(1024), Low, ReadOnly, Implemented,
+        "A log that has grown by so many bytes is flushed once it is quiet, and a busy one after 64 times \
+         as many. A start after a crash then reads only what was written since.";
     "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), Valid::AtLeast(1), Low, ClusterWide, Implemented,
-        "The least milliseconds between two writes of the checkpoints of finished segments, so that \
-         small segments do not keep the disk busy.";
+        "The least milliseconds between two writes of the checkpoints of finished segments or grown \
+         logs, so that they do not keep the disk busy. A log without an append for so long is quiet.";
     "highwater.cleaner.step.bytes", Int, Some("1048576"), Valid::AtLeast(1024), Low, ClusterWide, Implemented,
         "Bytes that compaction reads in one step.";
     "highwater.cleaner.steps.per.turn", Int, Some("32"), Valid::Between(1, 1024), Low, ClusterWide, Implemented,

@@ -5,6 +5,7 @@
 //! concerns others (answers, wakes). Nothing here decides.
 
 mod damage;
+mod grown;
 mod open;
 mod replicate;
 mod rolled;
@@ -14,6 +15,8 @@ mod storage;
 mod transactions;
 mod waiter;
 
+pub use grown::Grown;
+pub(crate) use grown::Growth;
 pub use highwater_core::cell::{FollowChange, IsrProposal};
 pub(crate) use open::{OpenError, Opened, Opening};
 pub use open::{Snapshot, Tail};
@@ -98,6 +101,8 @@ pub struct Shell {
     pub reads: Turns,
     /// Partitions that finished a segment, for the housekeeper.
     pub rolled: Rolled,
+    /// Partitions whose recovery point is to move on, for the housekeeper.
+    pub grown: Grown,
     /// What is known of damage.
     pub integrity: Integrity,
     /// What the operator was told lately of what clients ask for in vain.
@@ -290,6 +295,9 @@ impl Partition {
         }
         if state.storage.take_roll() {
             self.shell.rolled.push(self.me.clone());
+        }
+        if state.storage.take_growth(self.shell.grown.bytes_min()) {
+            self.shell.grown.push(self.me.clone());
         }
         if let Some(reading) = state.cell.coordinators_mut().begin_reading()
             && let Some(me) = self.me.upgrade()

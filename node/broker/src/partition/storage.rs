@@ -37,6 +37,10 @@ pub(super) struct Storage {
     is_roll_listed: bool,
     /// A truncation has found damaged records, and the node must be told.
     is_damage_untold: bool,
+    /// What was appended since the housekeeper last began to move the recovery point.
+    pub(super) unmarked_bytes: u64,
+    /// The housekeeper watches this log until it is quiet and flushed.
+    pub(super) is_growth_listed: bool,
 }
 
 impl Storage {
@@ -53,6 +57,8 @@ impl Storage {
             is_roll_untold: false,
             is_roll_listed: false,
             is_damage_untold: false,
+            unmarked_bytes: 0,
+            is_growth_listed: false,
         }
     }
 
@@ -85,6 +91,11 @@ impl Storage {
     /// The cell leaves that list.
     pub(super) const fn roll_heeded(&mut self) {
         self.is_roll_listed = false;
+    }
+
+    /// Whether the cell is to enter the housekeeper's list of logs that have grown by at least so many bytes.
+    pub(super) fn take_growth(&mut self, bytes_min: u64) -> bool {
+        self.unmarked_bytes >= bytes_min && !std::mem::replace(&mut self.is_growth_listed, true)
     }
 
     /// Whether the log has just failed in a way that a new copy mends.

@@ -10,6 +10,7 @@ use crate::storage::log::{DataDir, DeletedLog};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::cleaning::Cleaner;
 use crate::upkeep::clock_jumps::{ClockJumps, note_time};
+use crate::upkeep::recovery_points::MovingPoints;
 use crate::view::View;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -54,6 +55,7 @@ struct State {
     checkpoint_at: Option<Instant>,
     /// When checkpoints of finished segments may be written again.
     rolled_at: Instant,
+    moving_points: MovingPoints,
     deleted: Deleted,
     outdated: Outdated,
     cleaner: Cleaner,
@@ -113,6 +115,11 @@ impl State {
             checkpoint(house, &partitions);
             self.rolled_at = now + config.upkeep.rolled_interval;
         }
+        let flushed = self.moving_points.turn(house, now);
+        if !flushed.is_empty() {
+            write_points(house);
+            checkpoint(house, &flushed);
+        }
         self.deleted.remove_due(house, now);
         self.outdated.remove_due(house, now);
         let restore_at = self.restore_room(house, now);
@@ -121,6 +128,7 @@ impl State {
             .chain(self.deleted.next())
             .chain(self.outdated.at)
             .chain(restore_at)
+            .chain(self.moving_points.next(now))
             .chain(has_rolled.then_some(self.rolled_at));
         next.min()
             .map_or(checkpoint_interval, |at| at.since(house.shell.clock.mono()))

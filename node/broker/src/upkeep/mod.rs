@@ -4,4 +4,5 @@ pub mod checkpoints;
 pub(crate) mod cleaning;
 mod clock_jumps;
 pub mod housekeeping;
+mod recovery_points;
 pub(crate) mod scrubbing;

@@ -93,3 +93,29 @@ async fn a_crash_amid_writing_costs_no_second_look_at_finished_segments() {
     assert_eq!(client.read_all("big", 0).await.len(), records);
     broker.stop_cleanly();
 }
+
+#[tokio::test]
+async fn a_crash_of_a_quiet_broker_costs_no_second_look_at_its_active_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let serve = Serve::at(dir.path()).set("highwater.checkpoint.rolled.interval.ms=20");
+    let mut broker = serve.start();
+    Client::connect(broker.address()).await.create_topic("big", 1, &[]).await;
+
+    let mut records = 0;
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        fill(&broker, 20).await;
+        records += 20;
+        // How soon the log is flushed is the device's affair.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        broker.kill();
+        broker = serve.start();
+        if bytes_read(&broker) < 2 * RECORD_BYTES as u64 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the active segment is read again and again\n{}", broker.log());
+    }
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(client.read_all("big", 0).await.len(), records);
+    broker.stop_cleanly();
+}

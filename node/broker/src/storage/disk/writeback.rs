@@ -118,6 +118,11 @@ impl Writeback {
         }
     }
 
+    /// Whether the device has enough to write for now.
+    pub(crate) fn is_queue_full(&self) -> bool {
+        (self.memory)().is_some_and(|memory| memory.bytes_queued >= QUEUE_BYTES_MAX)
+    }
+
     /// Sees how much is dirty, and returns it if the device is to write.
     fn look(&self) -> Option<DirtyMemory> {
         let memory = (self.memory)();

@@ -12,11 +12,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-
-/// How much [`SegmentFile::rewrite`] holds in memory.
-const REWRITE_BYTES: usize = 256 * 1024;
 
 /// The bound on open segment files of one node.
 #[derive(Debug)]

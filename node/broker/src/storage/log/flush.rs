@@ -8,7 +8,7 @@
 
 use super::checkpoint::{RecoveryPlace, RecoveryPoint};
 use super::error::LogError;
-use super::file::SegmentFile;
+use super::file::{FileRegion, SegmentFile};
 use super::{Log, identity};
 use crate::storage::disk::{Disk, Submitted};
 use highwater_core::ids::Offset;
@@ -153,6 +153,26 @@ impl Log {
             FlushScope::All => self.end(),
             FlushScope::Sealed => self.active().base,
         }
+    }
+
+    /// The parts of the segment files that are not known to be on the device.
+    pub(crate) fn unflushed(&self) -> Vec<FileRegion> {
+        let FlushState { through, place, .. } = self.flush;
+        let unflushed = self.segments.iter().filter(|segment| segment.end > through);
+        let region = |segment: &super::Segment| {
+            let from = if segment.base == place.segment { place.position.min(segment.size) } else { 0 };
+            FileRegion { file: segment.file.clone(), from, len: (segment.size - from) as usize }
+        };
+        unflushed.map(region).filter(|region| region.len > 0).collect()
+    }
+
+    /// Writes the newest entries of the active segment's index. Recovery walks on from the last entry that it finds.
+    pub(crate) fn save_index(&mut self) -> Result<(), LogError> {
+        if self.is_deleted || self.pending.is_some() {
+            // Its files may be another log's by now; or the last entry may be of an append that fails.
+            return Ok(());
+        }
+        self.active_mut().index.save_if_there_is_room()
     }
 
     /// What must be synced for everything appended so far to be durable; `None` if it is.

@@ -42,6 +42,7 @@ mod owner;
 mod read;
 mod recovery;
 mod removal;
+mod renewal;
 mod salvage;
 mod scan;
 mod scrub;

@@ -9,7 +9,8 @@
 //! - The machine went down: unsynced blocks reach the device in any order, so a hole is what a power cut leaves.
 //!   The log ends in front of it, and the report says how much was cut.
 //!
-//! Only the bytes above the recovery point are read.
+//! Only the bytes above the recovery point are read, once. After an end that was not orderly they are also
+//! [written again](super::renewal).
 //!
 //! A corrupt log of which there is no other copy can be opened nevertheless, if the caller wants that: then damage is
 //! stepped over, and the report tells which offsets are lost ([`salvage`](super::salvage)).
@@ -20,6 +21,7 @@ use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
 use super::flush::FlushState;
 use super::index::{FoundIndex, HEADER_BYTES, Index, IndexFile};
+use super::renewal::Renewal;
 use super::scan::{Batches, Checked, Fault, Headers, continuation};
 use super::segment::{
     ABORTED_EXTENSION, CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name,
@@ -152,9 +154,6 @@ impl Opening<'_> {
         if segments.is_empty() {
             let base = if self.keeps_damaged { point.flushed.max(point.log_start) } else { point.log_start };
             segments.push(self.create_first(base)?);
-        }
-        if !self.last_run.was_clean {
-            self.renew_tail(&segments, point)?;
         }
         let active = segments.last_mut().expect("one has just been made if there was none");
         active.load_first_timestamp()?;
@@ -513,6 +512,8 @@ impl Opening<'_> {
         let mut batches = Batches::new(file, from, len, offset, epoch).map_err(read_error)?;
         let holes = file.trust().holes();
         let mut is_behind_hole = false;
+        let is_tail_doubtful = !self.last_run.was_clean && planted!(TailRenewed, false, true);
+        let mut renewal = Renewal::new(file);
         let fault = loop {
             if let Some(hole) = hole_at(&holes, batches.position) {
                 index.divide(hole.from, offset);
@@ -527,7 +528,10 @@ impl Opening<'_> {
                     batches.step_back(&batch, offset);
                     break Some(Fault::Discontinuous { base_offset, epoch });
                 }
-                Checked::Batch(batch, _) => {
+                Checked::Batch(batch, bytes) => {
+                    if is_tail_doubtful && batch.header.next_offset() > flushed {
+                        renewal.add(batch.position, bytes)?;
+                    }
                     if is_behind_hole {
                         index.divide(batch.position, batch.header.base_offset);
                     }
@@ -539,6 +543,7 @@ impl Opening<'_> {
                 Checked::End => break None,
             }
         };
+        renewal.write()?;
         let end = offset;
         let bytes_read = batches.position - from;
         Ok(Walk { base, epoch: batches.epoch, position: batches.position, end, index, fault, bytes_read })
@@ -577,21 +582,6 @@ impl Opening<'_> {
                 let cause = format!("{fault}; good batches follow, so this is no torn tail");
                 return Err(LogError::Corrupt(self.corrupt(file, walk.position, walk.end, cause)));
             }
-        }
-        Ok(())
-    }
-
-    /// Writes what lies above the recovery point once more. The process before may have died of a failed sync, which
-    /// leaves pages that read well, count as clean and are not on the device: a sync would answer `Ok` for them and
-    /// write nothing (ST-01). Written again they are dirty, and the next sync means what it says. Whether the page cache is
-    /// the old one is not asked: a disk that fails may have kept that from being noted, too.
-    fn renew_tail(&self, segments: &[Segment], point: RecoveryPoint) -> Result<(), LogError> {
-        let is_doubtful = |s: &&Segment| s.end > point.flushed && s.size > 0;
-        let doubtful = segments.iter().filter(is_doubtful);
-        for segment in doubtful.filter(|_| planted!(TailRenewed, false, true)) {
-            let is_split = segment.base == point.place.segment;
-            let from = if is_split { point.place.position.min(segment.size) } else { 0 };
-            segment.file.rewrite(from, segment.size).map_err(LogError::io("write", &segment.file.path()))?;
         }
         Ok(())
     }
