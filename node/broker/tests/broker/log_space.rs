@@ -81,6 +81,22 @@ fn a_log_takes_what_its_records_need() {
 }
 
 #[test]
+fn a_busy_log_reserves_a_little_until_it_is_quiet() {
+    let root = tempfile::tempdir().unwrap();
+    if !can_reserve(root.path()) {
+        return;
+    }
+    let dir = open_dir(&root.path().join("data"));
+    let mut log = open_log(&dir, &LogConfig::default());
+    fill(&mut log, 17 << 20);
+    let (held, taken) = held_and_taken(&log);
+    assert!((held + OVERHEAD_BYTES..held + (4 << 20)).contains(&taken), "{held} bytes take {taken}");
+    log.note_quiet().unwrap();
+    fill(&mut log, 18 << 20);
+    assert_nothing_reserved(&log);
+}
+
+#[test]
 fn what_is_preallocated_is_no_more_than_the_log_holds_and_is_given_back() {
     let root = tempfile::tempdir().unwrap();
     if !can_reserve(root.path()) {

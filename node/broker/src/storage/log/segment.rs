@@ -259,6 +259,13 @@ impl Segment {
         given.map_err(|e| LogError::io("cut", &self.file.path())(e))
     }
 
+    /// Gives back what was reserved only because the log was busy.
+    pub(super) fn note_quiet(&mut self, config: &LogConfig) -> Result<(), LogError> {
+        self.blocks.note_quiet(self.size);
+        let is_asked_for = config.preallocate_bytes > 0 || config.spare_bytes > 0;
+        if is_asked_for { Ok(()) } else { self.give_back_blocks() }
+    }
+
     /// The headers from the batch boundary `from` to the segment's end.
     pub(super) fn headers(&self, from: u64) -> Result<Headers, LogError> {
         Headers::new(&self.file, from, self.size).map_err(|e| self.read_error(e))
