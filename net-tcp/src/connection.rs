@@ -521,6 +521,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
             Alarm::Release => {
                 self.frames.release();
                 self.output.release();
+                self.stream.release();
             }
         }
         Ok(())

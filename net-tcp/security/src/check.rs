@@ -14,7 +14,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     AlertDescription as Alert, CertificateError as Fault, DigitallySignedStruct, DistinguishedName, Error,
-    SignatureScheme,
+    HandshakeKind, ServerConnection, SignatureScheme,
 };
 use std::io;
 use std::sync::Arc;
@@ -117,6 +117,18 @@ impl Check {
             "it is not known as a node's; if it is one, add {} to super.users",
             quoted(&format!("User:{user}"))
         )))
+    }
+
+    /// A client that resumes a session shows no certificate, so rustls asks no verifier. The one that it showed at first may have
+    /// expired since, and names the connection's user.
+    pub(crate) fn verify_resumed(&self, connection: &ServerConnection) -> Result<(), Error> {
+        let is_resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
+        match connection.peer_certificates() {
+            _ if !is_resumed => Ok(()),
+            Some([own, issuers @ ..]) => self.verify_client_cert(own, issuers, UnixTime::now()).map(drop),
+            _ if self.client_auth_mandatory() => Err(Error::NoCertificatesPresented),
+            _ => Ok(()),
+        }
     }
 
     /// Puts an error of TLS into words. Errors of the socket stay as they are.

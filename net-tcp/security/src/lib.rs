@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod authority;
+mod blocking;
 mod certificate;
 mod check;
 mod dial;
@@ -46,6 +47,7 @@ pub use tls::{Nodes, Renewable, Role, Tls};
 
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 #[allow(
     deprecated,
@@ -53,6 +55,12 @@ use std::path::Path;
 )]
 fn cryptography() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
+}
+
+/// Seals session tickets with a random key, which changes every six hours.
+#[allow(deprecated, reason = "as for `cryptography`")]
+fn tickets() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Error> {
+    rustls::crypto::ring::Ticketer::new()
 }
 
 /// The size of all keys and certificates in one file or directory.

@@ -19,19 +19,23 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a refused client has to read why. Closing with unread bytes would reset the connection.
 const LINGER: Duration = Duration::from_millis(200);
 /// What one system call reads, and what is encrypted for one that writes.
-const READ_BYTES: usize = 120 << 10;
-const WRITE_BYTES: usize = 256 << 10;
+pub(crate) const READ_BYTES: usize = 120 << 10;
+pub(crate) const WRITE_BYTES: usize = 256 << 10;
+/// A whole record of TLS.
+const BUSY_BYTES_MIN: usize = 16 << 10;
 
 /// The socket below TLS. rustls asks for 4 KiB at a time, so more is read ahead. A silent connection holds no buffer.
 struct Wire {
     /// `None` only while it moves to another runtime.
     stream: Option<TcpStream>,
     ahead: BytesMut,
+    /// The last read was long, so the buffer is kept for the next one, until [`Stream::release`].
+    is_busy: bool,
 }
 
 impl Wire {
     fn new(stream: TcpStream) -> Self {
-        Self { stream: Some(stream), ahead: BytesMut::new() }
+        Self { stream: Some(stream), ahead: BytesMut::new(), is_busy: false }
     }
 
     fn writer(&mut self, _cx: &Context<'_>) -> Poll<io::Result<&mut TcpStream>> {
@@ -39,17 +43,25 @@ impl Wire {
     }
 }
 
+fn poll_fill(stream: &mut TcpStream, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
+    ready!(stream.poll_read_ready(cx))?;
+    buffer.reserve(READ_BYTES);
+    pin!(stream.read_buf(buffer)).poll(cx)
+}
+
 impl AsyncRead for Wire {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, ahead } = self.get_mut();
+        let Self { stream, ahead, is_busy } = self.get_mut();
         if ahead.is_empty()
             && let Some(stream) = stream
         {
-            let mut room = std::mem::take(ahead);
-            ready!(stream.poll_read_ready(cx))?;
-            room.reserve(READ_BYTES);
-            ready!(pin!(stream.read_buf(&mut room)).poll(cx))?;
-            *ahead = room;
+            let Poll::Ready(read) = poll_fill(stream, cx, ahead) else {
+                if !*is_busy {
+                    *ahead = BytesMut::new();
+                }
+                return Poll::Pending;
+            };
+            *is_busy = read? >= BUSY_BYTES_MIN;
         }
         let bytes = ahead.len().min(buf.remaining());
         buf.put_slice(&ahead[..bytes]);
@@ -201,7 +213,12 @@ async fn accept(tls: &Arc<Tls>, stream: TcpStream) -> io::Result<Box<Secured>> {
         .into_fallible()
         .await
     {
-        Ok(stream) => Ok(Secured::new(stream, check)),
+        Ok(stream) => {
+            check
+                .verify_resumed(stream.get_ref().1)
+                .map_err(|error| check.explain(io::Error::other(error)))?;
+            Ok(Secured::new(stream, check))
+        }
         Err((error, mut wire)) => {
             let _ = wire.shutdown().await;
             let _ = timeout(LINGER, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;
@@ -274,6 +291,15 @@ impl Stream for Socket {
             }
             other => other,
         }))
+    }
+
+    fn release(&mut self) {
+        if let State::Secured(secured) = &mut self.0 {
+            let wire = secured.stream.get_mut().0;
+            if wire.ahead.is_empty() {
+                wire.ahead = BytesMut::new();
+            }
+        }
     }
 
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<String>>> {

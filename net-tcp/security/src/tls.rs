@@ -10,6 +10,7 @@ use highwater_core::sync::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ProducesTickets;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
@@ -75,6 +76,8 @@ pub struct Tls {
     pub(crate) client_auth: ClientAuth,
     pub(crate) checks_host: bool,
     pub(crate) rules: MappingRules,
+    /// Seals the tickets with which a listener's clients resume their sessions. New keys or settings make all of them void.
+    tickets: Option<Arc<dyn ProducesTickets>>,
 }
 
 impl Tls {
@@ -114,7 +117,9 @@ impl Tls {
             Some(rules) if !needs_whole_names => MappingRules::parse(rules),
             _ => MappingRules::parse("DEFAULT"),
         };
+        let tickets = matches!(role, Role::Listener).then(crate::tickets).transpose();
         let tls = Arc::new(Self {
+            tickets: tickets.map_err(|error| format!("no key for session tickets: {error}"))?,
             role,
             identity,
             roots: Arc::new(roots),
@@ -189,7 +194,6 @@ impl Tls {
         self.identity.as_ref().map(|(key, _)| Arc::new(key.clone().into()))
     }
 
-    /// No session is resumed, so each connection meets the present trust store.
     pub(crate) fn server_config(&self, check: Arc<Check>) -> Arc<ServerConfig> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
@@ -198,7 +202,11 @@ impl Tls {
             .with_client_cert_verifier(check)
             .with_cert_resolver(self.resolver().expect("only clients lack a key"));
         config.ignore_client_order = true;
-        config.send_tls13_tickets = 0;
+        // A client keeps its session in a ticket, so the listener stores nothing for it.
+        config.send_tls13_tickets = usize::from(self.tickets.is_some());
+        if let Some(tickets) = &self.tickets {
+            config.ticketer = tickets.clone();
+        }
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         Arc::new(config)
     }
