@@ -52,8 +52,8 @@ definitions! {
          after another. It makes such clients faster and uses at most half of the cores; 0 turns it \
          off.";
     "highwater.fetch.pacing", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Whether a consumer that is behind gets its records at a steady rate once it has paused after \
-         a burst. librdkafka pauses for a second when its queue is full, so it reads more this way.";
+        "Whether consumers of librdkafka get short answers on the broker's machine, and a steady rate after \
+         two pauses. librdkafka pauses for a second when its queue is full, so it reads more this way.";
     "highwater.peer.advertised.listener", String, None, Valid::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT that other nodes are told to connect to. If it is not set, they are told the one in \
          highwater.peer.listener.";

@@ -110,17 +110,21 @@ async fn an_unknown_topic_does_not_keep_a_fetch_from_waiting_for_another() {
 
 /// As librdkafka does when its queue is full.
 #[tokio::test]
-async fn a_consumer_that_pauses_after_a_burst_is_paced_and_no_other() {
+async fn librdkafka_is_paced_if_it_pauses_after_its_bursts_and_no_other_client_is() {
     let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
-    let (pausing, steady) =
-        (Client::connect(broker.address()).await, Client::connect(broker.address()).await);
-    steady.create_topic("t", 1, &[]).await;
+    let (pausing, other) = (Client::connect(broker.address()).await, Client::connect(broker.address()).await);
+    let named = ApiVersionsRequest {
+        client_software_name: "librdkafka".into(),
+        client_software_version: "2.12.0".into(),
+    };
+    pausing.connection.send(&named).await.unwrap();
+    other.create_topic("t", 1, &[]).await;
     for _ in 0..20 {
-        steady.append("t", 0, &[&[0; 64 << 10]]).await.unwrap();
+        other.append("t", 0, &[&[0; 64 << 10]]).await.unwrap();
     }
     let request = fetch(&["t"], |_, _| {});
     let burst = async |client: &Client| {
-        for _ in 0..8 {
+        for _ in 0..24 {
             assert!(told(&answered(client, &request).await)[0].2 > 0);
         }
     };
@@ -130,6 +134,7 @@ async fn a_consumer_that_pauses_after_a_burst_is_paced_and_no_other() {
             .find_map(|line| line.strip_prefix("highwater_fetch_pauses_total ")?.parse::<u64>().ok())
             .unwrap()
     };
+    assert!(told(&answered(&pausing, &request).await)[0].2 < 256 << 10, "it runs on the broker's machine");
     // A burst counts only if the machine is quick enough for it, so there may be several.
     let deadline = Instant::now() + PATIENCE;
     while held_back() == 0 {
@@ -138,8 +143,11 @@ async fn a_consumer_that_pauses_after_a_burst_is_paced_and_no_other() {
         burst(&pausing).await;
     }
     let before = held_back();
-    // One answer is no burst, however the machine stalls.
-    assert!(told(&answered(&steady, &request).await)[0].2 > 900 << 10);
+    for _ in 0..3 {
+        burst(&other).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    assert!(told(&answered(&other, &request).await)[0].2 > 900 << 10);
     assert_eq!(held_back(), before);
     broker.stop_cleanly();
 }

@@ -15,13 +15,17 @@ pub(super) use pending::Pending;
 pub(super) use response::{FetchPiece, send_pieces};
 
 use super::Call;
+use super::doors::Access;
+use super::doors::Operation::Read;
 use highwater_core::cell::FetchWanted;
 use highwater_core::fetch::{FetchPartition, SessionRequest, TopicKey};
-use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::fetch::FetchView;
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, messages};
+use pace::TopicShape;
 use pending::Progress;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,7 +58,9 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         Err(code) => return response::send_error(call.responder, code),
     };
     let rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty()).map(Arc::from);
-    let paced_bytes_max = call.conn.state.fetch_pace.asked(now).unwrap_or(usize::MAX);
+    let is_paced = call.broker.broker_config().paces_fetches && call.conn.state.librdkafka_reader.is_some();
+    let is_near = call.conn.info.peer.ip().is_loopback();
+    let paced_bytes_max = if is_paced { call.conn.state.fetch_pace.asked(now, is_near) } else { usize::MAX };
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
     let wanted = FetchWanted {
         isolation,
@@ -68,7 +74,13 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
     let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller);
     let progress = pending.advance();
     match progress {
-        Progress::Full { bytes } if call.broker.broker_config().paces_fetches => {
+        Progress::Full { bytes } if is_paced => {
+            if is_near {
+                call.conn
+                    .state
+                    .fetch_pace
+                    .is_near_and_behind(now, || shape_of_first_topic(call.broker, request));
+            }
             if let Some(pause) = call.conn.state.fetch_pace.is_behind(now, bytes) {
                 call.broker.counters().fetch_pauses.fetch_add(1, Relaxed);
                 call.conn.pause = call.conn.pause.max(Some(pause));
@@ -80,6 +92,24 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         pending.arm_deadline(wanted.deadline);
         call.conn.state.remember_fetch(pending);
     }
+}
+
+/// Judges by the first partition that a fetch names, and by the leaders of its topic's first partitions.
+fn shape_of_first_topic(broker: &Access, request: &FetchView) -> Option<TopicShape> {
+    const PARTITIONS_MAX: i32 = 64;
+    let first = request.partitions().next()?;
+    let partition = broker.partition(Read, first.topic, first.partition.partition).ok()?;
+    let (high_watermark, log_start) = partition.watermarks().ok()?;
+    let records = Some(high_watermark.0 - log_start.0).filter(|records| *records > 0)?;
+    let image = broker.metadata().image();
+    let leader_of =
+        |index| image.partition(TopicPartition { partition: PartitionIndex(index), ..partition.id() });
+    let leaders: SortedSet<_> =
+        (0..PARTITIONS_MAX).map_while(leader_of).filter_map(|state| state.leader).collect();
+    Some(TopicShape {
+        leaders: leaders.len(),
+        record_bytes: partition.size_bytes().ok()? as f64 / records as f64,
+    })
 }
 
 /// Topic names of one request, each kept once.

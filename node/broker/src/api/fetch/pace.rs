@@ -1,24 +1,35 @@
-//! The pace for a consumer that is served faster than it can use its records.
+//! The pace for a consumer of librdkafka that is served faster than it can use its records.
 //!
 //! librdkafka fetches into a queue. Once that is full it stops asking for a second (`fetch.queue.backoff.ms`), although its
 //! application empties the queue in a tenth of that time. So the faster a broker is, the less such a consumer reads.
 //!
 //! ```text
 //!  not paced  ███·········███·········███·········     a burst and its pause are a cycle
-//!  paced      ███·········▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄▄
+//!  paced      ███·········███·········▄▄▄▄▄▄▄▄▄▄▄▄
 //! ```
 //!
-//! A broker sees only the pause. What the application can take lies between the rate of the burst and that of the whole cycle,
-//! so the pace starts between the two, and rises until the next pause. Only a consumer that is behind is ever held back. One
-//! that pauses for reasons of its own reads less under a pace, and is then left alone.
+//! A broker sees only the pause. One pause may be the application's own, such as a warm-up or a checkpoint, so it takes two in a
+//! row, each as long as the back-off. What the application can take lies between the rate of the burst and that of the whole
+//! cycle, so the pace starts between the two, and rises until the next pause. Only a consumer that is behind is ever held back.
+//! One that reads less under a pace is left alone.
+//!
+//! On the broker's own machine no network slows the fetches down, and the queue overflows even if the application does nothing
+//! with its records. Such a consumer gets short answers from its first fetch on: its application catches up during each round trip.
+//! That is not enough for a topic with several leaders, from which it fetches side by side. There its pace begins at once.
 
 use crate::api::pace::Pace;
 use highwater_core::time::Instant;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A shorter silence costs little. A longer one is no back-off.
-const PAUSE: RangeInclusive<Duration> = Duration::from_millis(250)..=Duration::from_secs(5);
+/// A shorter silence costs little. After a longer one the queue was still full, so the application was not idle.
+const PAUSE: RangeInclusive<Duration> = Duration::from_millis(250)..=Duration::from_millis(1500);
+/// The longest answer to a consumer on the same machine. With twice as much, its queue overflows again.
+const NEAR_ANSWER_BYTES: usize = 224 << 10;
+/// The records a second with which such a consumer begins, from all leaders together. librdkafka's work is for each record.
+const NEAR_RECORD_RATE: f64 = 500_000.0;
+/// By how much that rate rises in [`RECOVERY`].
+const NEAR_RISE: f64 = 3.0;
 /// A pause is at least so many times the usual distance of two fetches. A slow network makes none.
 const PAUSE_TURNS_MIN: u32 = 8;
 /// A smaller burst fills no queue.
@@ -41,6 +52,18 @@ pub(in crate::api) struct FetchPace {
     limit: Option<Limit>,
     owed: Pace,
     left_alone_until: Instant,
+    /// The burst before this one ended in a back-off.
+    has_backed_off: bool,
+    /// An answer has been full.
+    was_behind: bool,
+}
+
+/// What a broker knows of the topic that a consumer reads.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TopicShape {
+    pub(super) leaders: usize,
+    /// The mean size of a record in the log.
+    pub(super) record_bytes: f64,
 }
 
 /// Full answers in a row.
@@ -74,13 +97,34 @@ impl Limit {
 }
 
 impl FetchPace {
-    /// A fetch has come. The most bytes that its answer is to have, if the consumer is paced.
-    pub(super) fn asked(&mut self, now: Instant) -> Option<usize> {
+    /// A fetch has come, `is_near` if from the broker's machine. The most bytes that its answer is to have.
+    pub(super) fn asked(&mut self, now: Instant, is_near: bool) -> usize {
         self.limit.take_if(|limit| now.since(limit.since) > LIFETIME);
         if let Some(burst) = self.burst.take_if(|burst| now.since(burst.ended) >= *PAUSE.start()) {
             self.paused(now, &burst);
         }
-        self.limit.map(|limit| (limit.rate(now) * limit.turn.as_secs_f64()) as usize)
+        match self.limit {
+            Some(limit) => (limit.rate(now) * limit.turn.as_secs_f64()) as usize,
+            None if is_near => NEAR_ANSWER_BYTES,
+            None => usize::MAX,
+        }
+    }
+
+    /// A consumer on the broker's machine is behind. The first time, `topic` decides whether its pace begins now.
+    pub(super) fn is_near_and_behind(&mut self, now: Instant, topic: impl FnOnce() -> Option<TopicShape>) {
+        if std::mem::replace(&mut self.was_behind, true) {
+            return;
+        }
+        self.limit = topic().filter(|topic| topic.leaders > 1).map(|topic| {
+            let first_rate = NEAR_RECORD_RATE * topic.record_bytes.max(1.0) / topic.leaders as f64;
+            Limit {
+                since: now,
+                first_rate,
+                failed_rate: first_rate * NEAR_RISE,
+                free_rate: 0.0,
+                turn: TURN_MIN,
+            }
+        });
     }
 
     /// The fetch was answered at once with so many bytes, and there are more. How long the next one is to wait.
@@ -97,16 +141,19 @@ impl FetchPace {
     /// The fetch has got all there is, or waits for more.
     pub(super) const fn has_caught_up(&mut self) {
         self.burst = None;
+        self.has_backed_off = false;
     }
 
     fn paused(&mut self, now: Instant, burst: &Burst) {
         let (busy, pause) = (burst.ended.since(burst.began), now.since(burst.ended));
+        let had_backed_off = std::mem::take(&mut self.has_backed_off);
         // Without a pace, a burst ends with the beginning of its last turn.
         let turns = burst.answers - u32::from(self.limit.is_none());
         let Some(turn) = busy.checked_div(turns).filter(|turn| !turn.is_zero()) else { return };
         if !PAUSE.contains(&pause) || burst.bytes < BURST_BYTES_MIN {
             return;
         }
+        self.has_backed_off = true;
         let burst_rate = burst.bytes / f64::from(burst.answers) / turn.as_secs_f64();
         let cycle_rate = burst.bytes / (busy + pause).as_secs_f64();
         let (failed_rate, free_rate, turn) = match self.limit.take() {
@@ -116,6 +163,7 @@ impl FetchPace {
             None if now < self.left_alone_until || pause < busy / 2 || pause < turn * PAUSE_TURNS_MIN => {
                 return;
             }
+            None if !had_backed_off => return,
             None => (burst_rate, cycle_rate, TURN_MIN.max(turn * 2)),
         };
         let first_rate = (failed_rate * cycle_rate).sqrt().min(failed_rate * CUT);
@@ -136,7 +184,7 @@ mod tests {
         let (mut pace, mut time, mut total) = (FetchPace::default(), 0.0, 0.0);
         while time < SECONDS {
             let now = Instant::ZERO + Duration::from_secs_f64(time);
-            let bytes = pace.asked(now).filter(|_| is_paced).unwrap_or(usize::MAX).min(6 << 20);
+            let bytes = if is_paced { pace.asked(now, false).min(6 << 20) } else { 6 << 20 };
             let wait = pace.is_behind(now, bytes).filter(|_| is_paced).unwrap_or_default();
             let arrives = time + network.round_trip + bytes as f64 / network.rate;
             time = (arrives + pause(arrives, bytes as f64)).max(time + wait.as_secs_f64());
@@ -202,28 +250,54 @@ mod tests {
         }
     }
 
-    /// Ten full answers in 100 ms. Returns when they end.
-    fn burst(pace: &mut FetchPace) -> Instant {
-        let at = |turn: u64| Instant::ZERO + Duration::from_millis(10 * turn);
+    /// Ten full answers in 100 ms, none of them held back. Returns when they end.
+    fn burst(pace: &mut FetchPace, from: Instant) -> Instant {
+        let at = |turn: u64| from + Duration::from_millis(10 * turn);
         for turn in 0..10 {
-            assert_eq!((pace.asked(at(turn)), pace.is_behind(at(turn), 6 << 20)), (None, None));
+            assert_eq!((pace.asked(at(turn), false), pace.is_behind(at(turn), 6 << 20)), (usize::MAX, None));
         }
         at(10)
     }
 
+    const BACK_OFF: Duration = Duration::from_secs(1);
+
     #[test]
     fn a_pause_at_the_end_of_the_log_sets_no_pace() {
         let mut pace = FetchPace::default();
-        let end = burst(&mut pace);
+        let end = burst(&mut pace, Instant::ZERO);
+        let end = burst(&mut pace, end + BACK_OFF);
         pace.has_caught_up();
-        assert_eq!(pace.asked(end + Duration::from_secs(1)), None);
+        assert_eq!(pace.asked(end + BACK_OFF, false), usize::MAX);
     }
 
     #[test]
-    fn a_pace_ends_by_itself() {
+    fn pauses_of_the_application_set_no_pace() {
+        let (mut pace, mut at) = (FetchPace::default(), Instant::ZERO);
+        for seconds in [1, 3, 3, 1, 2, 1, 0] {
+            at = burst(&mut pace, at) + Duration::from_secs(seconds);
+        }
+    }
+
+    #[test]
+    fn two_back_offs_set_a_pace_that_ends_by_itself() {
         let mut pace = FetchPace::default();
-        let again = burst(&mut pace) + Duration::from_secs(1);
-        assert!(pace.asked(again).is_some_and(|bytes| bytes < 6 << 20));
-        assert_eq!(pace.asked(again + LIFETIME + Duration::from_secs(1)), None);
+        let end = burst(&mut pace, Instant::ZERO);
+        let again = burst(&mut pace, end + BACK_OFF) + BACK_OFF;
+        assert!(pace.asked(again, false) < 6 << 20);
+        assert_eq!(pace.asked(again + LIFETIME + BACK_OFF, false), usize::MAX);
+    }
+
+    #[test]
+    fn a_consumer_on_the_same_machine_gets_short_answers_or_its_share_of_a_rate_at_once() {
+        let second_answer = |leaders, record_bytes| {
+            let mut pace = FetchPace::default();
+            assert_eq!(pace.asked(Instant::ZERO, true), NEAR_ANSWER_BYTES);
+            pace.is_near_and_behind(Instant::ZERO, || Some(TopicShape { leaders, record_bytes }));
+            pace.is_near_and_behind(Instant::ZERO, || panic!("the topic is looked at once"));
+            pace.asked(Instant::ZERO, true)
+        };
+        assert_eq!(second_answer(1, 1000.0), NEAR_ANSWER_BYTES);
+        assert_eq!(second_answer(2, 1000.0), 2_500_000, "half of the records of 10 ms");
+        assert!(second_answer(2, 100_000.0) > 50 << 20, "large records are not held back");
     }
 }
