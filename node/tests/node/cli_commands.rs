@@ -456,6 +456,12 @@ fn a_bench_measures_every_row_and_leaves_nothing_behind() {
     let compared =
         broker.run(&format!("bench --row latency --seconds 1 --rounds 1 --against {}", other.address));
     assert!(compared.ok().contains("RATIO") && compared.out.contains(&other.address), "{}", compared.out);
+    let spread = "--partitions 3 --connection-per-partition --megabytes 2 --seconds 1 --rounds 1";
+    let report = broker.json(&format!("bench --row batches --row fetch {spread} --pid {pid},{pid}"));
+    for row in report["rows"].as_array().unwrap() {
+        assert!(row["medians"][0]["mb_per_s"].as_f64().unwrap() > 0.0, "{row}");
+    }
+    broker.run("bench --replication-factor 2").fails(1, &["no topic for the load"]);
     for broker in [&broker, &other] {
         assert_eq!(broker.json("topic list")["topics"], serde_json::json!([]));
     }

@@ -43,9 +43,15 @@ pub(super) fn prepare<R: Request>(request: R, version: i16) -> Result<Prepared<R
 }
 
 impl<R: Request> Socket<R> {
+    /// Connects to the leader of the first partition.
     pub(super) fn connect(target: &Target) -> Result<Self, CliError> {
-        let failed = |error| CliError::new(format!("{}: {error}", target.leader));
-        let (host, port) = (target.leader.host.as_str(), target.leader.port);
+        Self::to_leader(target, 0)
+    }
+
+    pub(super) fn to_leader(target: &Target, partition: i32) -> Result<Self, CliError> {
+        let leader = &target.leaders[partition as usize];
+        let failed = |error| CliError::new(format!("{leader}: {error}"));
+        let (host, port) = (leader.host.as_str(), leader.port);
         if target.dial.protocol() != Default::default() {
             let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
             let options = ClientOptions { client_id: CLIENT_ID.to_owned(), ..ClientOptions::default() };
@@ -100,17 +106,18 @@ impl<R: Request> Socket<R> {
         self.answer(request)
     }
 
-    /// Keeps `in_flight` requests under way until `until`, and hears `answered` for each with the time it took.
+    /// Keeps `in_flight` requests under way until `until` or for `requests_max` of them, and hears `answered` for each with the time it took.
     pub(super) fn pump(
         &mut self,
         request: &Prepared<R>,
         in_flight: usize,
-        until: Instant,
+        (until, mut requests_max): (Instant, u64),
         mut answered: impl FnMut(R::Response, Duration) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut sent = VecDeque::with_capacity(in_flight);
         loop {
-            while sent.len() < in_flight && Instant::now() < until {
+            while sent.len() < in_flight && requests_max > 0 && Instant::now() < until {
+                requests_max -= 1;
                 sent.push_back(Instant::now());
                 self.send(request)?;
             }

@@ -16,12 +16,11 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::{self, ConnectArgs};
 use highwater_cli_common::output::progress;
 use highwater_report::CliError;
-use highwater_security::SecureDial;
 use report::{Measured, Report};
 use rows::Row;
 use std::path::PathBuf;
 use std::time::Duration;
-use target::Target;
+use target::{Layout, Target};
 
 /// Flags of `highwater bench`.
 #[derive(Debug, Args)]
@@ -58,19 +57,30 @@ pub struct BenchArgs {
     /// Partitions of the topic; the rows with single records use the first
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
     partitions: i32,
+    /// Replicas of each partition
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: i16,
+    /// The rows batches and fetch get a connection for each partition, to its leader. Without this they use one connection, for
+    /// the partitions of one broker
+    #[arg(long)]
+    connection_per_partition: bool,
+    /// The rows batches and fetch end after so many MB, if that is before --seconds
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
+    megabytes: Option<u64>,
     /// How large batches are compressed
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
-    /// The broker's process, to tell its CPU time
-    #[arg(long)]
-    pid: Option<u32>,
+    /// The broker's process, to tell its CPU time; for a cluster those of all nodes, with commas
+    #[arg(long, value_delimiter = ',')]
+    pid: Vec<u32>,
     /// Another Kafka-compatible broker to compare with
     #[arg(long, value_name = "HOST:PORT")]
     against: Option<String>,
-    /// The other broker's process
-    #[arg(long, value_name = "PID", requires = "against")]
-    against_pid: Option<u32>,
-    /// Also measure the floor: a bare program that appends the same bytes to files, and sends them from there
+    /// The other broker's process, or those of its cluster
+    #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
+    against_pid: Vec<u32>,
+    /// Also measure the floor: a bare program that appends the same bytes to files, and sends them from there. It
+    /// speaks TLS if the broker does
     #[arg(long)]
     floor: bool,
     /// Where the floor writes. Choose a directory on the broker's disk; nothing stays there
@@ -79,6 +89,9 @@ pub struct BenchArgs {
     /// Measure nothing, and serve the floor on this port of 127.0.0.1 for another load generator
     #[arg(long, value_name = "PORT", conflicts_with_all = ["floor", "rows", "against", "pid"])]
     serve_floor: Option<u16>,
+    /// The floor of --serve-floor speaks TLS, with the key and the certificate in this PEM file
+    #[arg(long, value_name = "FILE", requires = "serve_floor")]
+    floor_key: Option<PathBuf>,
     /// For the floor that --floor starts: it must not outlive the command
     #[arg(long, hide = true, requires = "serve_floor")]
     until_input_ends: bool,
@@ -93,34 +106,40 @@ struct Shape {
     record_bytes: usize,
     batch_records: usize,
     partitions: i32,
+    has_connection_per_partition: bool,
+    /// Where the rows with large batches end, unless their time is over before.
+    bytes_max: u64,
     codec: highwater_core::batch::Codec,
 }
 
 /// Runs every row, `--rounds` times on each broker in turn.
 pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     if let Some(port) = args.serve_floor {
-        return floor::serve(port, &args.floor_dir, args.until_input_ends);
+        return floor::serve(port, &args.floor_dir, args.floor_key.as_deref(), args.until_input_ends);
     }
-    let (pid, against_pid) = (args.pid, args.against_pid);
+    let layout = Layout { partitions: args.partitions, replication_factor: args.replication_factor };
     let shape = Shape {
         duration: Duration::from_secs(args.seconds),
         record_bytes: args.record_bytes as usize,
         batch_records: args.batch_records as usize,
         partitions: args.partitions,
+        has_connection_per_partition: args.connection_per_partition,
+        bytes_max: args.megabytes.map_or(u64::MAX, |megabytes| megabytes * 1_000_000),
         codec: args.compression.codec(),
     };
-    for pid in [pid, against_pid].into_iter().flatten() {
+    for &pid in args.pid.iter().chain(&args.against_pid) {
         report::cpu_ms(pid).map_err(|error| CliError::usage(format!("--pid {pid}: {error}")))?;
     }
     let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
     let dial = args.connect.dial()?;
-    let bare = args.floor.then(|| floor::Process::start(&args.floor_dir)).transpose()?;
+    let bare =
+        args.floor.then(|| floor::Process::start(&args.floor_dir, dial.protocol().has_tls)).transpose()?;
     connect::block_on(async {
         let mut targets = vec![
-            Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), pid, args.partitions).await?,
+            Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), &args.pid, layout).await?,
         ];
         if let Some(address) = &args.against {
-            match Target::prepare(&dial, (address, "--against"), against_pid, args.partitions).await {
+            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout).await {
                 Ok(target) => targets.push(target),
                 Err(error) => {
                     clean_up(&targets).await?;
@@ -130,7 +149,7 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         }
         let measured = async {
             let floor = match &bare {
-                Some(bare) => Some(floor_beside(&targets[0], bare).await?),
+                Some(bare) => Some(floor_beside(&targets[0], bare, shape).await?),
                 None => None,
             };
             measure(args.rounds, &rows, &targets, floor.as_ref(), shape)
@@ -143,10 +162,14 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// In a cluster the load goes to the partitions of one broker, so the floor gets as many.
-async fn floor_beside(broker: &Target, bare: &floor::Process) -> Result<Target, CliError> {
-    let partitions = i32::try_from(broker.led.len()).expect("they are some of --partitions");
-    Target::prepare(&SecureDial::default(), (&bare.address, "--floor"), Some(bare.pid()), partitions).await
+/// In a cluster one connection carries the load of one broker's partitions, so the floor gets as many.
+async fn floor_beside(broker: &Target, bare: &floor::Process, shape: Shape) -> Result<Target, CliError> {
+    let loaded = if shape.has_connection_per_partition { broker.leaders.len() } else { broker.led.len() };
+    let layout = Layout {
+        partitions: i32::try_from(loaded).expect("they are some of --partitions"),
+        replication_factor: 1,
+    };
+    Target::prepare(&bare.dial, (&bare.address, "--floor"), &[bare.pid()], layout).await
 }
 
 fn measure(

@@ -5,14 +5,28 @@ use highwater_cli_common::output::{align_right, table, text};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// Counts while a row runs.
-pub(super) struct Meter {
-    started: Instant,
-    pid: Option<u32>,
-    cpu_ms: Option<u64>,
+/// What one connection has moved.
+#[derive(Default)]
+pub(super) struct Tally {
     records: u64,
-    bytes: u64,
+    pub(super) bytes: u64,
     latencies: Vec<Duration>,
+}
+
+impl Tally {
+    pub(super) fn count(&mut self, records: u64, bytes: u64, took: Duration) {
+        self.records += records;
+        self.bytes += bytes;
+        self.latencies.push(took);
+    }
+}
+
+/// Counts while a row runs.
+pub(super) struct Meter<'a> {
+    started: Instant,
+    pids: &'a [u32],
+    cpu_ms: Option<u64>,
+    tally: Tally,
 }
 
 /// One run of a row.
@@ -28,29 +42,32 @@ pub(super) struct Sample {
     pub(super) cpu_percent: Option<f64>,
 }
 
-impl Meter {
-    pub(super) fn start(pid: Option<u32>) -> Self {
-        let cpu_ms = pid.and_then(|pid| cpu_ms(pid).ok());
-        Self { started: Instant::now(), pid, cpu_ms, records: 0, bytes: 0, latencies: Vec::new() }
+impl<'a> Meter<'a> {
+    pub(super) fn start(pids: &'a [u32]) -> Self {
+        Self { cpu_ms: cpu_ms_of_all(pids), started: Instant::now(), pids, tally: Tally::default() }
     }
 
     pub(super) fn count(&mut self, records: u64, bytes: u64, took: Duration) {
-        self.records += records;
-        self.bytes += bytes;
-        self.latencies.push(took);
+        self.tally.count(records, bytes, took);
     }
 
-    pub(super) fn stop(mut self) -> Sample {
+    pub(super) fn add(&mut self, other: Tally) {
+        self.tally.records += other.records;
+        self.tally.bytes += other.bytes;
+        self.tally.latencies.extend(other.latencies);
+    }
+
+    pub(super) fn stop(self) -> Sample {
         let seconds = self.started.elapsed().as_secs_f64();
-        self.latencies.sort_unstable();
-        let cpu_end = self.pid.and_then(|pid| cpu_ms(pid).ok());
-        let cpu = self.cpu_ms.zip(cpu_end).map(|(start, end)| end.saturating_sub(start));
+        let cpu = self.cpu_ms.zip(cpu_ms_of_all(self.pids)).map(|(start, end)| end.saturating_sub(start));
+        let Tally { records, bytes, mut latencies } = self.tally;
+        latencies.sort_unstable();
         Sample {
-            mb_per_s: self.bytes as f64 / 1e6 / seconds,
-            requests_per_s: self.latencies.len() as f64 / seconds,
-            records_per_s: self.records as f64 / seconds,
-            p50_us: percentile(&self.latencies, 50),
-            p99_us: percentile(&self.latencies, 99),
+            mb_per_s: bytes as f64 / 1e6 / seconds,
+            requests_per_s: latencies.len() as f64 / seconds,
+            records_per_s: records as f64 / seconds,
+            p50_us: percentile(&latencies, 50),
+            p99_us: percentile(&latencies, 99),
             cpu_percent: cpu.map(|ms| ms as f64 / 10.0 / seconds),
         }
     }
@@ -60,6 +77,12 @@ impl Meter {
 fn percentile(sorted: &[Duration], percent: usize) -> f64 {
     let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(at).map_or(0.0, |latency| latency.as_nanos() as f64 / 1000.0)
+}
+
+/// Unknown unless there are processes, and all of them tell.
+fn cpu_ms_of_all(pids: &[u32]) -> Option<u64> {
+    let sum: Option<u64> = pids.iter().map(|pid| cpu_ms(*pid).ok()).sum();
+    sum.filter(|_| !pids.is_empty())
 }
 
 /// The CPU time of a process, in ms.

@@ -1,7 +1,7 @@
 //! The rows: what load each one is.
 
 use super::load::{Prepared, Socket, prepare};
-use super::report::{Meter, Sample};
+use super::report::{Meter, Sample, Tally};
 use super::target::Target;
 use super::{Shape, transactions};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use highwater_protocol::messages::{
     ProduceResponse, TopicProduceData,
 };
 use highwater_report::CliError;
+use std::sync::Barrier;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -39,6 +40,8 @@ pub(super) enum Row {
 
 /// As many as an idempotent producer may have (KIP-98).
 const BATCHES_IN_FLIGHT: usize = 5;
+/// How long a new topic's leader may refuse records.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How much a row reads over and over.
 pub(super) const STRETCH_BYTES: usize = 64 << 20;
 
@@ -66,10 +69,13 @@ impl Row {
 
     /// Runs it once.
     pub(super) fn run(self, target: &Target, shape: Shape) -> Result<Sample, CliError> {
+        let by_time = Shape { bytes_max: u64::MAX, ..shape };
         match self {
-            Self::Batches => produce(target, shape, &target.led, batches(shape), BATCHES_IN_FLIGHT),
-            Self::Produce1 => produce(target, shape, &[0], one_record(shape), 1),
-            Self::Produce32 => produce(target, shape, &[0], one_record(shape), 32),
+            Self::Batches => {
+                produce(target, shape, &connections(target, shape), batches(shape), BATCHES_IN_FLIGHT)
+            }
+            Self::Produce1 => produce(target, by_time, &[vec![0]], one_record(shape), 1),
+            Self::Produce32 => produce(target, by_time, &[vec![0]], one_record(shape), 32),
             Self::Fetch => fetch(target, shape),
             Self::Latency => latency(target, shape),
             Self::Transactions => Handle::current().block_on(transactions::write(target, shape)),
@@ -186,53 +192,123 @@ pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
     (offset, records, bytes)
 }
 
+/// The partitions of each connection of a row with large batches.
+fn connections(target: &Target, shape: Shape) -> Vec<Vec<i32>> {
+    if shape.has_connection_per_partition {
+        (0..).take(target.leaders.len()).map(|partition| vec![partition]).collect()
+    } else {
+        vec![target.led.clone()]
+    }
+}
+
+/// Runs `load` for each connection on a thread of its own. The clock starts once `ready` has returned on all of them.
+fn side_by_side<T>(
+    target: &Target,
+    connections: &[Vec<i32>],
+    ready: impl Fn(&[i32]) -> Result<T, CliError> + Sync,
+    load: impl Fn(T) -> Result<Tally, CliError> + Sync,
+) -> Result<Sample, CliError> {
+    let gate = Barrier::new(connections.len() + 1);
+    std::thread::scope(|scope| {
+        let run = |partitions: &[i32]| {
+            let prepared = ready(partitions);
+            // The meter starts between the two.
+            gate.wait();
+            gate.wait();
+            load(prepared?)
+        };
+        let threads: Vec<_> =
+            connections.iter().map(|partitions| scope.spawn(move || run(partitions))).collect();
+        gate.wait();
+        let mut meter = Meter::start(&target.pids);
+        gate.wait();
+        for thread in threads {
+            meter.add(thread.join().expect("a load does not panic")?);
+        }
+        Ok(meter.stop())
+    })
+}
+
+/// Writes one request. A broker may be listed as a new topic's leader a moment before it leads.
+fn write_first(
+    socket: &mut Socket<ProduceRequest>,
+    request: &Prepared<ProduceRequest>,
+) -> Result<Offsets, CliError> {
+    let until = Instant::now() + LEADER_WAIT_MAX;
+    loop {
+        let answer = socket.call(request)?;
+        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+        if !partitions.any(|partition| partition.error_code.is_retriable()) || Instant::now() >= until {
+            return appended(answer);
+        }
+        std::thread::sleep(LEADER_WAIT_MAX / 40);
+    }
+}
+
 fn produce(
     target: &Target,
     shape: Shape,
-    partitions: &[i32],
+    connections: &[Vec<i32>],
     (batch, records): (Bytes, usize),
     in_flight: usize,
 ) -> Result<Sample, CliError> {
-    let (records, bytes) = (records * partitions.len(), (batch.len() * partitions.len()) as u64);
-    let request = produce_request(target, partitions, &batch)?;
-    let mut socket = Socket::connect(target)?;
-    // The first requests find caches and buffers cold.
-    let warm = Instant::now() + shape.duration / 10;
-    socket.pump(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
-    let mut meter = Meter::start(target.pid);
-    let until = Instant::now() + shape.duration;
-    socket.pump(&request, in_flight, until, |answer, took| {
-        appended(answer)?;
-        meter.count(records as u64, bytes, took);
-        Ok(())
-    })?;
-    Ok(meter.stop())
+    let partitions = connections[0].len();
+    let (records, bytes) = ((records * partitions) as u64, (batch.len() * partitions) as u64);
+    let requests_max = (shape.bytes_max / connections.len() as u64).div_ceil(bytes);
+    let ready = |partitions: &[i32]| {
+        let request = produce_request(target, partitions, &batch)?;
+        let mut socket = Socket::to_leader(target, partitions[0])?;
+        write_first(&mut socket, &request)?;
+        // The first requests find caches and buffers cold.
+        let warm = (Instant::now() + shape.duration / 10, requests_max / 20);
+        socket.pump(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
+        Ok((socket, request))
+    };
+    side_by_side(target, connections, ready, |(mut socket, request)| {
+        let mut tally = Tally::default();
+        socket.pump(
+            &request,
+            in_flight,
+            (Instant::now() + shape.duration, requests_max),
+            |answer, took| {
+                appended(answer)?;
+                tally.count(records, bytes, took);
+                Ok(())
+            },
+        )?;
+        Ok(tally)
+    })
 }
 
 /// Reads a stretch of large batches over and over.
 fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let (batch, _) = batches(shape);
-    let write = produce_request(target, &target.led, &batch)?;
-    let mut socket = Socket::connect(target)?;
-    let begin = appended(socket.call(&write)?)?;
-    let mut end = begin.clone();
-    for _ in 0..STRETCH_BYTES.div_ceil(batch.len() * target.led.len()) {
-        end = appended(socket.call(&write)?)?;
-    }
-    let mut socket = Socket::connect(target)?;
-    let mut meter = Meter::start(target.pid);
-    let until = Instant::now() + shape.duration;
-    let mut offsets = begin.clone();
-    while Instant::now() < until {
-        let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
-        let at = Instant::now();
-        let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
-        meter.count(records, bytes, at.elapsed());
-        if offsets > end || bytes == 0 {
-            offsets.clone_from(&begin);
+    let connections = connections(target, shape);
+    let ready = |partitions: &[i32]| {
+        let write = produce_request(target, partitions, &batch)?;
+        let mut socket = Socket::to_leader(target, partitions[0])?;
+        let begin = write_first(&mut socket, &write)?;
+        let mut end = begin.clone();
+        for _ in 0..STRETCH_BYTES.div_ceil(batch.len() * partitions.len() * connections.len()) {
+            end = appended(socket.call(&write)?)?;
         }
-    }
-    Ok(meter.stop())
+        Ok((Socket::to_leader(target, partitions[0])?, begin, end))
+    };
+    side_by_side(target, &connections, ready, |(mut socket, begin, end)| {
+        let mut tally = Tally::default();
+        let until = Instant::now() + shape.duration;
+        let mut offsets = begin.clone();
+        while Instant::now() < until && tally.bytes < shape.bytes_max / connections.len() as u64 {
+            let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
+            let at = Instant::now();
+            let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
+            tally.count(records, bytes, at.elapsed());
+            if offsets > end || bytes == 0 {
+                offsets.clone_from(&begin);
+            }
+        }
+        Ok(tally)
+    })
 }
 
 /// One record at a time; a fetch waits for it on a connection of its own.
@@ -242,9 +318,9 @@ fn latency(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let write = produce_request(target, &[0], &batch)?;
     let mut writer = Socket::connect(target)?;
     let mut reader = Socket::connect(target)?;
-    let mut offsets = appended(writer.call(&write)?)?;
+    let mut offsets = write_first(&mut writer, &write)?;
     offsets.values_mut().for_each(|offset| *offset += 1);
-    let mut meter = Meter::start(target.pid);
+    let mut meter = Meter::start(&target.pids);
     let until = Instant::now() + shape.duration;
     while Instant::now() < until {
         let waiting = fetch_request(target, &offsets, Duration::from_secs(10))?;

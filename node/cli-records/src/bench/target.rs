@@ -16,17 +16,25 @@ use std::time::SystemTime;
 pub(super) const RETENTION_BYTES: u64 = 4 << 30;
 pub(super) const SEGMENT_BYTES: u64 = 256 << 20;
 
+/// How the topic is made.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Layout {
+    pub(super) partitions: i32,
+    pub(super) replication_factor: i16,
+}
+
 /// Everything that a row needs to know of a broker.
 pub(super) struct Target {
     pub(super) cluster: Client,
     /// As it was named on the command line.
     pub(super) address: String,
-    pub(super) pid: Option<u32>,
+    /// Its processes, if they were named.
+    pub(super) pids: Vec<u32>,
     pub(super) topic: String,
     pub(super) topic_id: Uuid,
-    /// The leader of the topic's first partition.
-    pub(super) leader: BrokerAddress,
-    /// The partitions that it leads.
+    /// The leader of each partition.
+    pub(super) leaders: Vec<BrokerAddress>,
+    /// The partitions that the leader of the first one leads.
     pub(super) led: Vec<i32>,
     pub(super) dial: SecureDial,
     pub(super) produce_version: i16,
@@ -38,8 +46,8 @@ impl Target {
     pub(super) async fn prepare(
         dial: &SecureDial,
         (address, flag): (&str, &str),
-        pid: Option<u32>,
-        partitions: i32,
+        pids: &[u32],
+        Layout { partitions, replication_factor }: Layout,
     ) -> Result<Self, CliError> {
         let cluster = highwater_cli_common::connect::reach(dial.clone(), address, flag).await?;
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
@@ -52,7 +60,7 @@ impl Target {
         let topic = CreatableTopic {
             name: name.clone(),
             num_partitions: partitions,
-            replication_factor: 1,
+            replication_factor,
             assignments: Vec::new(),
             configs: vec![config("retention.bytes", RETENTION_BYTES), config("segment.bytes", SEGMENT_BYTES)],
         };
@@ -64,23 +72,21 @@ impl Target {
         }
         let (leader, _) = cluster.leader(&name, PartitionIndex(0)).await.map_err(failed)?;
         let connection = cluster.broker(leader).await.map_err(failed)?;
-        let brokers = cluster.brokers();
-        let at = brokers
-            .get(&leader)
-            .ok_or_else(|| CliError::new(format!("{address}: broker {leader} is gone")))?;
-        let mut led = Vec::new();
+        let (mut led, mut leaders) = (Vec::new(), Vec::new());
         for index in 0..partitions {
-            led.extend(
-                (cluster.leader(&name, PartitionIndex(index)).await.map_err(failed)?.0 == leader)
-                    .then_some(index),
-            );
+            let (id, _) = cluster.leader(&name, PartitionIndex(index)).await.map_err(failed)?;
+            let at = cluster.brokers().get(&id).cloned();
+            leaders.push(at.ok_or_else(|| CliError::new(format!("{address}: broker {id} is gone")))?);
+            if id == leader {
+                led.push(index);
+            }
         }
         Ok(Self {
             topic_id: cluster.topic(&name).await.map_err(failed)?.id,
             address: address.to_owned(),
-            pid,
+            pids: pids.to_vec(),
             topic: name,
-            leader: at.clone(),
+            leaders,
             led,
             dial: dial.clone(),
             produce_version: connection.version::<ProduceRequest>().map_err(failed)?,

@@ -87,7 +87,7 @@ pub(super) async fn write(target: &Target, shape: Shape) -> Result<Sample, CliEr
     while Instant::now() < warm {
         writer.transact(true).await.map_err(CliError::new)?;
     }
-    let mut meter = Meter::start(target.pid);
+    let mut meter = Meter::start(&target.pids);
     let until = Instant::now() + shape.duration;
     while Instant::now() < until {
         let took = writer.transact(true).await.map_err(CliError::new)?;
@@ -122,7 +122,7 @@ pub(super) fn read(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let mut request =
         FetchRequest { max_wait_ms: 500, min_bytes: 1, isolation_level: 1, topics, ..Default::default() };
     let mut socket = Socket::connect(target)?;
-    let mut meter = Meter::start(target.pid);
+    let mut meter = Meter::start(&target.pids);
     let until = Instant::now() + shape.duration;
     while Instant::now() < until {
         let at = Instant::now();

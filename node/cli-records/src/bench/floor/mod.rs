@@ -6,12 +6,14 @@
 
 mod log;
 mod requests;
+mod tls;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::runtime::os;
 use highwater_core::config::BrokerConfig;
 use highwater_protocol::fetch::Piece;
 use highwater_report::CliError;
+use highwater_security::{SecureDial, Tls};
 use log::Stretch;
 use requests::Floor;
 use socket2::SockRef;
@@ -30,15 +32,23 @@ const REQUEST_BYTES_MAX: usize = 128 << 20;
 pub(super) struct Process {
     child: Child,
     pub(super) address: String,
+    /// How a client reaches it.
+    pub(super) dial: SecureDial,
 }
 
 impl Process {
-    pub(super) fn start(dir: &Path) -> Result<Self, CliError> {
+    pub(super) fn start(dir: &Path, has_tls: bool) -> Result<Self, CliError> {
         check_dir(dir)?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["bench", "--serve-floor", "0", "--until-input-ends", "--floor-dir"]).arg(dir);
+        // The floor has read the key's file by the time it is ready.
+        let (key, dial) =
+            if has_tls { tls::fresh_key().map(|(key, dial)| (Some(key), dial))? } else { Default::default() };
+        if let Some(key) = &key {
+            command.arg("--floor-key").arg(key.path());
+        }
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut process = Self { child, address: String::new() };
+        let mut process = Self { child, address: String::new(), dial };
         let mut ready = String::new();
         BufReader::new(process.child.stdout.take().expect("it is piped")).read_line(&mut ready)?;
         let address = ready.split_whitespace().find_map(|field| field.strip_prefix("listen="));
@@ -70,19 +80,25 @@ fn check_dir(dir: &Path) -> Result<(), CliError> {
 }
 
 /// Serves on a port of 127.0.0.1 until the process is ended.
-pub(super) fn serve(port: u16, dir: &Path, until_input_ends: bool) -> Result<(), CliError> {
+pub(super) fn serve(
+    port: u16,
+    dir: &Path,
+    key: Option<&Path>,
+    until_input_ends: bool,
+) -> Result<(), CliError> {
     check_dir(dir)?;
+    let tls = key.map(tls::load).transpose()?;
     let listener =
         listen(port).map_err(|error| CliError::new(format!("port {port} cannot be opened: {error}")))?;
     let address = listener.local_addr()?;
     let floor = Arc::new(Floor::new(address, dir));
     writeln!(io::stdout(), "ready listen={address} pid={}", std::process::id())?;
     if until_input_ends {
-        std::thread::spawn(move || accept(&listener, &floor));
+        std::thread::spawn(move || accept(&listener, &floor, tls.as_ref()));
         io::copy(&mut io::stdin(), &mut io::sink())?;
         return Ok(());
     }
-    Ok(accept(&listener, &floor)?)
+    Ok(accept(&listener, &floor, tls.as_ref())?)
 }
 
 /// With the socket buffers of a broker that has no settings.
@@ -94,12 +110,16 @@ fn listen(port: u16) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn accept(listener: &TcpListener, floor: &Arc<Floor>) -> io::Result<()> {
+fn accept(listener: &TcpListener, floor: &Arc<Floor>, tls: Option<&Arc<Tls>>) -> io::Result<()> {
     loop {
-        let (stream, floor) = (listener.accept()?.0, floor.clone());
+        let (stream, floor, tls) = (listener.accept()?.0, floor.clone(), tls.cloned());
         std::thread::Builder::new().spawn(move || {
             use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-            if let Err(error) = converse(&stream, &floor)
+            let served = stream.set_nodelay(true).and_then(|()| match tls {
+                Some(tls) => tls::converse(tls.accept_blocking(stream)?, &floor),
+                None => converse(&stream, &floor),
+            });
+            if let Err(error) = served
                 && !matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
             {
                 eprintln!("the floor closes a connection: {error}");
@@ -109,7 +129,6 @@ fn accept(listener: &TcpListener, floor: &Arc<Floor>) -> io::Result<()> {
 }
 
 fn converse(mut stream: &TcpStream, floor: &Floor) -> io::Result<()> {
-    stream.set_nodelay(true)?;
     let mut reader = BufReader::with_capacity(READ_AHEAD_BYTES, stream);
     let (mut buffer, mut unsent) = (BytesMut::new(), Vec::new());
     loop {
@@ -134,7 +153,9 @@ fn read_frame(reader: &mut impl Read, mut buffer: BytesMut) -> io::Result<Bytes>
     reader.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > REQUEST_BYTES_MAX {
-        return Err(io::Error::other("the client does not speak Kafka's protocol in plain text"));
+        return Err(io::Error::other(
+            "the client does not speak Kafka's protocol, or only one side speaks TLS",
+        ));
     }
     buffer.resize(length, 0);
     reader.read_exact(&mut buffer)?;
