@@ -119,9 +119,15 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
         self.stream.read_now(buf)
     }
 
+    fn release(&mut self) {
+        self.stream.release();
+    }
+
     fn sends_files(&self, part: &dyn FilePart) -> bool {
-        let is_local = (part as &dyn Any).downcast_ref().is_some_and(|RegionPart(region)| region.is_local());
-        cfg!(target_os = "linux") && !self.is_refused && is_local
+        cfg!(target_os = "linux")
+            && !self.is_refused
+            && self.stream.plain().is_some()
+            && sendable(part).is_some()
     }
 
     fn poll_send_file(
