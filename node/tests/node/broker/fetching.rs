@@ -4,7 +4,9 @@ use super::client::{Client, FETCH_VERSION};
 use super::harness::{PATIENCE, Serve};
 use bytes::Bytes;
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use highwater_protocol::messages::{
+    ApiVersionsRequest, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+};
 use std::time::{Duration, Instant};
 
 /// Longer than any test's patience: a fetch that waits this long fails it.
