@@ -17,6 +17,8 @@ pub(crate) enum Error {
     LlvmMissing { tool: &'static str, version: String },
     /// `--only` names a mutant that the tree does not have.
     UnknownMutant(String),
+    /// `--paths` names a place without sources of a library.
+    NoSources(String),
     /// `--tests` names a binary that `cargo test` does not build.
     UnknownTests { name: String, known: Vec<String> },
 }
@@ -37,6 +39,12 @@ impl fmt::Display for Error {
             Self::Failed { program, output } => write!(f, "{program} failed\n{output}"),
             Self::UnknownMutant(name) => {
                 write!(f, "there is no mutant {name}: its code has changed, or it does not compile")
+            }
+            Self::NoSources(path) => {
+                write!(
+                    f,
+                    "{path} has no sources of a library; name a path from the root, such as core/schema/src"
+                )
             }
             Self::UnknownTests { name, known } => {
                 write!(f, "no binary of tests is called {name}; there are {}", known.join(", "))

@@ -11,6 +11,7 @@ mod switch;
 mod tree;
 mod trial;
 
+use crate::DECIDING_MODULES;
 use crate::cargo::{self, Build, Executable, output_of};
 use crate::error::{At, Error, Result};
 use crate::sweep::{self, Job, Simulators, Size};
@@ -33,6 +34,9 @@ pub(crate) struct Options {
     /// How many mutants the sample has
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u16).range(..=2000))]
     count: u16,
+    /// Choose them from these files and folders, and not from the deciding modules
+    #[arg(long, value_name = "PATH,...", value_delimiter = ',')]
+    paths: Vec<String>,
     /// Try only these mutants, named as a report names them
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     only: Vec<String>,
@@ -45,7 +49,13 @@ pub(crate) struct Options {
     /// Run only these binaries of ordinary tests, such as `highwater_core,core`, or `none`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     tests: Option<Vec<String>>,
-    /// Stop once the simulators are built
+    /// Build and run only the ordinary tests of these packages, such as `highwater-schema`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    packages: Vec<String>,
+    /// Let ordinary tests judge alone, and build no simulator
+    #[arg(long)]
+    no_simulators: bool,
+    /// Stop once the mutants are built
     #[arg(long)]
     build_only: bool,
     #[command(flatten)]
@@ -59,7 +69,25 @@ struct Planted {
     sample: Vec<Mutant>,
     /// A hash of the copy.
     fingerprint: u64,
-    simulators: Simulators,
+    /// `None` if ordinary tests judge alone.
+    simulators: Option<Simulators>,
+}
+
+impl Options {
+    fn paths(&self) -> Vec<String> {
+        if self.paths.is_empty() {
+            DECIDING_MODULES.iter().map(|module| format!("core/src/{module}")).collect()
+        } else {
+            self.paths.clone()
+        }
+    }
+
+    /// The command that builds the ordinary tests.
+    fn build_tests(&self, copy: &Path) -> Command {
+        let mut cargo = cargo::command(copy);
+        cargo.args(["test", "--no-run"]).args(self.packages.iter().flat_map(|package| ["-p", package]));
+        cargo
+    }
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
@@ -77,12 +105,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
         budget: Duration::from_secs(options.seconds),
         threads: options.jobs.into(),
     };
-    for (name, jobs) in planted.simulators.jobs(&options.size, &planted.copy, &work)? {
-        trial.stage(name, Judge::Simulators, &jobs)?;
+    if let Some(simulators) = &planted.simulators {
+        for (name, jobs) in simulators.jobs(&options.size, &planted.copy, &work)? {
+            trial.stage(name, Judge::Simulators, &jobs)?;
+        }
     }
     let wants_tests = options.tests.as_ref().is_none_or(|names| names != &["none"]);
     if wants_tests && !trial.alive().is_empty() {
-        for binary in test_binaries(&planted.copy, options.tests.as_deref())? {
+        for binary in test_binaries(&planted.copy, options)? {
             trial.stage(&format!("tests of {}", binary.name), Judge::Tests, &tests_of(&binary)?)?;
         }
     }
@@ -90,13 +120,13 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Builds the simulators with the sample in them, and replaces mutants that do not compile by the next ones.
+/// Builds the first judges with the sample in them, and replaces mutants that do not compile by the next ones.
 ///
-/// Such a mutant costs only a check of the core: the compiler stops before it generates code.
+/// Such a mutant costs only a check of its crate: the compiler stops before it generates code.
 fn plant(root: &Path, work: &Path, options: &Options) -> Result<Planted> {
     let tree = Tree::read(root)?;
-    let mut candidates = tree.mutants()?;
-    eprintln!("the deciding modules have {} mutants", candidates.len());
+    let mut candidates = tree.mutants(&options.paths())?;
+    eprintln!("there are {} mutants to choose from", candidates.len());
     candidates.sort_by_cached_key(|mutant| sites::hash(format!("{} {}", options.seed, mutant.name).bytes()));
     // Remembered, so that a command that continues plants the same text at once, and builds nothing.
     let list = work.join("do-not-compile.txt");
@@ -110,16 +140,27 @@ fn plant(root: &Path, work: &Path, options: &Options) -> Result<Planted> {
         let sample = sample(&candidates, options)?;
         let fingerprint = tree.write(&copy, &sample)?;
         let built = format!("{fingerprint:016x}");
-        if fs::read_to_string(&stamp).is_ok_and(|stamped| stamped == built) {
-            return Ok(Planted { simulators: Simulators::kept(&copy, work), copy, sample, fingerprint });
+        if !options.no_simulators && fs::read_to_string(&stamp).is_ok_and(|stamped| stamped == built) {
+            return Ok(Planted {
+                simulators: Some(Simulators::kept(&copy, work)),
+                copy,
+                sample,
+                fingerprint,
+            });
         }
         eprintln!("building the copy {built} with {} mutants", sample.len());
-        let build = Build::run(&mut sweep::build_command(&copy))?;
+        let mut command =
+            if options.no_simulators { options.build_tests(&copy) } else { sweep::build_command(&copy) };
+        let build = Build::run(&mut command)?;
         let is_blamed = |mutant: &&Mutant| build.has_error_in(&mutant.file, &mutant.function_lines);
         let blamed: Vec<_> = sample.iter().filter(is_blamed).collect();
+        if blamed.is_empty() && options.no_simulators {
+            build.executables()?;
+            return Ok(Planted { copy, sample, fingerprint, simulators: None });
+        }
         if blamed.is_empty() {
             fs::write(&stamp, "").at(&stamp)?;
-            let simulators = Simulators::keep(&build.executables()?, &copy, work)?;
+            let simulators = Some(Simulators::keep(&build.executables()?, &copy, work)?);
             fs::write(&stamp, built).at(&stamp)?;
             return Ok(Planted { copy, sample, fingerprint, simulators });
         }
@@ -146,10 +187,10 @@ fn sample(candidates: &[Mutant], options: &Options) -> Result<Vec<Mutant>> {
 }
 
 /// Builds what `cargo test` runs. The quick tests of the core come first, and those of real processes last.
-fn test_binaries(copy: &Path, wanted: Option<&[String]>) -> Result<Vec<Executable>> {
-    let mut binaries = Build::run(cargo::command(copy).args(["test", "--no-run"]))?.executables()?;
+fn test_binaries(copy: &Path, options: &Options) -> Result<Vec<Executable>> {
+    let mut binaries = Build::run(&mut options.build_tests(copy))?.executables()?;
     binaries.retain(|binary| binary.is_test);
-    if let Some(wanted) = wanted {
+    if let Some(wanted) = &options.tests {
         if let Some(unknown) = wanted.iter().find(|name| binaries.iter().all(|binary| binary.name != **name))
         {
             let known = binaries.into_iter().map(|binary| binary.name).collect();

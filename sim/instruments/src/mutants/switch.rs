@@ -1,4 +1,4 @@
-//! The switches of the mutants. This file becomes a module of the core in the copy of the tree, and only there.
+//! The switches of the mutants. This file becomes a module of each mutated crate in the copy of the tree, and only there.
 //!
 //! `HIGHWATER_MUTANT` is the number of the mutant that is on. If `HIGHWATER_MUTANT_LOG` names a file, a mutant's number is
 //! appended to it the 1st, 2nd, 4th, 8th... time that its code would have had another outcome.

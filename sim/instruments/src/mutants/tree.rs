@@ -1,16 +1,15 @@
 //! The copy of the tree that has the mutants in it. The contributor's own files are only read.
 
 use super::sites::{self, Mutant};
-use crate::DECIDING_MODULES;
 use crate::cargo::output_of;
 use crate::error::{At, Error, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Files of the deciding modules that hold only tests, or checks for tests.
-const TEST_FILES: [&str; 3] = ["tests.rs", "testing.rs", "audit.rs"];
+/// Files and folders that hold only tests, or checks for tests.
+const TEST_FILES: [&str; 4] = ["tests", "tests.rs", "testing.rs", "audit.rs"];
 
 /// The files of the workspace, as they were when the command began.
 #[derive(Debug)]
@@ -36,10 +35,14 @@ impl Tree {
         str::from_utf8(bytes).map_err(|cause| Error::malformed(name, cause))
     }
 
-    /// Every mutant of the deciding modules.
-    pub(super) fn mutants(&self) -> Result<Vec<Mutant>> {
+    /// Every mutant of these files and folders.
+    pub(super) fn mutants(&self, paths: &[String]) -> Result<Vec<Mutant>> {
+        if let Some(path) = paths.iter().find(|path| !self.files.keys().any(|name| is_source_in(name, path)))
+        {
+            return Err(Error::NoSources(path.clone()));
+        }
         let mut mutants = Vec::new();
-        for name in self.files.keys().filter(|name| is_deciding(name)) {
+        for name in self.files.keys().filter(|name| paths.iter().any(|path| is_source_in(name, path))) {
             mutants.extend(
                 sites::find(name, self.source(name)?).map_err(|cause| Error::malformed(name, cause))?,
             );
@@ -57,9 +60,13 @@ impl Tree {
                 mutants.iter().enumerate().filter(|(_, mutant)| mutant.file == *name).collect();
             files.insert(name.clone(), sites::plant(self.source(name)?, &of_file).into_bytes());
         }
-        let library = self.source("core/src/lib.rs")?.to_owned() + "#[allow(dead_code)]\nmod switch;\n";
-        files.insert("core/src/lib.rs".to_owned(), library.into_bytes());
-        files.insert("core/src/switch.rs".to_owned(), include_bytes!("switch.rs").to_vec());
+        let packages: BTreeSet<_> = mutants.iter().filter_map(|mutant| package_of(&mutant.file)).collect();
+        for package in packages {
+            let name = format!("{package}/src/lib.rs");
+            let library = files.get_mut(&name).ok_or_else(|| Error::NoSources(package.to_owned()))?;
+            library.extend(b"#[allow(dead_code)]\nmod switch;\n");
+            files.insert(format!("{package}/src/switch.rs"), include_bytes!("switch.rs").to_vec());
+        }
 
         remove_stale(copy, &files)?;
         for (name, bytes) in &files {
@@ -94,8 +101,27 @@ fn remove_stale(copy: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<()> {
     fs::write(&list, files.keys().map(|name| format!("{name}\n")).collect::<String>()).at(&list)
 }
 
-fn is_deciding(name: &str) -> bool {
-    let is_inside = DECIDING_MODULES.iter().any(|module| name.starts_with(&format!("core/src/{module}/")));
-    let file = name.rsplit('/').next().unwrap_or(name);
-    is_inside && file.ends_with(".rs") && !TEST_FILES.contains(&file)
+/// The folder of the package among whose sources a file is.
+fn package_of(name: &str) -> Option<&str> {
+    name.split_once("/src/").map(|(package, _)| package)
+}
+
+/// Whether a file is code of the product, and is `path` or lies below it.
+fn is_source_in(name: &str, path: &str) -> bool {
+    let is_for_tests = name.split('/').any(|part| TEST_FILES.contains(&part));
+    Path::new(name).starts_with(path) && name.ends_with(".rs") && package_of(name).is_some() && !is_for_tests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_names_the_sources_below_it_without_their_tests() {
+        assert!(is_source_in("core/schema/src/avro/parse.rs", "core/schema/"));
+        assert!(is_source_in("core/schema/src/guid.rs", "core/schema/src/guid.rs"));
+        assert!(!is_source_in("core/src/shared/mod.rs", "core/src/share"));
+        assert!(!is_source_in("core/schema/src/protobuf/tests/print.rs", "core/schema"));
+        assert!(!is_source_in("core/schema/fuzz/fuzz_targets/json.rs", "core/schema"));
+    }
 }
