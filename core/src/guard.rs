@@ -408,6 +408,8 @@ AssignmentEpoch,
     SchemaLease,
     /// An import takes no id that means, or has meant, another schema.
     SchemaIdMeansOne,
+    /// The number of a subject's highest version is not given again after that version was deleted for good.
+    SchemaVersionOnce,
 }
 
 /// Per-run switches and counters. One run, one thread.

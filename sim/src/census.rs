@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::field::Format;
+use highwater_protocol::messages::SchemaRegistryRequest;
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
 
@@ -42,6 +43,10 @@ impl Census {
         while frames.remaining() > 0 {
             let length = frames.length(Length::Int)?.unwrap_or(0);
             let frame = frames.take_shared(length)?;
+            // Our own request is not among Kafka's APIs. It has one version, and no optional field.
+            if frame.starts_with(&SchemaRegistryRequest::KEY.to_be_bytes()) {
+                continue;
+            }
             let mut r = Reader::new(&frame);
             let RequestHeader { key, version, .. } =
                 RequestHeader::decode(&mut r).map_err(|_| DecodeError::UnsupportedVersion)?;

@@ -61,6 +61,10 @@ pub struct Totals {
     pub compacted: u64,
     /// Disasters that a cluster has come through.
     pub disasters: u64,
+    /// Registrations of schemas that were acknowledged.
+    pub schemas: u64,
+    /// Records that compaction has removed from the replicas of `__schemas`.
+    pub schemas_compacted: u64,
 }
 
 impl Totals {
@@ -94,6 +98,8 @@ impl Totals {
         self.shared += shared;
         self.compacted += compacted;
         self.disasters += more.disasters;
+        self.schemas += more.schemas;
+        self.schemas_compacted += more.schemas_compacted;
     }
 }
 
@@ -211,6 +217,8 @@ pub struct History {
     pub(crate) transactions: crate::transactions::Ledger,
     /// What the members that change their protocol were told.
     pub(crate) migrants: crate::migrants::Ledger,
+    /// What the clients of the schema registry were told.
+    pub(crate) schemas: crate::schemas::Ledger,
     /// By topic id and number.
     pub partitions: SortedMap<PartitionKey, PartitionHistory>,
     /// The same for partitions of compacted topics.

@@ -20,6 +20,7 @@ pub mod meta_store;
 mod migrants;
 pub mod rng;
 pub mod scenario;
+mod schemas;
 mod small_scale;
 mod transactions;
 

@@ -39,8 +39,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The topics that are compacted: their batches change while they lie there.
-pub(crate) const COMPACTED: [&str; 5] = [
+pub(crate) const COMPACTED: [&str; 6] = [
     "__transaction_state",
+    "__schemas",
     crate::transactions::RECEIPTS,
     "__consumer_offsets",
     "__share_group_state",

@@ -62,6 +62,8 @@ pub struct Scenario {
     pub has_acls: bool,
     /// Whether members of consumer, streams and share groups come and go, and groups change their type.
     pub migrates: bool,
+    /// Whether most seeds have clients of the schema registry. Clusters only.
+    pub has_schemas: bool,
     /// Whether the settings of nodes are drawn, some transactions are slow, and producers and consumers may die for good. The direct driver only.
     pub varies: bool,
     /// Whether wall clocks jump and nodes stay away for long, beside the faults of the profile. Clusters only.
@@ -160,6 +162,7 @@ impl Default for Scenario {
             transacts: false,
             has_acls: false,
             migrates: false,
+            has_schemas: false,
             varies: false,
             ages: false,
             has_tools: false,
@@ -224,9 +227,9 @@ impl Scenario {
         }
     }
 
-    /// What a sweep of the direct driver runs: the mixed workload, with drawn settings, clocks that jump and nodes that stay away.
+    /// What a sweep of the direct driver runs: the mixed workload, with schemas, drawn settings, clocks that jump and nodes that stay away.
     pub fn swept() -> Self {
-        Self { ages: true, varies: true, ..Self::mixed() }
+        Self { ages: true, varies: true, has_schemas: true, ..Self::mixed() }
     }
 
     /// Reads a scenario's text.

@@ -51,6 +51,7 @@ fn told() -> ClusterPlan {
         transacts: true,
         has_acls: true,
         migrates: true,
+        has_schemas: true,
         damages: true,
         ages: true,
         has_tools: true,

@@ -92,6 +92,7 @@ impl Tally {
         sum.read += totals.read;
         sum.shared += totals.shared;
         sum.transactions += totals.transactions;
+        sum.schemas += totals.schemas;
         sum.commits += totals.commits;
         sum.generations += totals.generations;
         sum.admin += totals.admin;
@@ -154,8 +155,8 @@ impl Tally {
         )?;
         writeln!(
             out,
-            "{} faults, {} crashes, {} elections; {} records acknowledged, {} read, {} shared, {} transactions, {} commits, {} generations, {} \
-             administrative requests",
+            "{} faults, {} crashes, {} elections; {} records acknowledged, {} read, {} shared, {} transactions, {} schemas, {} commits, \
+             {} generations, {} administrative requests",
             totals.faults,
             totals.crashes,
             totals.elections,
@@ -163,6 +164,7 @@ impl Tally {
             totals.read,
             totals.shared,
             totals.transactions,
+            totals.schemas,
             totals.commits,
             totals.generations,
             totals.admin

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::check::compaction::Found;
+use crate::check::coordinator;
 use crate::client::World;
 use crate::history::PartitionKey;
 use crate::machine::Machine;
@@ -9,6 +10,7 @@ use crate::workload::producer;
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::batch;
+use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::Role;
 use highwater_core::sorted::SortedMap;
@@ -67,6 +69,21 @@ impl Cluster {
                     .and_then(|found| history.kept[&key(&partition)].judge(&found, producer::number_of));
                 history.judge("O36", verdict.map_err(|why| format!("on node {}: {why}", machine.id())));
             }
+        }
+    }
+
+    /// O24 for the schema registry: its state is what a successor would load from the compacted log.
+    pub(super) fn judge_compacted_schemas(&self) {
+        let partitions =
+            self.machines.iter().filter_map(Machine::node).flat_map(|node| node.registry().all());
+        for partition in partitions.filter(|partition| &**partition.topic() == SCHEMAS_TOPIC) {
+            let gaps = partition.inspect(|replica, log| {
+                records_of(log)
+                    .map_or(0, |found| (replica.log_end().0 as u64).saturating_sub(found.len() as u64))
+            });
+            let mut history = self.world.history();
+            history.totals.schemas_compacted += gaps.unwrap_or(0);
+            history.judge("O24", coordinator::state_is_the_logs_replay(&partition));
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::network::NetFaults;
 use crate::rng::Rng;
 use crate::run::{self, RunResult, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
+use crate::schemas;
 use crate::workload::farewell::Leaver;
 use crate::workload::sharing::{SHARERS, Sharer};
 use crate::workload::tools::{self, Tool};
@@ -99,6 +100,8 @@ pub struct ClusterPlan {
     pub has_acls: bool,
     /// Whether a group changes between the classic protocol and that of KIP-848.
     pub migrates: bool,
+    /// Whether most seeds have clients of the schema registry.
+    pub has_schemas: bool,
     /// Whether wall clocks jump, nodes stay away for long, and keys of the compacted topic are deleted for good.
     pub ages: bool,
     /// Whether a client sends the requests of tools, and the nodes have racks.
@@ -160,9 +163,9 @@ impl ClusterPlan {
 
     /// The parts that a scenario switches on whether the rest of it is drawn or told.
     fn with_extras_of(scenario: &Scenario) -> Self {
-        let Scenario { has_tools, mixes, has_stragglers, .. } = *scenario;
+        let Scenario { has_schemas, has_tools, mixes, has_stragglers, .. } = *scenario;
         let disasters = if scenario.has_disasters { Disaster::ALL.into() } else { Vec::new() };
-        Self { has_tools, mixes, has_stragglers, disasters, ..Self::of(scenario.seed) }
+        Self { has_schemas, has_tools, mixes, has_stragglers, disasters, ..Self::of(scenario.seed) }
     }
 }
 
@@ -185,6 +188,8 @@ pub enum RunPart {
     Acls,
     /// The group that changes its protocol.
     Migration,
+    /// The clients of the schema registry.
+    Schemas,
     /// Clocks that jump, and long absences.
     Ageing,
     /// The requests of tools.
@@ -211,6 +216,7 @@ impl RunPart {
             Self::Transactions,
             Self::Acls,
             Self::Migration,
+            Self::Schemas,
             Self::Ageing,
             Self::Tools,
             Self::Mixing,
@@ -290,6 +296,11 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     plan.migrates &= plan.has(RunPart::Migration) && (nodes >= 3 || is_durable);
     plan.mixes &= plan.has(RunPart::Mixing) && (nodes >= 3 || is_durable);
     plan.has_acls &= plan.has(RunPart::Acls);
+    let mut schemas_rng = Rng::new(plan.seed ^ schemas::DRAWS);
+    let mut registrants = Vec::new();
+    if plan.has_schemas && plan.has(RunPart::Schemas) {
+        registrants = schemas::Actor::all(&mut schemas_rng, &mut world.history().schemas);
+    }
     let parts = [
         (plan.transacts || plan.mixes, &TRANSACTION_CONFIG[..]),
         (plan.shares || plan.mixes || plan.has_stragglers, &SHARE_CONFIG),
@@ -297,6 +308,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         (plan.has_acls && plan.has_tools, &tools::SECURITY_CONFIG),
         (plan.has_stragglers, &deadlines::CONFIG),
         (plan.migrates, &migrants::CONFIG),
+        (!registrants.is_empty(), &workload::schemas::CONFIG),
     ];
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
@@ -374,6 +386,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     if plan.has_acls {
         guarded::begin(&world, &clients, &mut Rng::new(plan.seed ^ ACLS), &mut workload);
     }
+    workload::schemas::begin(&world, &clients, &mut schemas_rng, registrants, &mut workload);
     begin_extras(&plan, &world, &clients, &mut workload).await;
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));
@@ -466,6 +479,7 @@ async fn finish(
     cluster.await_equality().await;
     cluster.compare();
     cluster.judge_compacted_replicas();
+    cluster.judge_compacted_schemas();
     if plan.shares {
         let leaving = clients.spawn(Leaver::new(client("leaver"), orders.clone()).run());
         cluster.watch(clients.spawn(Sharer::new(client("drain"), orders.clone(), 0).drain())).await?;

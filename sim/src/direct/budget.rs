@@ -9,7 +9,7 @@ use super::queue::{SECOND, Time};
 use super::run::TOPIC;
 use super::world::World;
 use crate::transactions::PAYMENTS;
-use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::registry::{SCHEMAS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::PartitionState;
 
@@ -48,7 +48,7 @@ impl World {
     /// acknowledged record is to be left. Of topics that an operator makes for fun there may be no other; and of one that
     /// was just made this node may be the first in sync: then its partition rightly waits for an operator's word.
     pub(super) fn corrupt_log(&mut self, node: usize, log: usize) {
-        let topics = [TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, PAYMENTS];
+        let topics = [TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, PAYMENTS, SCHEMAS_TOPIC];
         let Some(id) = self.log_to_lose(node, log, &topics) else { return };
         self.env.trace.tell(
             self.env.now,

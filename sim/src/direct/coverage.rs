@@ -18,6 +18,7 @@ const SILENT: &[Reason] = &[
             Guard::TransactionLogged,
             Guard::MarkerApplied,
             Guard::StableBeforeOpen,
+            Guard::SchemaVersionOnce,
             Guard::HighWatermarkMaximalIsr,
             Guard::IsrRefusedCounts,
             Guard::FollowerKeepsTail,

@@ -4,6 +4,7 @@ use super::message::{Caller, Event, Message};
 use super::network::{Network, Place};
 use super::node::fetching::Watcher;
 use super::node::here::Here;
+use super::node::schemas::SchemaWork;
 use super::oracles::truth::Truth;
 use super::queue::{MICRO, MILLI, Queue, Time};
 use super::trace::Trace;
@@ -84,6 +85,8 @@ pub(crate) enum Local {
     Transaction(Box<TxnMessage>),
     /// A heartbeat goes to its coordinator again, with the topics of its pattern.
     Matched { caller: Caller, at: PartitionIndex, request: Box<GroupRequest> },
+    /// A call of the schema registry takes its next step.
+    Schemas(Box<SchemaWork>),
     /// A follower stands elsewhere, or follows another leader than before.
     Moved { partition: TopicPartition, change: FollowChange },
 }
@@ -107,6 +110,8 @@ pub struct Totals {
     pub shared: u64,
     /// Transactions that were committed.
     pub transactions: u64,
+    /// Registrations of schemas that were acknowledged.
+    pub schemas: u64,
     /// Administrative requests that succeeded.
     pub admin: u64,
     /// Those of them that changed the cluster's shape.

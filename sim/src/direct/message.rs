@@ -3,6 +3,7 @@
 
 use super::network::Place;
 use super::node::store::StoredBatch;
+use crate::schemas::Answer;
 use crate::transactions::{Ask, Told};
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, ValidBatch};
@@ -91,6 +92,7 @@ pub(crate) enum Request {
     Group { coordinator: PartitionIndex, request: Box<GroupRequest> },
     Share(Box<ShareRequest>),
     Transactional(Box<Ask>),
+    Schemas(Box<wire::SchemaRegistryRequest>),
     Admin(Box<AdminRequest>),
 }
 
@@ -167,6 +169,7 @@ pub(crate) enum Response {
     Group(Box<GroupReply>),
     Share(Result<Shared, ErrorCode>),
     Transactional(Box<Result<Told, ErrorCode>>),
+    Schemas(Answer),
     /// The code of the first item.
     Admin(ErrorCode),
 }
@@ -214,6 +217,8 @@ pub(crate) enum Due {
     ShareFetch(u64),
     /// The answer of a share group's keeper that has taken too long.
     ShareAnswer(u64),
+    /// A change of the schema registry whose task has ended.
+    SchemaProposal(u64),
 }
 
 /// What may be due in a partition's cell.

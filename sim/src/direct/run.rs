@@ -7,6 +7,7 @@ use super::clients::member::{Member, OFFSETS_TOPIC};
 use super::clients::migrant::Carrier;
 use super::clients::operator::{Operator, create};
 use super::clients::producer::{Kind, Producer};
+use super::clients::registrant::Registrant;
 use super::clients::reshape::Reshaper;
 use super::clients::sharer::Sharer;
 use super::clients::transactor::Transactor;
@@ -24,6 +25,7 @@ use super::world::World;
 use crate::migrants;
 use crate::rng::Rng;
 use crate::scenario::{Reshape, Scenario, ScenarioError};
+use crate::schemas;
 use crate::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
 use highwater_core::config::ShareBegin;
 use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
@@ -157,7 +159,11 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunRes
         trace_hash: world.env.trace.hash(),
         verdict,
         violation,
-        totals: Totals { transactions: world.env.truth.transactions.committed(), ..world.env.totals },
+        totals: Totals {
+            transactions: world.env.truth.transactions.committed(),
+            schemas: world.env.truth.schemas.registrations,
+            ..world.env.totals
+        },
         simulated_ns: world.env.now,
         story: world.env.trace.into_lines(),
         scenario: planned,
@@ -206,6 +212,11 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     if scenario.transacts && scenario.varies {
         dawdlers = Actor::dawdlers(&mut Rng::new(scenario.seed ^ DAWDLERS), &mut truth.transactions);
     }
+    let mut schemas_rng = Rng::new(scenario.seed ^ schemas::DRAWS);
+    let mut registrants = Vec::new();
+    if scenario.has_schemas {
+        registrants = schemas::Actor::all(&mut schemas_rng, &mut truth.schemas);
+    }
     let client_count = 1
         + workload.idempotent_producers
         + workload.plain_producers
@@ -214,6 +225,7 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
         + workload.sharers
         + migrants.len()
         + dawdlers.len()
+        + registrants.len()
         + if scenario.transacts { ACTORS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
@@ -229,7 +241,12 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     let config = Arc::new(NodeConfig::of(scenario, is_durable, rng));
     env.truth.migrants.restricts_migration = config.restricts_migration();
     let nodes = (0..scenario.nodes).map(|index| Node::new(index, config.clone())).collect();
-    let clients = clients(scenario, migrants, dawdlers, rng);
+    let mut clients = clients(scenario, migrants, dawdlers, rng);
+    for actor in registrants {
+        let place = Place::try_from(scenario.nodes + clients.len()).expect("a run has few clients");
+        let contact = Contact::new(place, scenario.nodes, schemas_rng.fork());
+        clients.push(Client::Registrant(Registrant::new(contact, actor)));
+    }
     assert_eq!(clients.len(), client_count, "every client has a place");
     World::new(env, nodes, clients, plan)
 }

@@ -278,7 +278,11 @@ impl World {
             Client::Member(_) => true,
             Client::Sharer(_) => sharers > 1,
             Client::Producer(_) | Client::Consumer(_) => self.plan.kills_any_client,
-            Client::Operator(_) | Client::Transactor(_) | Client::Migrant(_) | Client::Dead(_) => false,
+            Client::Operator(_)
+            | Client::Transactor(_)
+            | Client::Migrant(_)
+            | Client::Registrant(_)
+            | Client::Dead(_) => false,
         };
         if may_die {
             *client = Client::Dead(client.contact().clone());
@@ -291,6 +295,7 @@ impl World {
         self.is_healed = true;
         self.env.truth.transactions.is_calm = true;
         self.env.truth.migrants.is_calm = true;
+        self.env.truth.schemas.is_calm = true;
         self.env.network.heal();
         self.env.clock_errors_ms.fill(0);
         for disk in &mut self.env.disks {

@@ -19,6 +19,7 @@ pub mod producer;
 pub mod reading;
 pub mod reshape;
 pub mod salvage;
+pub(crate) mod schemas;
 pub mod sharing;
 mod steward;
 mod survey;

@@ -7,6 +7,7 @@ use super::admin;
 use crate::client::{Client, To, TopicInfo};
 use crate::scenario::Reshape;
 use highwater_core::batch::{Builder, Codec};
+use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
 use highwater_protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
     CreatableTopicConfig, DescribeQuorumRequest, DescribeQuorumRequestPartitionData,
@@ -75,7 +76,9 @@ impl Reshaper {
 
     /// Moves a partition to two or three drawn nodes, or gives up moving it (KIP-455).
     async fn reassign(&mut self) -> Option<()> {
+        let has_schemas = self.client.world.history().schemas.is_used();
         let (name, partition) = match self.client.rng.below(4) {
+            0 if has_schemas && self.client.rng.happens(500) => (SCHEMAS_TOPIC.to_owned(), 0),
             0 => (OFFSETS.to_owned(), 0),
             _ => {
                 let topic = self.client.rng.pick(&self.topics).clone();

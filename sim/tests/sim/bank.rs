@@ -95,8 +95,14 @@ fn every_guard_rejects_or_has_a_reason() {
     for seed in 1000..2200 {
         let profile = profiles[seed as usize % profiles.len()];
         let base = if profile == Profile::FailingLogs { failing_logs() } else { scenario(profile) };
-        let run_of =
-            Scenario { seed, workload: Some(workload.clone()), transacts: true, migrates: true, ..base };
+        let run_of = Scenario {
+            seed,
+            workload: Some(workload.clone()),
+            transacts: true,
+            migrates: true,
+            has_schemas: true,
+            ..base
+        };
         let outcome = run(&run_of, Options::default()).expect("nothing is removed");
         assert_eq!(outcome.violation, None, "seed {seed}, {profile:?}");
         for guard in outcome.guards.iter().filter(|guard| guard.rejects > 0) {
@@ -394,4 +400,31 @@ fn an_aborted_transaction_that_readers_are_not_told_of_is_noticed() {
 #[test]
 fn a_setting_that_does_not_reach_its_machine_is_noticed() {
     found_by("MinIsrAsSet", &scenario(Profile::FastElections), &["O14"], 20);
+}
+
+/// The clients of the schema registry, and no others that cost time.
+fn registry(profile: Profile) -> Scenario {
+    let workload = Workload { idempotent_producers: 0, groups: 0, ..Workload::default() };
+    Scenario { has_schemas: true, workload: Some(workload), ..scenario(profile) }
+}
+
+/// schema-registry#858.
+#[test]
+fn an_id_with_two_schemas_is_noticed() {
+    found_by("SchemaIdMeansOne", &registry(Profile::None), &["O66"], 50);
+}
+
+#[test]
+fn a_version_that_is_given_twice_is_noticed() {
+    found_by("SchemaVersionOnce", &registry(Profile::None), &["O67"], 50);
+}
+
+#[test]
+fn a_deposed_registry_that_answers_from_its_old_state_is_noticed() {
+    found_by("SchemaLease", &registry(Profile::Zombie), &["O68"], 500);
+}
+
+#[test]
+fn two_versions_that_were_checked_against_the_same_predecessor_are_noticed() {
+    found_by("SchemaPlanCurrent", &registry(Profile::None), &["O69"], 50);
 }

@@ -310,3 +310,20 @@ fn a_dead_producer_that_is_never_forgotten_is_noticed() {
         &["O64"],
     );
 }
+
+/// Whole nodes check a new version on a worker, and pass calls on to the leader.
+#[test]
+fn two_versions_that_were_checked_against_the_same_predecessor_are_noticed() {
+    found_by("SchemaPlanCurrent", &ClusterPlan { has_schemas: true, ..plan(Profile::None, 8) }, &["O69"]);
+}
+
+/// Without this, the oracles of schemas would say nothing about compaction.
+#[test]
+fn the_topic_of_schemas_is_compacted_while_leaders_change() {
+    let is_compacted = |seed| {
+        let outcome = run(&ClusterPlan { seed, has_schemas: true, ..plan(Profile::FastElections, 8) });
+        assert_eq!(outcome.complaint, None, "{}", outcome.report());
+        outcome.totals.schemas > 0 && outcome.totals.schemas_compacted > 0
+    };
+    assert!((0..SEEDS_MAX).any(is_compacted));
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Mode, Reference, SchemaId, Settings, StoredSchema, Subject, Version};
 use crate::metadata::CowMap;
+use crate::planted;
 
 /// See [`super::records::fingerprint`].
 pub(super) type Fingerprint = [u8; 16];
@@ -114,7 +115,8 @@ impl Versions {
     }
 
     fn next(&self) -> Option<i32> {
-        let highest = self.latest(true).map(|(number, _)| number).max(self.highest_removed);
+        let stored = self.latest(true).map(|(number, _)| number);
+        let highest = planted!(SchemaVersionOnce, stored, stored.max(self.highest_removed));
         highest.unwrap_or(0).checked_add(1)
     }
 }

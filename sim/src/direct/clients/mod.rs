@@ -7,6 +7,7 @@ pub(super) mod member;
 pub(super) mod migrant;
 pub(super) mod operator;
 pub(super) mod producer;
+pub(super) mod registrant;
 pub(super) mod reshape;
 pub(super) mod sharer;
 pub(super) mod transactor;
@@ -19,6 +20,7 @@ use contact::Contact;
 use member::Member;
 use operator::Operator;
 use producer::Producer;
+use registrant::Registrant;
 use sharer::Sharer;
 use transactor::Transactor;
 
@@ -32,6 +34,7 @@ pub(crate) enum Client {
     Sharer(Sharer),
     Transactor(Transactor),
     Migrant(migrant::Carrier),
+    Registrant(Registrant),
     /// It has died without a word, and never comes back.
     Dead(Contact),
 }
@@ -46,6 +49,7 @@ impl Client {
             Self::Sharer(client) => client.contact(),
             Self::Transactor(client) => client.contact(),
             Self::Migrant(client) => &mut client.contact,
+            Self::Registrant(client) => &mut client.contact,
             Self::Dead(contact) => contact,
         }
     }
@@ -60,6 +64,7 @@ impl Client {
             Self::Sharer(client) => client.awake(env),
             Self::Transactor(client) => client.awake(env),
             Self::Migrant(client) => client.awake(env),
+            Self::Registrant(client) => client.awake(env),
             Self::Dead(_) => {}
         }
     }
@@ -74,6 +79,7 @@ impl Client {
             Self::Sharer(client) => client.answered(env, id, response),
             Self::Transactor(client) => client.answered(env, id, response),
             Self::Migrant(client) => client.answered(env, id, response),
+            Self::Registrant(client) => client.answered(env, id, response),
             Self::Dead(_) => {}
         }
     }
@@ -88,6 +94,7 @@ impl Client {
             Self::Sharer(client) => client.reset(node),
             Self::Transactor(client) => client.reset(env, node),
             Self::Migrant(client) => client.contact.reconnect(node),
+            Self::Registrant(client) => client.reset(env, node),
             Self::Dead(_) => {}
         }
     }
@@ -99,7 +106,11 @@ impl Client {
             Self::Operator(client) => client.stop(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
-            Self::Migrant(_) | Self::Transactor(_) | Self::Consumer(_) | Self::Dead(_) => {}
+            Self::Migrant(_)
+            | Self::Registrant(_)
+            | Self::Transactor(_)
+            | Self::Consumer(_)
+            | Self::Dead(_) => {}
         }
     }
 }

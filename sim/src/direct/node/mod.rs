@@ -13,6 +13,7 @@ pub(super) mod meta;
 pub(super) mod meta_disk;
 pub(super) mod process;
 pub(super) mod replication;
+pub(super) mod schemas;
 pub(super) mod sharing;
 pub(super) mod storage;
 pub(super) mod store;

@@ -10,6 +10,7 @@ use super::log_dir::LogDir;
 use super::meta::{Answer, Meta, Then};
 use super::meta_disk::MetaDisk;
 use super::replication::Partitions;
+use super::schemas::SchemaWork;
 use super::sharing::{Around, Shares, ask_keeper};
 use crate::direct::clients::contact::Connections;
 use crate::direct::env::{Env, Hook, Local};
@@ -23,6 +24,7 @@ use highwater_core::metadata::Committed;
 use highwater_core::quorum;
 use highwater_core::registration::{Effect, Input, Standing, isr};
 use highwater_core::replica::FetcherInput;
+use highwater_core::sorted::SortedMap;
 
 /// A step with more turns is a livelock.
 const TURNS_MAX: usize = 20_000;
@@ -39,6 +41,8 @@ pub(crate) struct Process {
     fetches: Fetches,
     pub(crate) shares: Shares,
     pub(super) groups: Groups,
+    /// Changes of the schema registry whose tasks still run, by number.
+    pub(super) schema_proposals: SortedMap<u64, SchemaWork>,
     pub(crate) log_dir: LogDir,
     /// The metadata know this process: only since then do partitions take roles. What was decided about the process
     /// before it was decided about a log that this one may have lost.
@@ -60,6 +64,7 @@ impl Process {
             fetches: Fetches::new(&config, env.fresh()),
             shares: Shares::new(&config, env.fresh()),
             groups: Groups::default(),
+            schema_proposals: SortedMap::new(),
             log_dir,
             is_known: false,
             applied: Offset::ZERO,
@@ -134,6 +139,7 @@ impl Process {
             Request::Transactional(ask) => {
                 super::transacting::serve(env, cells, self.meta.image(), caller, *ask);
             }
+            Request::Schemas(call) => self.schema_request(env, caller, *call),
             Request::Admin(request) => administration::serve(env, &mut self.meta, caller, &request),
         }
     }
@@ -165,6 +171,7 @@ impl Process {
                     self.broker_input(env, Input::Remembered(epoch));
                 }
             }
+            Due::SchemaProposal(number) => self.propose_schema_change(env, number),
             Due::Fetcher(leader) => self.partitions.fetcher_due(env, leader),
             Due::Session(follower) => self.partitions.session_due(env, follower),
             Due::Fetch(fetch) => {
@@ -329,6 +336,7 @@ impl Process {
                 None => {}
             },
             Local::Matched { caller, at, request } => self.group_request(env, caller, at, *request),
+            Local::Schemas(work) => self.schema_work(env, *work),
             Local::Moved { partition, change } => self.partitions.follows(partition, change),
         }
     }

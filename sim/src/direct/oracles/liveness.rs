@@ -88,6 +88,7 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     if let Some(topics) = migrant::topics_of(&world.env.truth.image) {
         world.env.truth.migrants.is_settled(&topics)?;
     }
+    world.env.truth.schemas.is_settled()?;
     transactions_have_ended(world)?;
     share_group_has_finished(world)
 }

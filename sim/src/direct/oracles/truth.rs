@@ -80,6 +80,7 @@ pub(crate) struct Truth {
     /// What members of the share group had, and what became of it.
     pub(crate) shares: Ledger,
     pub(crate) transactions: crate::transactions::Ledger,
+    pub(crate) schemas: crate::schemas::Ledger,
     pub(crate) locks: Locks,
     /// Where that group begins.
     pub(crate) begins: Begins,
