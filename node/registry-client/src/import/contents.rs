@@ -59,8 +59,27 @@ impl Contents {
         known: &Self,
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Self, RegistryError> {
+        Self::read_subjects(registry, &registry.subjects(Deleted::Included).await?, known, progress).await
+    }
+
+    /// Reads of a target only what an import of `source` can touch.
+    pub(super) async fn read_target(
+        target: &Registry,
+        source: &Self,
+        known: &Self,
+    ) -> Result<Self, RegistryError> {
+        let mut names = target.subjects(Deleted::Included).await?;
+        names.retain(|name| source.subjects.contains_key(name));
+        Self::read_subjects(target, &names, known, &|_, _| {}).await
+    }
+
+    async fn read_subjects(
+        registry: &Registry,
+        names: &[String],
+        known: &Self,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<Self, RegistryError> {
         const SUBJECTS_PER_REPORT: usize = 64;
-        let names = registry.subjects(Deleted::Included).await?;
         let mut contents = Self { global: Some(settings(registry, "").await?), ..Self::default() };
         for context in registry.contexts().await? {
             let settings = settings(registry, &context).await?;

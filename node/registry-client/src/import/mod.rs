@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub struct Import {
     target: Registry,
-    /// The target as it was last read.
+    /// What the target had of the source when it was last read.
     present: Contents,
     /// The source of the last run.
     wanted: Contents,
@@ -46,7 +46,7 @@ impl Import {
 
     /// What [`Import::run`] would change. Only the run itself finds ids that other subjects of the target have.
     pub async fn preview(&self, source: &Contents) -> Result<Changes, RegistryError> {
-        let present = Contents::read(&self.target, &self.present, &|_, _| {}).await?;
+        let present = Contents::read_target(&self.target, source, &self.present).await?;
         let plan = Plan::of(source, &present);
         let mut changes = Changes::of_conflicts(&plan);
         for step in &plan.steps {
@@ -69,7 +69,7 @@ impl Import {
         }
         self.is_complete = false;
         self.wanted = source;
-        self.present = Contents::read(&self.target, &self.present, &|_, _| {}).await?;
+        self.present = Contents::read_target(&self.target, &self.wanted, &self.present).await?;
         let plan = Plan::of(&self.wanted, &self.present);
         let mut changes = Changes::of_conflicts(&plan);
         for (done, step) in (1..).zip(&plan.steps) {
