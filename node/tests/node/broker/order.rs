@@ -127,8 +127,16 @@ async fn produce_requests_that_are_read_together_keep_their_order_and_get_their_
         };
         assert_eq!((answer.index, (answer.error_code, answer.base_offset)), (number % 3, expected));
     }
+    // One request that is longer than the queue.
+    let mut long = produce_request("t", 0, batch_of(&[&value(90)]));
+    long.topic_data[0].partition_data = (90..180)
+        .filter(|number| number % 3 < 2)
+        .map(|number| PartitionProduceData { index: number % 3, records: Some(batch_of(&[&value(number)])) })
+        .collect();
+    let answers = client.send_in(&long, 9).await.unwrap().responses.remove(0).partition_responses;
+    assert!(answers.iter().map(|answer| answer.base_offset).eq((60..120).map(|nth| nth / 2)));
     for partition in 0..2 {
         let stored = client.read_all("t", partition).await.into_iter().map(|(_, value)| value.to_vec());
-        assert!(stored.eq((partition..90).step_by(3).map(value)), "partition {partition}");
+        assert!(stored.eq((partition..180).step_by(3).map(value)), "partition {partition}");
     }
 }

@@ -71,7 +71,7 @@ pub(super) fn handle(mut call: Call<'_>, request: &ProduceView) {
         let index = open.answers.add(&asked);
         match (prepare(&call, &asked, transaction.is_some()), transaction) {
             (Ok((partition, batch)), None) => {
-                call.conn.state.produces.push_batch(index, partition, batch, acks);
+                call.conn.state.produces.push_batch(&mut open, index, partition, (batch, acks));
             }
             (Ok((partition, batch)), Some(transaction)) => {
                 let done = if batch.header().attributes.is_transactional() {

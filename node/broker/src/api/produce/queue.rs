@@ -10,6 +10,10 @@ use highwater_core::replica::Acks;
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
+/// With so many bytes the queue is appended at once. A batch that the broker has compressed anew may be far longer than its request.
+const BYTES_MAX: usize = 1 << 20;
+/// The most batches for which a partition's lock is held.
+const STEP_BATCHES_MAX: usize = 256;
 /// For how many requests and batches an empty queue keeps memory.
 const KEPT_MAX: usize = 8;
 
@@ -18,6 +22,7 @@ const KEPT_MAX: usize = 8;
 pub(in crate::api) struct ProduceQueue {
     requests: Vec<QueuedRequest>,
     batches: Vec<QueuedBatch>,
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -43,16 +48,20 @@ struct Place {
 }
 
 impl ProduceQueue {
-    /// Adds a batch of the request that [`ProduceQueue::push_request`] adds next. `index` is its place in that request's answer.
+    /// Adds a batch of `open`, the request that [`ProduceQueue::push_request`] adds next. `index` is the batch's place in its answer.
     pub(super) fn push_batch(
         &mut self,
+        open: &mut Open,
         index: usize,
         partition: Arc<Partition>,
-        batch: ValidBatch,
-        acks: Acks,
+        (batch, acks): (ValidBatch, Acks),
     ) {
         let place = Place { request: self.requests.len(), index };
+        self.bytes += batch.bytes().len();
         self.batches.push(QueuedBatch { place, partition, batch, acks });
+        if self.bytes >= BYTES_MAX {
+            self.append_with(Some(open));
+        }
     }
 
     pub(super) fn push_request(&mut self, open: Open, finish: Finish, deadline: Instant) {
@@ -61,36 +70,62 @@ impl ProduceQueue {
 
     /// Hands all batches to their partitions, and answers the requests that need not wait.
     pub(in crate::api) fn append(&mut self) {
-        let Self { requests, batches } = self;
-        if requests.len() > 1 {
+        self.append_with(None);
+    }
+
+    /// `unfinished` is a request of which only some batches are here yet.
+    fn append_with(&mut self, unfinished: Option<&mut Open>) {
+        if !self.requests.is_empty() && self.batches.len() > 1 {
             // The sort is stable, so each partition gets its batches in the order in which they were sent.
-            batches.sort_by_key(|queued| queued.partition.id());
+            self.batches.sort_by_key(|queued| queued.partition.id());
         }
-        let mut queued = batches.drain(..).peekable();
-        while let Some(QueuedBatch { place, partition, batch, acks }) = queued.next() {
-            let is_for_same = |next: &QueuedBatch| Arc::ptr_eq(&next.partition, &partition);
-            if !queued.peek().is_some_and(is_for_same) {
-                let open = &mut requests[place.request].open;
-                let done = partition.produce(batch, acks, || open.waiter(place.index));
-                open.take(place.index, done);
-                continue;
-            }
-            let (mut places, mut together) = (vec![place], vec![(batch, acks)]);
-            while let Some(next) = queued.next_if(is_for_same) {
-                places.push(next.place);
-                together.push((next.batch, next.acks));
-            }
-            let waiter = |at: usize| requests[places[at].request].open.waiter(places[at].index);
-            let outcomes = partition.produce_together(together, waiter);
-            for (place, done) in places.into_iter().zip(outcomes) {
-                requests[place.request].open.take(place.index, done);
-            }
-        }
-        drop(queued);
-        for QueuedRequest { open, finish, deadline } in requests.drain(..) {
+        hand_over(self.batches.drain(..), Requests { queued: &mut self.requests, unfinished });
+        for QueuedRequest { open, finish, deadline } in self.requests.drain(..) {
             open.close(finish, deadline);
         }
-        requests.shrink_to(KEPT_MAX);
-        batches.shrink_to(KEPT_MAX);
+        self.bytes = 0;
+        self.requests.shrink_to(KEPT_MAX);
+        self.batches.shrink_to(KEPT_MAX);
+    }
+}
+
+/// The requests to which batches belong.
+struct Requests<'a> {
+    queued: &'a mut [QueuedRequest],
+    unfinished: Option<&'a mut Open>,
+}
+
+impl Requests<'_> {
+    fn at(&mut self, place: Place) -> &mut Open {
+        match self.queued.get_mut(place.request) {
+            Some(request) => &mut request.open,
+            None => self.unfinished.as_deref_mut().expect("each batch belongs to a request"),
+        }
+    }
+}
+
+/// Gives each partition the batches that follow each other for it, in one step.
+fn hand_over(batches: impl Iterator<Item = QueuedBatch>, mut requests: Requests<'_>) {
+    let mut batches = batches.peekable();
+    while let Some(QueuedBatch { place, partition, batch, acks }) = batches.next() {
+        let is_for_same = |next: &QueuedBatch| Arc::ptr_eq(&next.partition, &partition);
+        if !batches.peek().is_some_and(is_for_same) {
+            let open = requests.at(place);
+            let done = partition.produce(batch, acks, || open.waiter(place.index));
+            open.take(place.index, done);
+            continue;
+        }
+        let (mut places, mut together) = (vec![place], vec![(batch, acks)]);
+        while together.len() < STEP_BATCHES_MAX
+            && let Some(next) = batches.next_if(is_for_same)
+        {
+            places.push(next.place);
+            together.push((next.batch, next.acks));
+        }
+        let outcomes =
+            partition.produce_together(together, |at| requests.at(places[at]).waiter(places[at].index));
+        for (place, done) in places.into_iter().zip(outcomes) {
+            requests.at(place).take(place.index, done);
+        }
     }
 }
