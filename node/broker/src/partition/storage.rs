@@ -44,8 +44,10 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    pub(super) const fn new(log: Log) -> Self {
+    pub(super) fn new(log: Log) -> Self {
         Self {
+            // What recovery has read, the next start would read again.
+            unmarked_bytes: log.unflushed().iter().map(|region| region.len as u64).sum(),
             log,
             owed: None,
             is_flush_asked: false,
@@ -57,7 +59,6 @@ impl Storage {
             is_roll_untold: false,
             is_roll_listed: false,
             is_damage_untold: false,
-            unmarked_bytes: 0,
             is_growth_listed: false,
         }
     }
