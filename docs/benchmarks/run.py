@@ -120,7 +120,7 @@ def readers(run: Run, ours: Broker, kafka: Broker, with_java: bool) -> None:
     short, long = 600_000, 2_400_000
     rows = {f"librdkafka reads {n / 1e6:g} GB": loads.librdkafka_reads("read", n) for n in (short, long)}
     if with_java:
-        rows["`kafka-consumer-perf-test.sh`"] = loads.consumer_perf_test(run.place, "read", long)
+        rows["`kafka-consumer-perf-test.sh`"] = loads.consumer_perf_test(run.place, "read", long // 2)
     if not any(run.only in name for name in rows):
         return
     for broker in (ours, kafka):
