@@ -38,7 +38,7 @@ impl<'a> Scanner<'a> {
             self.at = self.text.len() - self.rest().trim_ascii_start().len();
             let rest = self.rest();
             if rest.starts_with("//") {
-                self.at += rest.find('\n').unwrap_or(rest.len());
+                self.at += rest.find(['\n', '\r']).unwrap_or(rest.len());
             } else if let Some(end) = rest.strip_prefix("/*").and_then(|comment| comment.find("*/")) {
                 self.at += end + "/**/".len();
             } else {

@@ -271,3 +271,11 @@ fn a_small_schema_cannot_become_a_huge_one() {
     let long_names = proto3(&format!("package {}; message M {{ {fields} }}", "p".repeat(1_000)));
     assert!(long_names.normalized().unwrap_err().message.contains("the stored text would have more than"));
 }
+
+#[test]
+fn a_comment_ends_with_its_line_whatever_ends_the_line() {
+    let stored = schema(EVERYTHING);
+    for line_end in ["\r\n", "\r"] {
+        assert_eq!(schema(&EVERYTHING.replace('\n', line_end)).text(), stored.text());
+    }
+}
