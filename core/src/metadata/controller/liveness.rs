@@ -26,7 +26,9 @@ impl Controller {
         }
         let epoch = heartbeat.broker_epoch;
         let state = self.latest.broker(id).map_or(BrokerState::Fenced, |registration| registration.state);
-        let is_caught_up = guard!(UnfenceCaughtUp, heartbeat.metadata_offset.0 >= epoch.0);
+        // A broker that is let in gets a lease. So it must know by then that others lead the partitions which it led.
+        let fenced_at = self.fenced_at.get(&id).copied().unwrap_or(self.replayed_from);
+        let is_caught_up = guard!(UnfenceCaughtUp, heartbeat.metadata_offset.0 >= epoch.0.max(fenced_at.0));
         let next = match state {
             // A broker asks for the fence only before it is let in. If it is active, such a heartbeat is late, and obeying it
             // would fence a broker that holds a lease (O48).

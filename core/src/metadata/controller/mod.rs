@@ -27,9 +27,10 @@ mod topics;
 mod users;
 
 use super::image::MetadataImage;
-use super::records::Record;
+use super::records::{BrokerState, Record};
 use crate::config::{BrokerConfig, ConfigMap, Layers};
 use crate::ids::{BrokerId, Offset};
+use crate::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -109,12 +110,21 @@ pub struct Controller {
     committed: Arc<MetadataImage>,
     /// Between the two, oldest first.
     pending: VecDeque<Pending>,
+    /// Where the batch ends that last fenced each broker. For other brokers that is no later than `replayed_from`.
+    fenced_at: SortedMap<BrokerId, Offset>,
+    /// The offset of the image with which this state began.
+    replayed_from: Offset,
 }
 
 impl Controller {
     /// A controller that continues a log whose replay is `image`.
     pub fn new(image: MetadataImage) -> Self {
-        Self { committed: Arc::new(image.clone()), latest: image, pending: VecDeque::new() }
+        Self {
+            committed: Arc::new(image.clone()),
+            replayed_from: image.offset(),
+            latest: image,
+            ..Self::default()
+        }
     }
 
     /// Everything appended: what plans see.
@@ -131,6 +141,11 @@ impl Controller {
     /// must be committed before their answer leaves.
     pub fn appended(&mut self, records: Vec<Record>) -> Offset {
         self.latest = self.latest.replayed(&records);
+        for record in &records {
+            if let Record::BrokerChange { id, state: BrokerState::Fenced, .. } = record {
+                self.fenced_at.insert(*id, self.latest.offset());
+            }
+        }
         self.pending.push_back(Pending { records, passed: 0, image: self.latest.clone() });
         self.latest.offset()
     }
@@ -145,6 +160,8 @@ impl Controller {
     pub fn restore(&mut self, image: MetadataImage) -> Committed {
         let records = image.changes_since(&self.committed);
         self.pending.clear();
+        self.fenced_at.clear();
+        self.replayed_from = image.offset();
         self.committed = Arc::new(image.clone());
         self.latest = image;
         Committed { image: Arc::clone(&self.committed), records }
@@ -167,6 +184,10 @@ impl Controller {
     pub fn abandon(&mut self) {
         self.pending.clear();
         self.latest = (*self.committed).clone();
+        // The log may end here for a long time, and a broker must be able to get as far.
+        for at in self.fenced_at.values_mut() {
+            *at = self.latest.offset().min(*at);
+        }
     }
 
     /// Panics if the state contradicts itself.

@@ -381,6 +381,23 @@ pub(crate) fn a_broker_is_let_in_once_it_has_applied_its_registration() {
     assert_eq!(trio.heartbeat(1, false, Offset(epoch.0)), Ok(false));
 }
 
+/// With a lease and old metadata, it would say as a leader that an acknowledged schema or offset is not there.
+#[test]
+fn a_fenced_broker_is_let_in_once_it_knows_that_it_was_fenced() {
+    for is_controller_new in [false, true] {
+        let mut trio = Trio::with_topic();
+        let before = trio.solo.image().offset();
+        trio.fence(&[1]);
+        let after = trio.solo.image().offset();
+        if is_controller_new {
+            trio.solo.controller =
+                highwater_core::metadata::Controller::new((**trio.solo.controller.image()).clone());
+        }
+        assert_eq!(trio.heartbeat(1, false, before), Ok(true));
+        assert_eq!(trio.heartbeat(1, false, after), Ok(false));
+    }
+}
+
 #[test]
 fn a_broker_without_a_finalized_feature_does_not_register() {
     let mut trio = Trio::new(1, &[]);
