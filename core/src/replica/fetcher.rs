@@ -6,7 +6,8 @@
 //! place of the waiting one.
 //!
 //! The leader replies to every fetch, also to one that was replaced, and never repeats what it has told. So if a reply
-//! is missing when a later one arrives, something may be lost, and the fetcher begins a new session.
+//! is missing when a later one arrives, something may be lost, and the fetcher begins a new session. It does so, too, if an
+//! answer that no longer fitted had a newer high watermark or log start, and no later answer brings them.
 //!
 //! Partitions without news cost nothing here. Whether an answer still fits is checked here and again in
 //! [`super::Replica`], which alone decides what is appended.
@@ -16,7 +17,7 @@ use super::message::{
     ReplicaFetchBody, ReplicaFetchReply,
 };
 use crate::guard;
-use crate::ids::{BrokerEpoch, LeaderEpoch, TopicPartition};
+use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
@@ -37,6 +38,8 @@ pub struct FetcherConfig {
 /// How long a reply that a later one has overtaken is waited for. Connections keep the order, so it is lost but for one
 /// that came over another connection.
 const OVERTAKEN_MAX: Duration = Duration::from_millis(100);
+/// How long the offsets of a dropped answer are waited for. The next write brings them anyway, so only an idle partition waits.
+const MISSED_MAX: Duration = Duration::from_secs(2);
 
 /// The first pause.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -151,6 +154,28 @@ struct Entry {
     phase: Phase,
     /// Failures in a row.
     failures: u32,
+    /// What the last delivered answer had.
+    delivered: LeaderOffsets,
+}
+
+/// The offsets that a leader sends only when they have changed.
+#[derive(Clone, Copy, Debug)]
+struct LeaderOffsets {
+    high_watermark: Offset,
+    log_start: Offset,
+}
+
+impl LeaderOffsets {
+    const NONE: Self = Self { high_watermark: Offset::ZERO, log_start: Offset::ZERO };
+
+    const fn of(outcome: FetchOutcome) -> Option<Self> {
+        let FetchOutcome::Data { high_watermark, log_start, .. } = outcome else { return None };
+        Some(Self { high_watermark, log_start })
+    }
+
+    fn covers(self, other: Self) -> bool {
+        self.high_watermark >= other.high_watermark && self.log_start >= other.log_start
+    }
 }
 
 /// See the [module](self).
@@ -171,6 +196,8 @@ pub struct Fetcher {
     /// What the open session knows and is to forget.
     forgotten: SortedSet<TopicPartition>,
     paused: SortedSet<(Instant, TopicPartition)>,
+    /// Offsets that came only with a dropped answer of this session, and when.
+    missed: SortedMap<TopicPartition, (LeaderOffsets, Instant)>,
 }
 
 /// Below every session of a registration, and above those of the registrations before it: a late reply to a process that
@@ -195,6 +222,7 @@ impl Fetcher {
             changed: SortedSet::new(),
             forgotten: SortedSet::new(),
             paused: SortedSet::new(),
+            missed: SortedMap::new(),
         }
     }
 
@@ -259,6 +287,7 @@ impl Fetcher {
             PartitionChange::Unfollow { partition } => {
                 if let Some(entry) = self.partitions.remove(&partition) {
                     self.leave_phase(partition, entry.phase);
+                    self.missed.remove(&partition);
                     self.forgotten.insert(partition);
                 }
             }
@@ -276,7 +305,10 @@ impl Fetcher {
 
     fn follow(&mut self, now: Instant, partition: TopicPartition, position: FetchPosition) {
         let Some(entry) = self.partitions.get_mut(&partition) else {
-            self.partitions.insert(partition, Entry { position, phase: Phase::Changed, failures: 0 });
+            self.partitions.insert(
+                partition,
+                Entry { position, phase: Phase::Changed, failures: 0, delivered: LeaderOffsets::NONE },
+            );
             self.changed.insert(partition);
             return;
         };
@@ -344,9 +376,19 @@ impl Fetcher {
             part += usize::from(has_payload);
             has_delivered |= self.answer(now, answer, payload, out);
         }
+        if self.misses_offsets(now) {
+            self.close_session();
+        }
         if !has_delivered {
             self.send_if_due(now, out);
         }
+    }
+
+    /// Whether a partition has waited too long for offsets that the leader counts as sent.
+    fn misses_offsets(&self, now: Instant) -> bool {
+        self.missed.iter().any(|(partition, (_, since))| {
+            now.since(*since) >= MISSED_MAX && self.partitions[partition].phase == Phase::Told
+        })
     }
 
     /// Takes the answer for one partition; whether it was delivered.
@@ -357,12 +399,22 @@ impl Fetcher {
         part: Option<usize>,
         out: &mut Outbox<FetcherEffect>,
     ) -> bool {
-        let Some(entry) = self.partitions.get(&answer.partition) else { return false };
+        let Some(entry) = self.partitions.get_mut(&answer.partition) else { return false };
+        let offsets = LeaderOffsets::of(answer.outcome);
         let fits = guard!(ReplicaAnswerEpoch, answer.leader_epoch == entry.position.leader_epoch)
             && guard!(ReplicaAnswerOffset, answer.offset == entry.position.offset)
             && guard!(ReplicaAnswerLastEpoch, answer.last_epoch == entry.position.last_epoch);
         if !fits || entry.phase != Phase::Told {
+            if let Some(offsets) = offsets.filter(|offsets| !entry.delivered.covers(*offsets)) {
+                self.missed.insert(answer.partition, (offsets, now));
+            }
             return false;
+        }
+        if let Some(offsets) = offsets {
+            entry.delivered = offsets;
+            if self.missed.get(&answer.partition).is_some_and(|(missed, _)| offsets.covers(*missed)) {
+                self.missed.remove(&answer.partition);
+            }
         }
         if let FetchOutcome::Refused(_) = answer.outcome {
             self.pause(now, answer.partition);
@@ -379,6 +431,7 @@ impl Fetcher {
         self.sequence = None;
         self.unanswered.clear();
         self.forgotten.clear();
+        self.missed.clear();
         let told = self.partitions.iter().filter(|(_, entry)| entry.phase == Phase::Told);
         let busy = self.partitions.iter().filter(|(_, entry)| entry.phase == Phase::Delivered);
         let busy: Vec<_> = busy.map(|(partition, _)| *partition).collect();
@@ -590,6 +643,44 @@ mod tests {
             (changed, fetch.forgotten.iter().map(|partition| partition.partition.0).collect())
         });
         named.collect()
+    }
+
+    /// The leader does not repeat it, so readers of this follower would lack the last records until the next write.
+    #[test]
+    fn a_high_watermark_that_came_only_with_a_dropped_answer_is_asked_for_again() {
+        for comes_again in [false, true] {
+            let times =
+                FetcherConfig { response_max: Duration::from_secs(3), backoff_max: Duration::from_secs(1) };
+            let (mut fetcher, mut out) = (Fetcher::new(times, BrokerEpoch(0), 0), Outbox::new());
+            let follow = PartitionChange::Follow { partition: partition(0), position: position(13) };
+            fetcher.handle(at(0), FetcherInput::Changed(vec![follow]), &mut out);
+            let answer = |offset| PartitionAnswer {
+                partition: partition(0),
+                leader_epoch: LeaderEpoch(1),
+                offset: Offset(offset),
+                last_epoch: LeaderEpoch(1),
+                outcome: FetchOutcome::Data { high_watermark: Offset(13), log_start: Offset(0), bytes: 0 },
+            };
+            let reply = |sequence, answers| {
+                let body = ReplicaFetchBody::Answers(answers);
+                FetcherInput::Reply(ReplicaFetchReply {
+                    broker_epoch: BrokerEpoch(2),
+                    session: 1,
+                    sequence,
+                    body,
+                })
+            };
+            fetcher.handle(at(10), reply(0, vec![answer(12)]), &mut out);
+            fetcher.handle(at(500), reply(1, if comes_again { vec![answer(13)] } else { vec![] }), &mut out);
+            let unmoved = PartitionChange::Moved { partition: partition(0), position: position(13) };
+            fetcher.handle(at(500), FetcherInput::Changed(vec![unmoved]), &mut out);
+            assert_eq!(fetcher.session(), 1);
+            sent(&mut out);
+            fetcher.handle(at(2500), reply(2, vec![]), &mut out);
+            let (session, named) = if comes_again { (1, vec![]) } else { (2, vec![0]) };
+            assert_eq!((fetcher.session(), sent(&mut out)), (session, vec![(named, vec![])]));
+            fetcher.assert_invariants();
+        }
     }
 
     #[test]
