@@ -101,18 +101,19 @@ fn transactions_have_ended(world: &World) -> Result<(), Complaint> {
     {
         return Err(("O31", truth.transactions.awaited.clone()));
     }
-    let mut replicas = world.nodes.iter().flat_map(Node::cells).map(|cell| cell.replica());
-    match replicas.find(|replica| replica.last_stable_offset() < replica.high_watermark()) {
-        Some(open) => Err((
-            "O31",
-            format!(
-                "{} has an open transaction at {}",
-                truth.name_of(open.partition()),
-                open.last_stable_offset()
-            ),
-        )),
-        None => Ok(()),
+    for node in &world.nodes {
+        let mut replicas = node.cells().map(|cell| cell.replica());
+        if let Some(open) = replicas.find(|replica| replica.last_stable_offset() < replica.high_watermark()) {
+            let (name, at) = (truth.name_of(open.partition()), open.last_stable_offset());
+            let owner = open.producers().iter().find(|(_, producer)| producer.open_transaction == Some(at));
+            let owner = owner.map(|(id, producer)| (id, producer.epoch));
+            let (node, standing) = (node.index + 1, standing(world, open.partition()));
+            let what =
+                format!("{name} has an open transaction at {at} on node {node}, of {owner:?}; {standing}");
+            return Err(("O31", what));
+        }
     }
+    Ok(())
 }
 
 /// O35: the members of the share group bring every committed record to an end.
