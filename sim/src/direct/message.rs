@@ -227,7 +227,7 @@ pub(crate) enum CellDue {
     /// A deadline of its machines.
     Deadline,
     /// A flush that covers what was there when it began.
-    Flushed { through: Offset, truncations: u32 },
+    Flushed { through: Offset, cell_number: u64, truncations: u32 },
     /// The outcome of an append that took its time.
     Appended,
     /// The end of a coordinator's reading of its log.

@@ -74,7 +74,7 @@ impl Cell {
         Self {
             core,
             number,
-            storage: Storage::new(id, log),
+            storage: Storage::new(id, number, log),
             seen_high_watermark: Offset::ZERO,
             audited_end: Offset::ZERO,
         }
@@ -252,11 +252,13 @@ impl Cell {
         let mut disk = Disk { storage: &mut self.storage, env };
         match due {
             CellDue::Deadline => self.core.due(now, ageing_time, now.mono),
-            CellDue::Flushed { through, truncations } => match disk.flushed(through, truncations) {
-                LogResult::Done(through) => self.core.input(now, Input::Flushed { through }),
-                LogResult::Failed => self.core.input(now, Input::FlushFailed),
-                LogResult::Owed => return,
-            },
+            CellDue::Flushed { through, cell_number, truncations } => {
+                match disk.flushed(through, cell_number, truncations) {
+                    LogResult::Done(through) => self.core.input(now, Input::Flushed { through }),
+                    LogResult::Failed => self.core.input(now, Input::FlushFailed),
+                    LogResult::Owed => return,
+                }
+            }
             CellDue::Appended => self.core.appended(now, disk.append_comes_back()),
             CellDue::Loaded(reading) => return self.loaded(env, reading),
             CellDue::Scrubbed => return self.examine(env, Offset::ZERO),

@@ -21,6 +21,8 @@ pub(crate) struct Storage {
     owed: Option<StampedBatch>,
     /// How often the log was cut: a flush that began before a cut covers less than it noted.
     truncations: u32,
+    /// The number of its cell. A flush of a log that was set aside says nothing about the one in its place.
+    cell_number: u64,
     /// An operation has failed: no other succeeds in this life (ST-05, KIP-858).
     has_failed: bool,
 }
@@ -33,8 +35,8 @@ pub(crate) struct Disk<'a> {
 }
 
 impl Storage {
-    pub(crate) const fn new(id: TopicPartition, log: SimLog<StampedBatch>) -> Self {
-        Self { id, log, owed: None, truncations: 0, has_failed: false }
+    pub(crate) const fn new(id: TopicPartition, cell_number: u64, log: SimLog<StampedBatch>) -> Self {
+        Self { id, log, cell_number, owed: None, truncations: 0, has_failed: false }
     }
 
     /// Where the log ends once the disk owes nothing.
@@ -55,7 +57,12 @@ impl Disk<'_> {
     }
 
     /// A flush has come back: up to where the log is durable, unless it was cut meanwhile.
-    pub(crate) fn flushed(&mut self, through: Offset, truncations: u32) -> LogResult<Offset> {
+    pub(crate) fn flushed(
+        &mut self,
+        through: Offset,
+        cell_number: u64,
+        truncations: u32,
+    ) -> LogResult<Offset> {
         if std::mem::take(&mut self.env.disks[self.env.here.node].flush_fails) {
             self.env.tell(format_args!("a flush of {} fails", self.env.truth.name_of(self.storage.id)));
             self.env.hooks.push(Hook::Died { node: self.env.here.node });
@@ -64,7 +71,8 @@ impl Disk<'_> {
         if self.fails("flush") {
             return LogResult::Failed;
         }
-        if !self.env.disk_operation() || truncations != self.storage.truncations {
+        let is_same_log = (cell_number, truncations) == (self.storage.cell_number, self.storage.truncations);
+        if !self.env.disk_operation() || !is_same_log {
             return LogResult::Owed;
         }
         self.storage.log.mark_flushed(through);
@@ -159,8 +167,8 @@ impl Log for Disk<'_> {
     }
 
     fn flush(&mut self) {
-        let Storage { id, truncations, .. } = *self.storage;
-        let due = CellDue::Flushed { through: self.storage.log.end(), truncations };
+        let Storage { id, cell_number, truncations, .. } = *self.storage;
+        let due = CellDue::Flushed { through: self.storage.log.end(), cell_number, truncations };
         let at = self.env.now + self.env.flush_delay();
         self.env.plan(at, Due::Cell(id, due));
     }
