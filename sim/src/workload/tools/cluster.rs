@@ -22,7 +22,13 @@ pub(super) async fn describe(tool: &mut Tool) -> Option<()> {
         endpoint_type: 1,
         include_fenced_brokers: true,
     };
-    let answer = tool.ask_in(&request, 2, i16::MAX).await?;
+    let mut answer = tool.ask_in(&request, 2, i16::MAX).await?;
+    if answer.brokers.len() < tool.nodes() as usize {
+        // A broker that is starting answers this for its operator, from metadata that may be empty. It answers no other form.
+        let of_clients = wire::DescribeClusterRequest { include_fenced_brokers: false, ..request };
+        tool.ask_in(&of_clients, 2, i16::MAX).await?;
+        answer = tool.ask_in(&request, 2, i16::MAX).await?;
+    }
     let racks: Vec<_> = answer.brokers.iter().map(|broker| (broker.broker_id, broker.rack.clone())).collect();
     let expected: Vec<_> = (1..=tool.nodes()).map(|id| (id, Some(crate::machine::rack(id)))).collect();
     tool.expect("all brokers, with their racks", racks, expected)?;
