@@ -136,7 +136,7 @@ async fn librdkafka_is_paced_if_it_pauses_after_its_bursts_and_no_other_client_i
             .find_map(|line| line.strip_prefix("highwater_fetch_pauses_total ")?.parse::<u64>().ok())
             .unwrap()
     };
-    assert!(told(&answered(&pausing, &request).await)[0].2 < 256 << 10, "it runs on the broker's machine");
+    assert!(told(&answered(&pausing, &request).await)[0].2 > 900 << 10, "it has not paused yet");
     // A burst counts only if the machine is quick enough for it, so there may be several.
     let deadline = Instant::now() + PATIENCE;
     while held_back() == 0 {

@@ -13,9 +13,9 @@
 //! cycle, so the pace starts between the two, and rises until the next pause. Only a consumer that is behind is ever held back.
 //! One that reads less under a pace is left alone.
 //!
-//! On the broker's own machine no network slows the fetches down, and the queue overflows even if the application does nothing
-//! with its records. Such a consumer gets short answers from its first fetch on: its application catches up during each round trip.
-//! That is not enough for a topic with several leaders, from which it fetches side by side. There its pace begins at once.
+//! On the broker's own machine no network slows the fetches down, and only the fastest applications keep up. Such a consumer gets
+//! short answers from its first back-off on: its application catches up during each round trip. One that keeps up would lose by them.
+//! From several leaders a consumer fetches side by side, and no application keeps up. There its pace begins at once.
 
 use crate::api::pace::Pace;
 use highwater_core::time::Instant;
@@ -54,6 +54,8 @@ pub(in crate::api) struct FetchPace {
     left_alone_until: Instant,
     /// The burst before this one ended in a back-off.
     has_backed_off: bool,
+    /// Until then a consumer on the broker's machine gets short answers.
+    short_until: Instant,
     /// An answer has been full.
     was_behind: bool,
 }
@@ -105,7 +107,7 @@ impl FetchPace {
         }
         match self.limit {
             Some(limit) => (limit.rate(now) * limit.turn.as_secs_f64()) as usize,
-            None if is_near => NEAR_ANSWER_BYTES,
+            None if is_near && now < self.short_until => NEAR_ANSWER_BYTES,
             None => usize::MAX,
         }
     }
@@ -154,6 +156,7 @@ impl FetchPace {
             return;
         }
         self.has_backed_off = true;
+        self.short_until = now + LIFETIME;
         let burst_rate = burst.bytes / f64::from(burst.answers) / turn.as_secs_f64();
         let cycle_rate = burst.bytes / (busy + pause).as_secs_f64();
         let (failed_rate, free_rate, turn) = match self.limit.take() {
@@ -288,15 +291,23 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_on_the_same_machine_gets_short_answers_or_its_share_of_a_rate_at_once() {
+    fn a_consumer_on_the_same_machine_gets_short_answers_for_a_minute_after_a_back_off() {
+        let mut pace = FetchPace::default();
+        assert_eq!(pace.asked(Instant::ZERO, true), usize::MAX);
+        let again = burst(&mut pace, Instant::ZERO) + BACK_OFF;
+        assert_eq!(pace.asked(again, true), NEAR_ANSWER_BYTES);
+        assert_eq!(pace.asked(again + LIFETIME, true), usize::MAX);
+    }
+
+    #[test]
+    fn a_consumer_of_several_leaders_on_the_same_machine_gets_its_share_of_a_rate_at_once() {
         let second_answer = |leaders, record_bytes| {
             let mut pace = FetchPace::default();
-            assert_eq!(pace.asked(Instant::ZERO, true), NEAR_ANSWER_BYTES);
             pace.is_near_and_behind(Instant::ZERO, || Some(TopicShape { leaders, record_bytes }));
             pace.is_near_and_behind(Instant::ZERO, || panic!("the topic is looked at once"));
             pace.asked(Instant::ZERO, true)
         };
-        assert_eq!(second_answer(1, 1000.0), NEAR_ANSWER_BYTES);
+        assert_eq!(second_answer(1, 1000.0), usize::MAX);
         assert_eq!(second_answer(2, 1000.0), 2_500_000, "half of the records of 10 ms");
         assert!(second_answer(2, 100_000.0) > 50 << 20, "large records are not held back");
     }
