@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long a partition may be without a leader. An operator's patience, not a promise.
 const TAKEOVER_MAX: Duration = Duration::from_secs(30);
 
-/// After `kill -9`, `docs/benchmarks.md` has 0.8 s. A busy machine may delay any one take-over, so the fastest of a story counts.
+/// After `kill -9`, it takes a second or two. A busy machine may delay any one take-over, so the fastest of a story counts.
 const FASTEST_TAKEOVER_MAX: Duration = Duration::from_secs(5);
 
 /// How long a node that comes back may need to be one of the others again.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
-/// `docs/benchmarks.md` has 0.8 s. If the node was the active controller, too, an election comes first, and votes may be split.
+/// It usually takes about a second. If the node was the active controller, too, an election comes first, and votes may be split.
 const TAKEOVER_MAX: Duration = Duration::from_secs(4);
 
 impl Cluster {
