@@ -173,6 +173,8 @@ fn indexes_name_the_message() {
     assert!(schema.encode("{}", Some("E")).unwrap_err().message.ends_with("use one of A, B, B.C, B.D"));
     let wrapper = parse("import public 'i';", &[("i", schema.text())]).unwrap();
     assert_eq!(wrapper.decode(b"\x02\x02\x08\x01").unwrap(), r#"{"b":true}"#);
+    let importer = parse("import 'i';", &[("i", schema.text())]).unwrap();
+    assert!(importer.decode(b"\x02\x02\x08\x01").is_err(), "only a public import hands its messages on");
 }
 
 /// A payload in which `wrap` has put each message into the next one, so many times.
