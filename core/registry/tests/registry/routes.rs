@@ -80,6 +80,7 @@ fn listings_have_pages_prefixes_and_contexts() {
     assert_eq!(registry.get("/schemas?latestOnly=true&limit=-1").as_array().unwrap().len(), 599);
     assert_eq!(registry.get("/schemas/ids/1/subjects?offset=1&limit=2"), json!(["s001", "s003"]));
     assert_eq!(registry.get("/subjects/s002/versions?deleted=true&deletedAsNegative=true"), json!([-1]));
+    assert_eq!(registry.get("/subjects/s002/versions/1?deleted=true")["version"], 1);
 }
 
 #[test]
