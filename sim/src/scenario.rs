@@ -76,6 +76,8 @@ pub struct Scenario {
     pub has_stragglers: bool,
     /// Whether the run may end with a fault beyond the budget. Whole nodes only.
     pub has_disasters: bool,
+    /// Whether about half of the seeds have an object store, with its faults. Clusters only.
+    pub has_store: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -169,6 +171,7 @@ impl Default for Scenario {
             mixes: false,
             has_stragglers: false,
             has_disasters: false,
+            has_store: false,
             removed: None,
             expect: Vec::new(),
             durable: None,
