@@ -3,6 +3,7 @@
 //! One thing is ours: who asks for it is told what the broker does, too, so that one request a broker is enough to watch
 //! a cluster. That stands in tagged fields, which brokers and clients pass over if they do not know them (KIP-482).
 
+use super::PartitionTiers;
 use crate::{ErrorCode, Message};
 
 /// Asks what lies in the log directories.
@@ -53,6 +54,9 @@ pub struct BrokerActivity {
     pub connections: i64,
     pub produced_bytes: i64,
     pub fetched_bytes: i64,
+    /// Why the broker cannot use its object store; empty if it can, or has none.
+    #[kafka(tag = 10000, tagged = "2+")]
+    pub store_trouble: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]
@@ -70,4 +74,7 @@ pub struct DescribeLogDirsPartition {
     /// From the leader, if activity was asked for; else −1.
     #[kafka(tag = 10000, tagged = "2+", default = -1)]
     pub high_watermark: i64,
+    /// From the leader, if activity was asked for and the partition uses the object store: one.
+    #[kafka(tag = 10001, tagged = "2+")]
+    pub tiers: Vec<PartitionTiers>,
 }

@@ -1,8 +1,8 @@
 //! ListOffsets (2): offsets by timestamp.
 //!
-//! Two things are ours. Who names an offset is told how many records are left from there on, and how old the first is: the lag
-//! of a group. Who names a share group is told what it does with each partition. Both stand in tagged fields, which brokers and
-//! clients pass over if they do not know them (KIP-482).
+//! Three things are ours. Who names an offset is told how many records are left from there on, and how old the first is: the lag
+//! of a group. Who names a share group is told what it does with each partition. A client can also ask what lies on the disk and
+//! what in the object store. All stand in tagged fields, which brokers and clients pass over if they do not know them (KIP-482).
 
 use crate::{ErrorCode, Message};
 
@@ -19,6 +19,8 @@ pub struct ListOffsetsRequest {
     /// The group whose figures are wanted; empty for none.
     #[kafka(tag = 10000, tagged = "6+")]
     pub share_group: String,
+    #[kafka(tag = 10001, tagged = "6+")]
+    pub include_tiers: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]
@@ -71,6 +73,26 @@ pub struct ListOffsetsPartitionResponse {
     /// Records from `age_at` on; −1 if nobody asked.
     #[kafka(tag = 10002, tagged = "6+", default = -1)]
     pub left: i64,
+    /// One, if it was asked for and the partition uses the object store.
+    #[kafka(tag = 10003, tagged = "6+")]
+    pub tiers: Vec<PartitionTiers>,
+}
+
+/// What a partition has on its leader's disk and in the object store.
+#[derive(Clone, Debug, PartialEq, Message)]
+pub struct PartitionTiers {
+    /// 0: old records are only in the store. 1: the store holds a backup. 2: the replicas download it.
+    pub kind: i8,
+    pub local_start: i64,
+    pub local_bytes: i64,
+    /// −1 before the first upload, like `store_end`.
+    pub store_start: i64,
+    pub store_end: i64,
+    pub store_bytes: i64,
+    /// Bytes that are not uploaded yet.
+    pub lag_bytes: i64,
+    /// For how long the first of them has waited; 0 if there is none, and −1 if that is unknown.
+    pub lag_ms: i64,
 }
 
 /// What a share group does with a partition. Times are milliseconds, and −1 if there is nothing to tell.

@@ -36,6 +36,7 @@ pub fn log_dir(
             offset_lag: 0,
             is_future_key: false,
             high_watermark: high_watermark.unwrap_or(-1),
+            tiers: Vec::new(),
         });
     }
     let as_bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -70,5 +71,6 @@ fn activity(node: &Node) -> BrokerActivity {
         connections: read(&counters.connections),
         produced_bytes: read(&counters.bytes_in),
         fetched_bytes: read(&counters.bytes_out),
+        store_trouble: String::new(),
     }
 }
