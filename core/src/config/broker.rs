@@ -6,6 +6,7 @@
 use super::layers::{ConfigMap, Layers};
 use super::schema::listener_setting;
 use super::share::ShareLimits;
+use super::tiering::TieringConfig;
 use super::value::{list, parse_boolean, parse_long};
 use super::{BROKER, InvalidValue};
 use crate::sorted::SortedMap;
@@ -102,6 +103,8 @@ pub struct BrokerConfig {
     pub scrub_bytes_per_second: i64,
     /// The sizes and intervals of work in the background.
     pub upkeep: UpkeepConfig,
+    /// The object store, and how it is used.
+    pub tiering: TieringConfig,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i32,
     /// `producer.id.expiration.check.interval.ms`
@@ -294,6 +297,7 @@ impl BrokerConfig {
             disk_free_bytes_min: read.long("highwater.disk.free.bytes.min"),
             scrub_bytes_per_second: read.long("highwater.scrub.bytes.per.second"),
             upkeep: UpkeepConfig::resolve(&read),
+            tiering: TieringConfig::resolve(&read),
             producer_id_expiration_ms: read.int("producer.id.expiration.ms"),
             producer_id_check_interval_ms: read.int("producer.id.expiration.check.interval.ms"),
             group: GroupLimits::resolve(&read),
@@ -335,7 +339,7 @@ impl BrokerConfig {
                 group.session_timeout_ms_min, group.session_timeout_ms_max
             )));
         }
-        Ok(())
+        TieringConfig::validate(&read)
     }
 }
 
@@ -418,14 +422,14 @@ impl<'a> Reader<'a> {
         Self { layers }
     }
 
-    fn text(&self, name: &'static str) -> Option<String> {
+    pub(super) fn text(&self, name: &'static str) -> Option<String> {
         let definition =
             BROKER.definition(name).expect("typed views name settings of the table, a test reads all");
         let value = self.layers.broker(definition).text.filter(|text| definition.validate(text).is_ok());
         value.as_deref().or(definition.default).map(|text| text.trim().to_owned())
     }
 
-    fn long(&self, name: &'static str) -> i64 {
+    pub(super) fn long(&self, name: &'static str) -> i64 {
         let text = self.text(name).expect("numbers that are read here have a default");
         parse_long(&text).expect("validated as a number, and so are defaults")
     }
@@ -444,7 +448,7 @@ impl<'a> Reader<'a> {
         parse_boolean(&text).expect("validated as a BOOLEAN")
     }
 
-    fn limit(&self, name: &'static str) -> Option<i64> {
+    pub(super) fn limit(&self, name: &'static str) -> Option<i64> {
         Some(self.long(name)).filter(|n| (0..i64::MAX).contains(n))
     }
 

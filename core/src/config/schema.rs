@@ -103,11 +103,11 @@ mod tests {
             names.dedup();
             assert_eq!(names.len(), count);
         }
-        // Apache Kafka 4.3's 33, 17, 3 and 360, what dead letters and warm-ups brought with 4.4, and ours.
-        assert_eq!(TOPIC.definitions().count(), 33 + 1 + 1);
+        // Apache Kafka 4.3's 33, 17, 3 and 360, what dead letters, warm-ups and late uploads brought with 4.4, ours, and Aiven's.
+        assert_eq!(TOPIC.definitions().count(), 33 + 1 + 2 + 1);
         assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 36);
+        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 2 + 54 + 8);
     }
 
     #[test]

@@ -72,6 +72,8 @@ const TOPIC: &[(&str, &[SynonymOf])] = &[
     ("min.compaction.lag.ms", &[same("log.cleaner.min.compaction.lag.ms")]),
     ("min.insync.replicas", &[same("min.insync.replicas")]),
     ("preallocate", &[same("log.preallocate")]),
+    ("remote.copy.lag.bytes", &[same("log.remote.copy.lag.bytes")]),
+    ("remote.copy.lag.ms", &[same("log.remote.copy.lag.ms")]),
     ("retention.bytes", &[same("log.retention.bytes")]),
     (
         "retention.ms",

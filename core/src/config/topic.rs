@@ -3,6 +3,7 @@
 use super::broker::segment_bytes_min;
 use super::layers::{ConfigMap, Layers};
 use super::throttled::ThrottledReplicas;
+use super::topic_tiering::TopicTiering;
 use super::value::{list, parse_boolean, parse_long};
 use super::{InvalidValue, TOPIC, UnknownName};
 use crate::batch::{Codec, Compression, Recompression, Rules, TimestampType};
@@ -73,6 +74,8 @@ pub struct TopicConfig {
     pub segment_jitter_ms: i64,
     /// `segment.ms`
     pub segment_ms: i64,
+    /// What goes to the object store, and what stays on the disk.
+    pub tiering: TopicTiering,
     /// `unclean.leader.election.enable`
     pub unclean_leader_election: bool,
 }
@@ -127,6 +130,7 @@ impl TopicConfig {
             segment_index_bytes: read.int("segment.index.bytes"),
             segment_jitter_ms: read.long("segment.jitter.ms"),
             segment_ms: read.long("segment.ms"),
+            tiering: TopicTiering::resolve(&read),
             unclean_leader_election: read.boolean("unclean.leader.election.enable"),
         }
     }
@@ -148,13 +152,13 @@ impl TopicConfig {
     }
 }
 
-struct Reader<'a> {
-    layers: &'a Layers<'a>,
-    overrides: &'a ConfigMap,
+pub(super) struct Reader<'a> {
+    pub(super) layers: &'a Layers<'a>,
+    pub(super) overrides: &'a ConfigMap,
 }
 
 impl Reader<'_> {
-    fn text(&self, name: &'static str) -> String {
+    pub(super) fn text(&self, name: &'static str) -> String {
         let definition =
             TOPIC.definition(name).expect("typed views name settings of the table, a test reads all");
         let value = self.layers.topic(self.overrides, definition).text;
@@ -162,7 +166,7 @@ impl Reader<'_> {
         value.map_or_else(|| definition.default.unwrap_or_default().to_owned(), |text| text.trim().to_owned())
     }
 
-    fn long(&self, name: &'static str) -> i64 {
+    pub(super) fn long(&self, name: &'static str) -> i64 {
         parse_long(&self.text(name)).expect("validated as a number, and so are defaults")
     }
 
@@ -170,12 +174,12 @@ impl Reader<'_> {
         i32::try_from(self.long(name)).expect("validated as an INT")
     }
 
-    fn boolean(&self, name: &'static str) -> bool {
+    pub(super) fn boolean(&self, name: &'static str) -> bool {
         parse_boolean(&self.text(name)).expect("validated as a BOOLEAN")
     }
 
     /// Negative numbers and the largest are Kafka's two ways to say "no limit".
-    fn limit(&self, name: &'static str) -> Option<i64> {
+    pub(super) fn limit(&self, name: &'static str) -> Option<i64> {
         Some(self.long(name)).filter(|n| (0..i64::MAX).contains(n))
     }
 

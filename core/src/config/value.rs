@@ -299,8 +299,6 @@ mod tests {
 
     #[test]
     fn what_would_be_unsafe_to_ignore_is_refused() {
-        assert!(refusal("remote.storage.enable", "true").is_some());
-        assert_eq!(refusal("remote.storage.enable", "false"), None);
         let policy = BROKER.definition("create.topic.policy.class.name").expect("a setting of the table");
         assert!(policy.validate("com.example.OwnPolicy").is_err());
     }

@@ -138,10 +138,13 @@ definitions! {
          override it with segment.index.bytes.";
     "log.initial.task.delay.ms", Long, Some("30000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
         "Milliseconds from the start of the broker until it first deletes or compacts old records.";
-    "log.local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Accepted,
-        "With tiered storage, bytes of a partition that Kafka keeps on its own disk.";
-    "log.local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Accepted,
-        "With tiered storage, milliseconds for which Kafka keeps records on its own disk.";
+    "log.local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+        "Bytes of a tiered partition that stay on the disk; -2 takes retention.bytes, and -1 sets no limit. \
+         Whole segments go, and only after their upload. Topics override it with local.retention.bytes.";
+    "log.local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+        "Milliseconds for which the records of a tiered topic stay on the disk; -2 takes retention.ms, and \
+         -1 sets no limit. Whole segments go, and only after their upload. Topics override it with \
+         local.retention.ms.";
     "log.message.timestamp.after.max.ms", Long, Some("3600000"),
         Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be ahead of the broker's clock; the broker \
@@ -158,6 +161,12 @@ definitions! {
         "Whether a segment reserves disk space before records fill it. Flushes get faster, and \
          partitions with little data take more disk than they need. Topics override it with \
          preallocate.";
+    "log.remote.copy.lag.bytes", Long, Some("-1"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+        "Bytes of newer records after which a finished segment is uploaded; -1 takes \
+         local.retention.bytes, and 0 uploads at once. Topics override it with remote.copy.lag.bytes.";
+    "log.remote.copy.lag.ms", Long, Some("0"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+        "Milliseconds for which a finished segment waits for its upload; -1 takes local.retention.ms, \
+         and 0 uploads at once. Topics override it with remote.copy.lag.ms.";
     "log.retention.bytes", Long, Some("-1"), Valid::Any, High, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. \
          Topics override it with retention.bytes.";

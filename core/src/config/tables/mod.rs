@@ -14,6 +14,7 @@ mod broker_log;
 mod broker_remote;
 mod broker_security;
 mod broker_server;
+mod broker_tiering;
 mod broker_transaction;
 mod client_metrics;
 mod group;
@@ -39,4 +40,5 @@ pub(super) const BROKER: &[&[Definition]] = &[
     broker_transaction::TRANSACTION,
     broker_security::SECURITY,
     broker_remote::REMOTE,
+    broker_tiering::TIERING,
 ];

@@ -53,10 +53,12 @@ definitions! {
         Valid::ThrottledReplicas, Medium, ClusterWide, Implemented,
         "Replicas that give their followers no more than leader.replication.throttled.rate while those \
          catch up: PARTITION:BROKER pairs with the broker that leads, or '*' for all.";
-    "local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Accepted,
-        "With tiered storage, bytes of a partition that Kafka keeps on its own disk.";
-    "local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Accepted,
-        "With tiered storage, milliseconds for which Kafka keeps records on its own disk.";
+    "local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+        "Bytes of a tiered partition that stay on the disk; -2 takes retention.bytes, and -1 sets no limit. \
+         Whole segments go, and only after their upload.";
+    "local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), Medium, ClusterWide, Implemented,
+        "Milliseconds for which the records of a tiered topic stay on the disk; -2 takes retention.ms, and \
+         -1 sets no limit. Whole segments go, and only after their upload.";
     "max.compaction.lag.ms", Long, Some("9223372036854775807"),
         Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds after which a record is compacted even if little else has changed. Set it where \
@@ -87,12 +89,21 @@ definitions! {
     "preallocate", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
         "Whether a segment reserves disk space before records fill it. Flushes get faster, and \
          partitions with little data take more disk than they need.";
-    "remote.log.copy.disable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Refused,
-        "With tiered storage, whether Kafka stops moving this topic's segments to it.";
-    "remote.log.delete.on.disable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Refused,
-        "Whether Kafka deletes what tiered storage holds of this topic when the topic stops using it.";
-    "remote.storage.enable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Refused,
-        "Whether Kafka moves old segments of this topic to tiered storage.";
+    "remote.copy.lag.bytes", Long, Some("-1"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+        "Bytes of newer records after which a finished segment is uploaded, even before \
+         remote.copy.lag.ms has passed; -1 takes local.retention.bytes, and 0 uploads at once.";
+    "remote.copy.lag.ms", Long, Some("0"), Valid::AtLeast(-1), Medium, ClusterWide, Implemented,
+        "Milliseconds for which a finished segment waits for its upload; -1 takes local.retention.ms, \
+         and 0 uploads at once. A restore loses what was still waiting.";
+    "remote.log.copy.disable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
+        "Whether a tiered topic stops uploading. What the object store has stays readable until retention \
+         deletes it.";
+    "remote.log.delete.on.disable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
+        "Whether remote.storage.enable may be turned off, which deletes the records that only the object \
+         store has.";
+    "remote.storage.enable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
+        "Whether the topic's records are uploaded to the object store, so that old ones can leave the disk. \
+         A compacted topic is uploaded, too, but stays whole on the disk.";
     "retention.bytes", Long, Some("-1"), Valid::Any, Medium, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. \
          It counts only if cleanup.policy has 'delete'.";

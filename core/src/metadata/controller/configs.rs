@@ -5,7 +5,7 @@ use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, PlanContext, client_metrics, duplicates, group_settings};
 use crate::config::{
     self, BROKER, BrokerConfig, CLIENT_METRICS, ConfigMap, Definition, GROUP, Kind, Layers, TOPIC, Update,
-    list, validate_topic,
+    list, validate_topic, validate_topic_tiering,
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
@@ -156,6 +156,7 @@ impl Controller {
             ConfigResource::Topic(id) => {
                 super::schemas_topic::check_settings(*id, set, &after)?;
                 validate_topic(&layers, &after)
+                    .and_then(|()| validate_topic_tiering(&layers, set, &after))
                     .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
             }
             ConfigResource::Group(_) => group_settings::validate(&layers, &after)

@@ -3,6 +3,7 @@
 use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic};
 use crate::config::{
     BROKER, BrokerConfig, ConfigMap, ConfigSource, Definition, Layers, TOPIC, validate_topic,
+    validate_topic_tiering,
 };
 use crate::ids::{BrokerId, TopicId};
 use crate::metadata::placement::{Placement, USUAL_FACTOR, usual_factor};
@@ -264,7 +265,9 @@ impl Controller {
         }
         super::configs::check_sizes(&configs)?;
         let layers = self.layers(context);
-        validate_topic(&layers, &configs).map_err(|error| invalid(error.to_string()))?;
+        validate_topic(&layers, &configs)
+            .and_then(|()| validate_topic_tiering(&layers, &ConfigMap::new(), &configs))
+            .map_err(|error| invalid(error.to_string()))?;
         planned.settings = Some((configs.clone(), described(&layers, &configs)));
         Ok(configs)
     }

@@ -277,8 +277,8 @@ fn every_topic_setting_is_in_the_table() {
     assert_eq!(table.len(), TOPIC.definitions().count());
     let class = |name| table.iter().find(|setting| setting.name == name).map(|setting| setting.class);
     assert_eq!(class("retention.ms"), Some("honoured"));
-    assert_eq!(class("remote.storage.enable"), Some("refused"));
-    assert_eq!(class("local.retention.ms"), Some("accepted"));
+    assert_eq!(class("remote.storage.enable"), Some("honoured"));
+    assert_eq!(class("compression.lz4.level"), Some("accepted"));
 }
 
 /// A node of a cluster as Kafka's users write it down, with `settings` beside that.

@@ -42,7 +42,7 @@ const JOBS: Subjects = &[
         "allow.everyone. super.users highwater.sasl. \
          authorizer. connection.failed. connections.max.reauth. delegation. principal. sasl. security. ssl.",
     ),
-    ("Tiered storage", "remote. log.local. follower.fetch.last."),
+    ("Tiering and backups", "highwater.tiering. remote. log.local. log.remote. rsm. follower.fetch.last."),
 ];
 
 const INTRODUCTION: &str = "

@@ -1,0 +1,251 @@
+//! A broker's settings of tiering and backups: which object store it has, and how it uses it.
+
+use super::InvalidValue;
+use super::broker::Reader;
+use super::value::parse_boolean;
+use std::fmt;
+use std::time::Duration;
+
+/// Which object store, and how to get in. Whoever opens the store checks the URL.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct StoreSettings {
+    /// `highwater.tiering.url`
+    pub url: String,
+    /// `highwater.tiering.endpoint`
+    pub endpoint: Option<String>,
+    /// `highwater.tiering.region`
+    pub region: Option<String>,
+    /// `highwater.tiering.access.key.id`: for Azure the storage account
+    pub access_key_id: Option<String>,
+    /// `highwater.tiering.secret.access.key`: for Azure the account's key
+    pub secret_access_key: Option<String>,
+    /// `highwater.tiering.google.credentials`: the path of a JSON file, or its text
+    pub google_credentials: Option<String>,
+    /// `highwater.tiering.path.style`
+    pub is_path_style: Option<bool>,
+    /// `highwater.tiering.ca.file`
+    pub ca_file: Option<String>,
+}
+
+impl fmt::Debug for StoreSettings {
+    /// Leaves out the keys.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreSettings")
+            .field("url", &self.url)
+            .field("endpoint", &self.endpoint)
+            .field("region", &self.region)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A broker's settings of tiering and backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TieringConfig {
+    /// The object store, if one is set.
+    pub store: Option<StoreSettings>,
+    /// `highwater.tiering.backup`
+    pub backs_up_all: bool,
+    /// `highwater.tiering.interval.ms`: how long new records wait for a piece to fill
+    pub interval: Duration,
+    /// `highwater.tiering.piece.bytes`
+    pub piece_bytes: usize,
+    /// `highwater.tiering.block.bytes`
+    pub block_bytes: usize,
+    /// `highwater.tiering.page.entries`
+    pub page_entries: usize,
+    /// `highwater.tiering.delete.delay.ms`
+    pub delete_delay: Duration,
+    /// `highwater.tiering.metadata.interval.ms`
+    pub backup_interval: Duration,
+    /// `highwater.tiering.request.timeout.ms`
+    pub request_timeout: Duration,
+    /// `highwater.tiering.read.memory.bytes`
+    pub read_memory_bytes: usize,
+    /// `highwater.tiering.upload.memory.bytes`
+    pub upload_memory_bytes: usize,
+    /// `remote.log.manager.task.interval.ms`
+    pub task_interval: Duration,
+    /// `remote.log.manager.task.retry.backoff.ms`
+    pub retry_backoff: Duration,
+    /// `remote.log.manager.task.retry.backoff.max.ms`
+    pub retry_backoff_max: Duration,
+    /// `remote.log.manager.copier.thread.pool.size`: uploads at one time
+    pub uploads_max: usize,
+    /// `remote.log.reader.threads`: reads of the store at one time
+    pub reads_max: usize,
+    /// `remote.log.manager.copy.max.bytes.per.second` (KIP-956)
+    pub copy_bytes_per_second: Option<u64>,
+    /// `remote.log.manager.fetch.max.bytes.per.second` (KIP-956)
+    pub fetch_bytes_per_second: Option<u64>,
+    /// `remote.fetch.max.wait.ms`
+    pub fetch_wait_max: Duration,
+    /// `remote.list.offsets.request.timeout.ms`
+    pub list_offsets_timeout: Duration,
+}
+
+impl TieringConfig {
+    pub(super) fn resolve(read: &Reader<'_>) -> Self {
+        // The tables allow no negative value for any of these.
+        let millis = |name| Duration::from_millis(read.long(name).unsigned_abs());
+        let size = |name| usize::try_from(read.long(name)).unwrap_or(usize::MAX);
+        let rate = |name| read.limit(name).map(i64::unsigned_abs);
+        Self {
+            store: StoreSettings::resolve(read),
+            backs_up_all: read.boolean("highwater.tiering.backup"),
+            interval: millis("highwater.tiering.interval.ms"),
+            piece_bytes: size("highwater.tiering.piece.bytes"),
+            block_bytes: size("highwater.tiering.block.bytes"),
+            page_entries: size("highwater.tiering.page.entries"),
+            delete_delay: millis("highwater.tiering.delete.delay.ms"),
+            backup_interval: millis("highwater.tiering.metadata.interval.ms"),
+            request_timeout: millis("highwater.tiering.request.timeout.ms"),
+            read_memory_bytes: size("highwater.tiering.read.memory.bytes"),
+            upload_memory_bytes: size("highwater.tiering.upload.memory.bytes"),
+            task_interval: millis("remote.log.manager.task.interval.ms"),
+            retry_backoff: millis("remote.log.manager.task.retry.backoff.ms"),
+            retry_backoff_max: millis("remote.log.manager.task.retry.backoff.max.ms"),
+            uploads_max: size("remote.log.manager.copier.thread.pool.size"),
+            reads_max: size("remote.log.reader.threads"),
+            copy_bytes_per_second: rate("remote.log.manager.copy.max.bytes.per.second"),
+            fetch_bytes_per_second: rate("remote.log.manager.fetch.max.bytes.per.second"),
+            fetch_wait_max: millis("remote.fetch.max.wait.ms"),
+            list_offsets_timeout: millis("remote.list.offsets.request.timeout.ms"),
+        }
+    }
+
+    /// Checks that the settings name a store if they ask for one.
+    pub(super) fn validate(read: &Reader<'_>) -> Result<(), InvalidValue> {
+        let Some(store) = StoreSettings::resolve(read) else {
+            let needs_store = ["remote.log.storage.system.enable", "highwater.tiering.backup"];
+            return match needs_store.into_iter().find(|name| read.boolean(name)) {
+                Some(name) => Err(InvalidValue(format!("{name}=true needs an object store: {SET_A_STORE}"))),
+                None => Ok(()),
+            };
+        };
+        // URLs are shown and logged, so they must not hold a secret. This message leaves them out.
+        let urls = [
+            ("highwater.tiering.url", Some(&store.url)),
+            ("highwater.tiering.endpoint", store.endpoint.as_ref()),
+        ];
+        if let Some((name, _)) = urls.iter().find(|(_, url)| url.is_some_and(|url| may_hold_secret(url))) {
+            return Err(InvalidValue(format!(
+                "{name} cannot hold a password or a query: put the keys into highwater.tiering.access.key.id and \
+                 highwater.tiering.secret.access.key"
+            )));
+        }
+        if aivens_url(read).is_some() && read.boolean("rsm.config.encryption.enabled") {
+            return Err(InvalidValue(
+                "rsm.config.encryption.enabled=true: this broker does not encrypt what it uploads. Turn on the \
+                 bucket's own encryption, and remove this setting"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// What to do where a store is needed and none is set.
+pub(super) const SET_A_STORE: &str =
+    "set highwater.tiering.url on every node, for example to file:///mnt/highwater or s3://BUCKET/PREFIX";
+
+impl StoreSettings {
+    pub(super) fn resolve(read: &Reader<'_>) -> Option<Self> {
+        let either = |ours, aivens| filled(read, ours).or_else(|| filled(read, aivens));
+        Some(Self {
+            url: filled(read, "highwater.tiering.url").or_else(|| aivens_url(read))?,
+            endpoint: either("highwater.tiering.endpoint", "rsm.config.storage.s3.endpoint.url"),
+            region: either("highwater.tiering.region", "rsm.config.storage.s3.region"),
+            access_key_id: either("highwater.tiering.access.key.id", "rsm.config.storage.aws.access.key.id"),
+            secret_access_key: either(
+                "highwater.tiering.secret.access.key",
+                "rsm.config.storage.aws.secret.access.key",
+            ),
+            google_credentials: filled(read, "highwater.tiering.google.credentials"),
+            is_path_style: either(
+                "highwater.tiering.path.style",
+                "rsm.config.storage.s3.path.style.access.enabled",
+            )
+            .and_then(|text| parse_boolean(&text)),
+            ca_file: filled(read, "highwater.tiering.ca.file"),
+        })
+    }
+}
+
+/// Compose files and charts set a variable to nothing where they mean to leave it out.
+fn filled(read: &Reader<'_>, name: &'static str) -> Option<String> {
+    read.text(name).filter(|text| !text.is_empty())
+}
+
+/// The bucket that the settings of Aiven's plug-in name. Kafka uses it only while tiered storage is on, and so do we.
+fn aivens_url(read: &Reader<'_>) -> Option<String> {
+    if !read.boolean("remote.log.storage.system.enable") {
+        return None;
+    }
+    let bucket = filled(read, "rsm.config.storage.s3.bucket.name")?;
+    let prefix = filled(read, "rsm.config.key.prefix").unwrap_or_default();
+    Some(format!("s3://{bucket}/{}", prefix.trim_matches('/')))
+}
+
+/// Whether a URL has `USER:PASSWORD@` or a query. A secret of S3 may have slashes, so the `@` can stand anywhere.
+fn may_hold_secret(url: &str) -> bool {
+    let rest = match url.split_once("://") {
+        Some((scheme, rest)) if !scheme.eq_ignore_ascii_case("file") => rest,
+        _ => return false,
+    };
+    rest.contains('?') || rest.split_once('@').is_some_and(|(user, _)| user.contains(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{BrokerConfig, ConfigMap, Layers};
+
+    fn with<T>(fixed: &[(&str, &str)], read: impl Fn(&Layers<'_>) -> T) -> T {
+        let empty = ConfigMap::new();
+        let fixed = fixed.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        read(&Layers { dynamic: &empty, dynamic_default: &empty, fixed: &fixed })
+    }
+
+    const AIVEN: [(&str, &str); 5] = [
+        ("remote.log.storage.system.enable", "true"),
+        ("rsm.config.storage.s3.bucket.name", "records"),
+        ("rsm.config.key.prefix", "east/"),
+        ("rsm.config.storage.s3.region", "eu-west-1"),
+        ("rsm.config.storage.aws.secret.access.key", "hunter2"),
+    ];
+
+    #[test]
+    fn aivens_names_count_only_while_tiered_storage_is_on() {
+        let store = with(&AIVEN, BrokerConfig::resolve).tiering.store.expect("the settings name a bucket");
+        assert_eq!(store.url, "s3://records/east");
+        assert_eq!(store.region.as_deref(), Some("eu-west-1"));
+        assert_eq!(store.secret_access_key.as_deref(), Some("hunter2"));
+        assert!(!format!("{store:?}").contains("hunter2"));
+
+        assert_eq!(with(&AIVEN[1..], BrokerConfig::resolve).tiering.store, None);
+    }
+
+    #[test]
+    fn encryption_is_not_dropped_in_silence() {
+        let encrypted = [AIVEN[0], AIVEN[1], ("rsm.config.encryption.enabled", "true")];
+        assert!(with(&encrypted, BrokerConfig::validate).is_err());
+        assert_eq!(with(&encrypted[1..], BrokerConfig::validate), Ok(()));
+    }
+
+    #[test]
+    fn asking_for_a_store_without_naming_one_says_what_to_set() {
+        for name in ["remote.log.storage.system.enable", "highwater.tiering.backup"] {
+            let error = with(&[(name, "true")], BrokerConfig::validate).expect_err("there is no store");
+            assert!(error.0.contains("set highwater.tiering.url"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_url_with_a_secret_is_refused_without_showing_it() {
+        for url in ["s3://id:hunter2/x@records", "az://records?sig=hunter2"] {
+            let error =
+                with(&[("highwater.tiering.url", url)], BrokerConfig::validate).expect_err("it has a secret");
+            assert!(!error.0.contains("hunter2"), "{error}");
+        }
+        assert_eq!(with(&[("highwater.tiering.url", "file:///mnt/a:b@c")], BrokerConfig::validate), Ok(()));
+    }
+}

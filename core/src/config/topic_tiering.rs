@@ -1,0 +1,223 @@
+//! A topic's settings of tiering, and the rules for changing them (KIP-405, KIP-950).
+
+use super::broker;
+use super::layers::{ConfigMap, Layers};
+use super::tiering::{SET_A_STORE, StoreSettings};
+use super::topic::{InvalidTopicConfig, Reader};
+use super::value::list;
+use crate::retention::RetentionLimits;
+
+/// The value of `local.retention.*` that stands for `retention.*`.
+const AS_RETENTION: i64 = -2;
+/// The value of `remote.copy.lag.*` that stands for `local.retention.*`.
+const AS_LOCAL_RETENTION: i64 = -1;
+
+/// A topic's settings of tiering.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicTiering {
+    /// `remote.storage.enable`
+    pub is_enabled: bool,
+    /// `remote.log.copy.disable`
+    pub is_copy_disabled: bool,
+    /// `remote.log.delete.on.disable`
+    pub deletes_on_disable: bool,
+    /// `local.retention.ms` and `local.retention.bytes`, with -2 resolved. A compacted topic has no limits here.
+    pub local_retention: RetentionLimits,
+    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`. None: records are uploaded at once. Otherwise a finished
+    /// segment may be uploaded once retention with these limits would let it go.
+    pub copy_lag: Option<RetentionLimits>,
+}
+
+/// The names of the three limits that have one unit. Each may be at most as large as the one before it.
+struct Limits {
+    retention: &'static str,
+    local: &'static str,
+    lag: &'static str,
+}
+
+const AGE: Limits =
+    Limits { retention: "retention.ms", local: "local.retention.ms", lag: "remote.copy.lag.ms" };
+const SIZE: Limits =
+    Limits { retention: "retention.bytes", local: "local.retention.bytes", lag: "remote.copy.lag.bytes" };
+
+impl Limits {
+    fn local(&self, read: &Reader<'_>) -> Option<i64> {
+        // Without uploads, only `retention.*` deletes.
+        let follows_retention =
+            read.long(self.local) == AS_RETENTION || read.boolean("remote.log.copy.disable");
+        read.limit(if follows_retention { self.retention } else { self.local })
+    }
+
+    fn lag(&self, read: &Reader<'_>) -> Option<i64> {
+        if read.long(self.lag) == AS_LOCAL_RETENTION { self.local(read) } else { read.limit(self.lag) }
+    }
+
+    fn check(&self, read: &Reader<'_>) -> Result<(), String> {
+        let Self { retention, local, lag } = *self;
+        let local_value = read.long(local);
+        let retention_value = read.long(retention);
+        if local_value != AS_RETENTION {
+            if exceeds(read.limit(local), read.limit(retention)) {
+                return Err(format!(
+                    "{local}={local_value} keeps more than {retention}={retention_value}, which counts the disk \
+                     and the object store together"
+                ));
+            }
+            if read.boolean("remote.log.copy.disable") && read.limit(local) != read.limit(retention) {
+                return Err(format!(
+                    "With remote.log.copy.disable=true new records stay on the disk for as long as \
+                     {retention}={retention_value} says: set {local} to -2 or to the same value"
+                ));
+            }
+        }
+        match (self.lag(read), self.local(read)) {
+            (Some(late), Some(kept)) if late > kept => Err(format!(
+                "{lag}={late} would hold back the upload for longer than {local} ({kept}) keeps records on the disk"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the first limit allows more than the second. None is "no limit".
+fn exceeds(first: Option<i64>, second: Option<i64>) -> bool {
+    first.unwrap_or(i64::MAX) > second.unwrap_or(i64::MAX)
+}
+
+fn retention_limits(age_ms_max: Option<i64>, size_bytes_max: Option<i64>) -> RetentionLimits {
+    RetentionLimits { age_ms_max, size_bytes_max: size_bytes_max.map(i64::unsigned_abs) }
+}
+
+impl TopicTiering {
+    pub(super) fn resolve(read: &Reader<'_>) -> Self {
+        let mut tiering = Self {
+            is_enabled: read.boolean("remote.storage.enable"),
+            is_copy_disabled: read.boolean("remote.log.copy.disable"),
+            deletes_on_disable: read.boolean("remote.log.delete.on.disable"),
+            ..Self::default()
+        };
+        // A compacted topic stays whole on the disk, and is saved without a lag.
+        if list(&read.text("cleanup.policy")).any(|word| word == "compact") {
+            return tiering;
+        }
+        tiering.local_retention = retention_limits(AGE.local(read), SIZE.local(read));
+        let lag_ms = AGE.lag(read);
+        let lag_bytes = SIZE.lag(read);
+        if lag_ms != Some(0) && lag_bytes != Some(0) {
+            tiering.copy_lag = Some(retention_limits(lag_ms, lag_bytes));
+        }
+        tiering
+    }
+}
+
+/// Checks the change of a topic's overrides from `before` to `after`. A new topic has none before.
+pub(crate) fn validate_topic_tiering(
+    layers: &Layers<'_>,
+    before: &ConfigMap,
+    after: &ConfigMap,
+) -> Result<(), InvalidTopicConfig> {
+    let was_enabled = Reader { layers, overrides: before }.boolean("remote.storage.enable");
+    let read = Reader { layers, overrides: after };
+    if !read.boolean("remote.storage.enable") {
+        if was_enabled && !read.boolean("remote.log.delete.on.disable") {
+            return Err(InvalidTopicConfig::Conflict(
+                "Turning remote.storage.enable off deletes the topic's records in the object store. To do so, set \
+                 remote.log.delete.on.disable=true with it. To keep them and only stop uploading, leave it on and \
+                 set remote.log.copy.disable=true"
+                    .to_owned(),
+            ));
+        }
+        // The other settings have no effect then, and earlier releases took any value for them.
+        return Ok(());
+    }
+    if !was_enabled && StoreSettings::resolve(&broker::Reader::new(layers)).is_none() {
+        let why = format!("remote.storage.enable=true needs an object store: {SET_A_STORE}");
+        return Err(InvalidTopicConfig::Conflict(why));
+    }
+    SIZE.check(&read).and_then(|()| AGE.check(&read)).map_err(InvalidTopicConfig::Conflict)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::TopicConfig;
+    use super::*;
+
+    /// Settings as `NAME=VALUE NAME=VALUE`.
+    fn map(text: &str) -> ConfigMap {
+        let pairs = text.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=VALUE"));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    fn resolve(fixed: &str, overrides: &str) -> TopicTiering {
+        let empty = ConfigMap::new();
+        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &map(fixed) };
+        TopicConfig::resolve(&layers, &map(overrides)).tiering
+    }
+
+    fn refusal(fixed: &str, before: &str, after: &str) -> Option<String> {
+        let empty = ConfigMap::new();
+        let layers = Layers { dynamic: &empty, dynamic_default: &empty, fixed: &map(fixed) };
+        validate_topic_tiering(&layers, &map(before), &map(after)).err().map(|error| error.to_string())
+    }
+
+    const STORE: &str = "highwater.tiering.url=file:///mnt";
+    const ON: &str = "remote.storage.enable=true";
+
+    #[test]
+    fn local_retention_follows_retention_unless_it_is_set() {
+        let local = |fixed, overrides| resolve(fixed, overrides).local_retention;
+        assert_eq!(local("", "retention.ms=5 retention.bytes=7"), retention_limits(Some(5), Some(7)));
+        assert_eq!(
+            local("log.local.retention.bytes=3", "local.retention.ms=-1"),
+            retention_limits(None, Some(3))
+        );
+        assert_eq!(local("", "cleanup.policy= local.retention.ms=5"), retention_limits(Some(5), None));
+        assert_eq!(
+            local("", "cleanup.policy=compact,delete local.retention.ms=5"),
+            RetentionLimits::default()
+        );
+        assert_eq!(
+            local("log.local.retention.ms=3", "retention.ms=5 remote.log.copy.disable=true"),
+            retention_limits(Some(5), None)
+        );
+    }
+
+    #[test]
+    fn a_lag_of_zero_in_either_unit_uploads_at_once() {
+        let lag = |fixed, overrides| resolve(fixed, overrides).copy_lag;
+        assert_eq!(lag("", ""), None);
+        assert_eq!(lag("", "remote.copy.lag.bytes=9"), None);
+        assert_eq!(lag("", "remote.copy.lag.ms=9 remote.copy.lag.bytes=0"), None);
+        assert_eq!(lag("log.remote.copy.lag.ms=9", ""), Some(retention_limits(Some(9), None)));
+        assert_eq!(
+            lag("", "remote.copy.lag.ms=-1 local.retention.ms=5 local.retention.bytes=7"),
+            Some(retention_limits(Some(5), Some(7)))
+        );
+    }
+
+    #[test]
+    fn limits_that_contradict_each_other_are_refused_only_on_tiered_topics() {
+        for (settings, named) in [
+            ("retention.ms=5 local.retention.ms=6", "local.retention.ms=6"),
+            ("local.retention.ms=-1", "local.retention.ms=-1"),
+            ("retention.bytes=5 local.retention.bytes=6", "local.retention.bytes=6"),
+            ("local.retention.ms=5 remote.copy.lag.ms=6", "remote.copy.lag.ms=6"),
+            ("retention.bytes=5 remote.copy.lag.bytes=6", "remote.copy.lag.bytes=6"),
+            ("local.retention.ms=5 remote.log.copy.disable=true", "set local.retention.ms to -2"),
+        ] {
+            let why = refusal(STORE, "", &format!("{ON} {settings}")).unwrap_or_default();
+            assert!(why.contains(named), "{settings}: {why}");
+            assert_eq!(refusal(STORE, "", settings), None, "{settings}");
+        }
+        let equal = "retention.ms=5 local.retention.ms=5 remote.copy.lag.ms=5 remote.log.copy.disable=true";
+        assert_eq!(refusal(STORE, "", &format!("{ON} {equal}")), None);
+    }
+
+    #[test]
+    fn turning_on_needs_a_store_and_turning_off_needs_consent() {
+        assert!(refusal("", "", ON).is_some_and(|why| why.contains("set highwater.tiering.url")));
+        assert_eq!(refusal("", ON, &format!("{ON} retention.ms=5")), None);
+        assert!(refusal(STORE, ON, "").is_some_and(|why| why.contains("remote.log.delete.on.disable=true")));
+        assert_eq!(refusal(STORE, ON, "remote.log.delete.on.disable=true"), None);
+    }
+}
