@@ -48,8 +48,8 @@ use transactions::{Verifications, is_marked};
 
 pub use deliveries::{Deliveries, Delivery, FollowChange, IsrProposal};
 pub use fetch::{
-    FetchCell, FetchHome, FetchReply, FetchSessionCell, FetchStep, FetchWanted, PartitionRead, Readable,
-    SessionLock, ToWatch,
+    Awaited, FetchCell, FetchHome, FetchReply, FetchSessionCell, FetchStep, FetchWanted, Origin,
+    PartitionRead, Readable, SessionLock, ToWatch,
 };
 pub use fetcher::{FetcherCell, FetcherTask, replicated};
 pub use replication::{Delivered, Served};

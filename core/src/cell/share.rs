@@ -132,6 +132,8 @@ pub struct ShareCell<A, F> {
     /// The watch at the partition, which tells of new records: its number, and its token once that is known.
     watch: Option<(u64, Option<Token>)>,
     watch_last: u64,
+    /// A watch at the partition tells when the object store has answered.
+    watches_store: bool,
     alarm: Alarm,
     /// No session reads here any more.
     is_left: bool,
@@ -165,6 +167,7 @@ impl<A, F> ShareCell<A, F> {
             waiting: VecDeque::new(),
             watch: None,
             watch_last: 0,
+            watches_store: false,
             alarm: Alarm::default(),
             is_left: false,
             is_deposed: false,
@@ -483,6 +486,17 @@ impl<A, F> ShareCell<A, F> {
     /// The watch has fired.
     pub fn watch_fired(&mut self, number: u64) {
         self.watch.take_if(|(of, _)| *of == number);
+    }
+
+    /// A fetch waits whose read has answered "later". Whether a watch for the object store is to be set: there is none yet.
+    /// It needs no removal, because the store's answer or failure ends it.
+    pub const fn watch_store(&mut self) -> bool {
+        !std::mem::replace(&mut self.watches_store, true)
+    }
+
+    /// The watch for the object store has fired: those who wait are to be called.
+    pub const fn store_watch_fired(&mut self) {
+        self.watches_store = false;
     }
 
     /// The watch that is to be removed, as the cell is left or over.

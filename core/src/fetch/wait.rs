@@ -33,6 +33,11 @@ impl FetchWait {
         self.has_urgent = true;
     }
 
+    /// Whether a partition has something that is told at once.
+    pub const fn is_hurried(&self) -> bool {
+        self.has_urgent
+    }
+
     /// The bytes that all partitions have to give.
     pub const fn bytes(&self) -> usize {
         self.total

@@ -8,6 +8,10 @@
 //!
 //! The host lends a [`Readable`], which reaches the partitions, each behind its own lock. It carries a [`FetchStep`] out after
 //! it has released the fetch's lock, because a watch may fire while it is being set. Records never pass through here.
+//!
+//! A read of records that lie only in the object store may answer "later" ([`Origin`]). The fetch then answers with what its
+//! other partitions have. If they have nothing, it waits for the store until [`FetchWanted::store_deadline`], whether
+//! `max.wait.ms` is longer or shorter, as in Kafka. So a client that does not want to wait cannot ask in a busy loop.
 
 mod session;
 
@@ -18,7 +22,7 @@ use crate::fetch::{Answer, Budget, FetchPartition, FetchWait, ReadLimit, Slot, W
 use crate::ids::{BrokerId, Offset};
 use crate::planted;
 use crate::replica::{FetchBounds, FetchFrom, Isolation};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The partitions of a broker, as one fetch uses them.
@@ -61,6 +65,32 @@ pub struct FetchWanted {
     pub broker_bytes_max: usize,
     /// It waits until then.
     pub deadline: Instant,
+    /// It waits for the object store until then (`remote.fetch.max.wait.ms`).
+    pub store_deadline: Instant,
+}
+
+/// Where the records of a read come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// From the disk.
+    #[default]
+    Disk,
+    /// From the object store. They take up memory that other readers wait for, so the fetch does not wait for more.
+    Store,
+    /// From the object store, which has not answered yet. The read has no records.
+    Later,
+    /// From the object store, which fails. The client gets KAFKA_STORAGE_ERROR, but not at once: it would ask again at once.
+    StoreFails,
+}
+
+/// What a watch waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// Records beyond this offset.
+    Records(Offset),
+    /// The object store's answer to a read at this offset. It may have come since the read: after setting the watch, the host
+    /// checks that the read still waits.
+    Store(Offset),
 }
 
 /// What a partition has for a client.
@@ -76,6 +106,8 @@ pub struct PartitionRead<R> {
     pub bytes_there: usize,
     /// The replica that the client is to ask instead.
     pub preferred: Option<BrokerId>,
+    /// Where the records come from.
+    pub origin: Origin,
 }
 
 impl<R> PartitionRead<R> {
@@ -125,8 +157,8 @@ impl<R> FetchReply<R> {
 pub struct ToWatch<P> {
     /// Where.
     pub partition: P,
-    /// It waits for records beyond this offset.
-    pub beyond: Offset,
+    /// What it waits for.
+    pub awaited: Awaited,
     /// For which place, in which setting.
     pub place: (Slot, WatchNumber),
 }
@@ -141,10 +173,12 @@ pub struct FetchStep<P, R, W> {
     pub reply: Option<Result<FetchReply<R>, ErrorCode>>,
     /// Watches to set, also after a reply: a session goes on listening.
     pub watch: Vec<ToWatch<P>>,
+    /// The fetch has begun to wait for the object store: call [`FetchCell::expire`] at this time, too.
+    pub expire_at: Option<Instant>,
 }
 
-/// A partition that was read, and the offset beyond which it would have news.
-type Seen<P> = (Slot, P, Offset);
+/// A partition that was read, and what would be news of it.
+type Seen<P> = (Slot, P, Awaited);
 
 /// A fetch that is not answered yet. `R` is where batches lie.
 #[derive(Debug)]
@@ -152,6 +186,8 @@ pub struct FetchCell<S: SessionLock, R> {
     home: FetchHome<S>,
     found: Found<R>,
     is_over: bool,
+    /// Whether the host knows of the deadline for the object store.
+    is_store_deadline_told: bool,
 }
 
 impl<S: SessionLock, R: Default> FetchCell<S, R> {
@@ -165,8 +201,16 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         let most = i32::try_from(wanted.broker_bytes_max).unwrap_or(i32::MAX);
         let bytes_max = wanted.request_bytes_max.min(most).max(1);
         let wait = FetchWait::new(wanted.bytes_min.min(bytes_max), wanted.deadline);
-        let found = Found { wanted, session_id, is_full, wait, outcomes: SortedMap::new(), was_read: false };
-        Self { home, found, is_over: false }
+        let found = Found {
+            wanted,
+            session_id,
+            is_full,
+            wait,
+            outcomes: SortedMap::new(),
+            at_store: SortedSet::new(),
+            was_read: false,
+        };
+        Self { home, found, is_over: false, is_store_deadline_told: false }
     }
 
     /// Reads what has news, and replies if that is enough. Otherwise `me` is what the next watch that fires gives back.
@@ -176,8 +220,12 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         me: S::Fetch,
     ) -> FetchStep<H::Partition, R, S::Watch> {
         let mut watch = Vec::new();
-        let reply = if self.is_over { None } else { self.read_news(host, me, &mut watch).transpose() };
-        self.step(reply, watch)
+        let mut replaced = Vec::new();
+        let reply =
+            if self.is_over { None } else { self.read_news(host, me, &mut watch, &mut replaced).transpose() };
+        let mut step = self.step(reply, watch);
+        step.unwatch.append(&mut replaced);
+        step
     }
 
     fn read_news<H: Readable<Records = R>>(
@@ -185,25 +233,24 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         host: &mut H,
         me: S::Fetch,
         watch: &mut Vec<ToWatch<H::Partition>>,
+        replaced: &mut Vec<S::Watch>,
     ) -> Result<Option<FetchReply<R>>, ErrorCode> {
         let Self { home, found, .. } = self;
         let (mut work, count) = home.with_current(|cell| (cell.set.take_dirty(), cell.set.len()))?;
         let mut me = Some(me);
         loop {
             let mut seen = found.read(host, std::mem::take(&mut work), count);
-            let is_due = found.wait.is_due(host.now());
+            let is_due = found.is_due(host.now());
             if is_due {
                 // A session goes on listening at what is quiet; what has records is read again anyway.
                 seen.retain(|(slot, ..)| home.session().is_some() && found.is_quiet(*slot));
             }
             let reply = home.with_current(|cell| {
                 watch.reserve(seen.len());
-                for (slot, partition, beyond) in seen {
-                    watch.extend(cell.arm(slot).map(|number| ToWatch {
-                        partition,
-                        beyond,
-                        place: (slot, number),
-                    }));
+                for (slot, partition, awaited) in seen {
+                    if let Some(number) = cell.arm(slot, awaited, replaced) {
+                        watch.push(ToWatch { partition, awaited, place: (slot, number) });
+                    }
                 }
                 if is_due {
                     return Some(found.reply(cell));
@@ -219,9 +266,10 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         }
     }
 
-    /// The deadline has passed: replies with what there is.
-    pub fn expire<P>(&mut self) -> FetchStep<P, R, S::Watch> {
-        let reply = (!self.is_over).then(|| self.home.with_current(|cell| self.found.reply(cell)));
+    /// The deadline `at` has passed: replies with what there is, unless the fetch waits for its other deadline.
+    pub fn expire<P>(&mut self, at: Instant) -> FetchStep<P, R, S::Watch> {
+        let is_due = !self.is_over && self.found.is_due(at);
+        let reply = is_due.then(|| self.home.with_current(|cell| self.found.reply(cell)));
         self.step(reply, Vec::new())
     }
 
@@ -231,7 +279,12 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         watch: Vec<ToWatch<P>>,
     ) -> FetchStep<P, R, S::Watch> {
         let unwatch = if reply.is_some() { self.end() } else { Vec::new() };
-        FetchStep { unwatch, reply, watch }
+        let mut expire_at = None;
+        if !self.is_over && !self.found.at_store.is_empty() && !self.is_store_deadline_told {
+            self.is_store_deadline_told = true;
+            expire_at = Some(self.found.wanted.store_deadline);
+        }
+        FetchStep { unwatch, reply, watch, expire_at }
     }
 
     /// Nobody waits for the reply any more. The watches that are to be removed.
@@ -261,6 +314,8 @@ struct Found<R> {
     is_full: bool,
     wait: FetchWait,
     outcomes: SortedMap<Slot, (FetchPartition, ReadResult<R>)>,
+    /// The partitions for which the object store has not answered yet, or fails.
+    at_store: SortedSet<Slot>,
     /// Whether it has read before: what is unknown from then on was there until now.
     was_read: bool,
 }
@@ -276,23 +331,37 @@ impl<R: Default> Found<R> {
         let mut budget = Budget::new(self.wanted.request_bytes_max, self.wanted.broker_bytes_max);
         for (slot, _) in &work {
             self.outcomes.remove(slot);
+            self.at_store.remove(slot);
         }
         for (_, outcome) in self.outcomes.values() {
             budget.spend(outcome.as_ref().map_or(0, |read| read.bytes));
         }
         let (mut seen, mut unknown) = (Vec::with_capacity(work.len()), 0);
         for (slot, wanted) in work {
-            let outcome = host.find(&wanted).and_then(|partition| {
+            let mut outcome = host.find(&wanted).and_then(|partition| {
                 let read = self.read_one(host, &partition, &wanted, &mut budget)?;
-                let seen_end = read.bounds.news_beyond(self.wanted.isolation);
-                seen.push((slot, partition, seen_end.max(wanted.fetch_offset)));
+                let awaited = match read.origin {
+                    Origin::Later => Awaited::Store(wanted.fetch_offset),
+                    _ => Awaited::Records(
+                        read.bounds.news_beyond(self.wanted.isolation).max(wanted.fetch_offset),
+                    ),
+                };
+                seen.push((slot, partition, awaited));
                 Ok(read)
             });
             match &outcome {
                 Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) if !self.was_read => {
                     unknown += 1;
                 }
-                Ok(read) if !read.is_urgent() => {}
+                Ok(read) if !read.is_urgent() => match read.origin {
+                    Origin::Store if read.bytes > 0 => self.wait.hurry(),
+                    Origin::Disk | Origin::Store => {}
+                    Origin::Later => _ = self.at_store.insert(slot),
+                    Origin::StoreFails => {
+                        self.at_store.insert(slot);
+                        outcome = Err(ErrorCode::KafkaStorageError);
+                    }
+                },
                 _ => self.wait.hurry(),
             }
             // A consumer that waits for as much as it takes at once has that, though a part of a batch is left out.
@@ -324,16 +393,34 @@ impl<R: Default> Found<R> {
         if let preferred @ Some(_) = host.preferred(partition, wanted.fetch_offset) {
             let nothing = ReadLimit { bytes_max: 0, at_least_one_batch: false };
             let bounds = host.read(partition, from, nothing)?.bounds;
-            return Ok(PartitionRead { bounds, records: R::default(), bytes: 0, bytes_there: 0, preferred });
+            return Ok(PartitionRead {
+                bounds,
+                records: R::default(),
+                bytes: 0,
+                bytes_there: 0,
+                preferred,
+                origin: Origin::Disk,
+            });
         }
         let read = host.read(partition, from, budget.limit(wanted.partition_bytes_max))?;
         budget.spend(read.bytes);
         Ok(read)
     }
 
+    /// Whether the fetch is to be answered now.
+    fn is_due(&self, now: Instant) -> bool {
+        if self.at_store.is_empty() {
+            return self.wait.is_due(now);
+        }
+        let has_something = self.wait.bytes() > 0 || self.wait.is_hurried();
+        now >= self.wanted.store_deadline || (has_something && self.wait.is_due(now))
+    }
+
     /// Whether the partition was read and had nothing to give.
     fn is_quiet(&self, slot: Slot) -> bool {
-        matches!(self.outcomes.get(&slot), Some((_, Ok(read))) if read.bytes == 0 && !read.is_urgent())
+        let is_quiet =
+            |read: &PartitionRead<R>| read.bytes == 0 && !read.is_urgent() && read.origin == Origin::Disk;
+        matches!(self.outcomes.get(&slot), Some((_, Ok(read))) if is_quiet(read))
     }
 
     /// The reply, of which the session remembers what it has told.
@@ -364,7 +451,7 @@ fn told_of<R>(wanted: &FetchPartition, outcome: &ReadResult<R>) -> Answer {
         },
         Ok(read) => Answer {
             bytes: read.bytes,
-            is_cut: read.bytes == 0 && read.bounds.end > wanted.fetch_offset,
+            is_cut: read.bytes == 0 && (read.bounds.end > wanted.fetch_offset || read.origin != Origin::Disk),
             is_urgent: read.is_urgent(),
             high_watermark: read.bounds.high_watermark,
             log_start: read.bounds.log_start,

@@ -4,6 +4,7 @@
 //! Each session lies behind a lock of its own, which the host lends ([`SessionLock`]). A fetch needs the list of all
 //! [`Sessions`] once, to find its session; a watch never needs it. Nobody reads a partition under either lock.
 
+use super::Awaited;
 use crate::error_code::ErrorCode;
 use crate::fetch::{
     Begun, FetchPartition, FetchSet, SessionChanges, SessionId, SessionRequest, SessionSet, Sessions, Slot,
@@ -11,6 +12,7 @@ use crate::fetch::{
 };
 use crate::guard;
 use crate::ids::PartitionIndex;
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 use std::fmt::Debug;
 use std::ops::DerefMut;
@@ -37,22 +39,38 @@ pub struct FetchSessionCell<S: SessionLock> {
     epoch: Option<i32>,
     /// Where each armed slot's watch is. `None` while it is being set.
     watches: SlotWatches<Slot, Option<S::Watch>>,
+    /// The slots whose latest watch was one for the object store.
+    watching_store: SortedSet<Slot>,
     /// The fetch that has read all news, and waits for more.
     pub(super) waiting: Option<S::Fetch>,
 }
 
 impl<S: SessionLock> FetchSessionCell<S> {
     fn new(set: FetchSet, epoch: Option<i32>) -> Self {
-        Self { set, epoch, watches: SlotWatches::default(), waiting: None }
+        Self { set, epoch, watches: SlotWatches::default(), watching_store: SortedSet::new(), waiting: None }
     }
 
-    /// The number of the watch that is to be set at a slot now, if there is none yet.
-    pub(super) fn arm(&mut self, slot: Slot) -> Option<WatchNumber> {
-        self.set.arm(slot).then(|| {
-            let number = self.watches.number();
-            self.watches.insert(slot, number, None);
-            number
-        })
+    /// The number of the watch that is to be set at a slot now, unless one of this kind is there. One of the other kind goes
+    /// into `replaced`: the client has moved its position between the end of the log and the object store.
+    pub(super) fn arm(
+        &mut self,
+        slot: Slot,
+        awaited: Awaited,
+        replaced: &mut Vec<S::Watch>,
+    ) -> Option<WatchNumber> {
+        let is_other_kind = match awaited {
+            Awaited::Records(_) => self.watching_store.remove(&slot),
+            Awaited::Store(_) => self.watching_store.insert(slot),
+        };
+        if !self.set.arm(slot) {
+            if !is_other_kind {
+                return None;
+            }
+            replaced.extend(self.watches.take(slot)?);
+        }
+        let number = self.watches.number();
+        self.watches.insert(slot, number, None);
+        Some(number)
     }
 
     /// Remembers where a watch is. It comes back, to be removed, if it has fired or nobody needs it any more.
@@ -107,6 +125,7 @@ impl<S: SessionLock> SessionSet for S {
 
 /// Whose partitions a fetch reads.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each fetch without a session an allocation")]
 pub enum FetchHome<S: SessionLock> {
     /// The request's own. Their watches end with the fetch.
     Own(FetchSessionCell<S>),

@@ -14,6 +14,10 @@ type Told = Result<Vec<(i32, Result<usize, ErrorCode>)>, ErrorCode>;
 
 const NO_SESSION: i32 = -1;
 
+fn at(seconds: u64) -> Instant {
+    Instant::ZERO + Duration::from_secs(seconds)
+}
+
 #[derive(Clone, Debug)]
 struct Session(Rc<RefCell<FetchSessionCell<Self>>>);
 
@@ -42,6 +46,8 @@ struct Broker {
     watches: SortedMap<i32, Place>,
     reads: Vec<i32>,
     preferred: Option<BrokerId>,
+    /// The partitions whose records are not on the disk.
+    origins: SortedMap<i32, Origin>,
     /// Another thread appends to this partition of this session during the next read.
     meanwhile: Option<(i32, Session)>,
 }
@@ -82,8 +88,12 @@ impl Readable for Broker {
             log_start: Offset::ZERO,
             diverging: None,
         };
-        let bytes = limit.bytes_max.min((bounds.end.0 - from.offset.0) as usize);
-        Ok(PartitionRead { bounds, records: (), bytes, bytes_there: bytes, preferred: None })
+        let origin = self.origins.get(index).copied().unwrap_or_default();
+        let bytes = match origin {
+            Origin::Disk | Origin::Store => limit.bytes_max.min((bounds.end.0 - from.offset.0) as usize),
+            Origin::Later | Origin::StoreFails => 0,
+        };
+        Ok(PartitionRead { bounds, records: (), bytes, bytes_there: bytes, preferred: None, origin })
     }
 }
 
@@ -98,6 +108,7 @@ impl Broker {
             watches: SortedMap::new(),
             reads: Vec::new(),
             preferred: None,
+            origins: SortedMap::new(),
             meanwhile: None,
         }
     }
@@ -141,7 +152,8 @@ impl Broker {
             bytes_min,
             request_bytes_max: 100,
             broker_bytes_max: 10,
-            deadline: Instant::ZERO + Duration::from_secs(1),
+            deadline: at(1),
+            store_deadline: at(2),
         };
         Fetch::new(home.unwrap(), wanted)
     }
@@ -152,7 +164,7 @@ impl Broker {
     }
 
     fn expire(&mut self, fetch: &mut Fetch) -> Option<Told> {
-        let step = fetch.expire();
+        let step = fetch.expire(at(1));
         self.carry_out(fetch, step)
     }
 
@@ -273,7 +285,69 @@ fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
     let mut broker = Broker { ends: SortedMap::from([(0, 9)]), gap: Some(Offset(2)), ..Broker::new() };
     let mut fetch = broker.begin(NO_SESSION, &[0], &[], 5);
     let step = fetch.advance(&mut broker, ());
-    assert_eq!(step.watch[0].beyond, Offset(9), "a watch below the high watermark fires at once");
+    assert_eq!(
+        step.watch[0].awaited,
+        Awaited::Records(Offset(9)),
+        "a watch below the high watermark fires at once"
+    );
     assert_eq!(broker.carry_out(&mut fetch, step), None);
     assert_eq!(broker.expire(&mut fetch), Some(Ok(vec![(0, Ok(2))])));
+}
+
+/// Partition 0 has five records in the object store, and partition 1 has none.
+fn with_cold_records(mut broker: Broker, origin: Origin) -> Broker {
+    broker.ends.insert(0, 5);
+    broker.origins.insert(0, origin);
+    broker
+}
+
+#[test]
+fn records_from_the_store_wake_the_fetch_and_leave_at_once() {
+    let mut broker = with_cold_records(Broker::new(), Origin::Later);
+    let mut fetch = broker.begin(NO_SESSION, &[0], &[], 9);
+    let step = fetch.advance(&mut broker, ());
+    assert_eq!((step.watch[0].awaited, step.expire_at), (Awaited::Store(Offset::ZERO), Some(at(2))));
+    assert_eq!(broker.carry_out(&mut fetch, step), None);
+    broker.origins.insert(0, Origin::Store);
+    assert_eq!(
+        broker.produce(&mut fetch, 0, 0),
+        Some(Ok(vec![(0, Ok(5))])),
+        "with less than its least bytes"
+    );
+}
+
+#[test]
+fn records_on_the_disk_do_not_wait_for_the_store() {
+    let mut broker = with_cold_records(Broker::new(), Origin::Later);
+    let mut fetch = broker.begin(NO_SESSION, &[0, 1], &[], 1);
+    assert_eq!(broker.advance(&mut fetch), None);
+    assert_eq!(broker.produce(&mut fetch, 1, 2), Some(Ok(vec![(0, Ok(0)), (1, Ok(2))])));
+}
+
+#[test]
+fn a_fetch_that_would_not_wait_waits_for_a_store_that_is_slow_or_fails() {
+    for (origin, told) in [(Origin::Later, Ok(0)), (Origin::StoreFails, Err(ErrorCode::KafkaStorageError))] {
+        let mut broker = with_cold_records(Broker::new(), origin);
+        let mut fetch = broker.begin(NO_SESSION, &[0], &[], 0);
+        assert_eq!(broker.advance(&mut fetch), None);
+        assert_eq!(broker.expire(&mut fetch), None);
+        let step = fetch.expire(at(2));
+        assert_eq!(broker.carry_out(&mut fetch, step), Some(Ok(vec![(0, told)])));
+    }
+}
+
+#[test]
+fn a_session_that_moves_between_the_end_and_the_store_gets_the_other_watch() {
+    let mut broker = Broker::with_session();
+    let moves =
+        [(Origin::Later, Awaited::Store(Offset::ZERO)), (Origin::Disk, Awaited::Records(Offset::ZERO))];
+    for (epoch, (origin, awaited)) in (1..).zip(moves) {
+        broker.origins.insert(0, origin);
+        let before = broker.watches[&0];
+        let mut fetch = broker.begin(epoch, &[0], &[], 1);
+        let step = fetch.advance(&mut broker, ());
+        assert_eq!((&step.unwatch[..], step.watch[0].awaited), (&[0][..], awaited));
+        assert_eq!(broker.carry_out(&mut fetch, step), None);
+        assert_eq!(fetch.fired(before), None, "the watch that was replaced wakes nobody");
+    }
 }

@@ -152,7 +152,7 @@ impl Cell {
         if !are_good(&records) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        Ok(Fetched { bounds, records, bytes, bytes_there, preferred: None })
+        Ok(Fetched { bounds, records, bytes, bytes_there, preferred: None, origin: cell::Origin::Disk })
     }
 
     /// Somebody reads from `offset` on, or has come upon a damaged batch there. The replica decides what to do about it.

@@ -6,7 +6,7 @@ use super::store::StoredBatch;
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Due, FetchRequest, Fetched, Response, partition_of};
 use highwater_core::cell::{
-    FetchCell, FetchHome, FetchSessionCell, FetchStep, FetchWanted, Readable, SessionLock, ToWatch,
+    Awaited, FetchCell, FetchHome, FetchSessionCell, FetchStep, FetchWanted, Readable, SessionLock, ToWatch,
 };
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, ReadLimit, Sessions, Slot, WatchNumber};
@@ -133,6 +133,7 @@ impl Fetches {
             request_bytes_max: appetite.bytes_max,
             broker_bytes_max: self.bytes_max,
             deadline: now + appetite.wait_max,
+            store_deadline: now + appetite.wait_max,
         };
         let number = logs.env.fresh();
         let watcher = home.session().cloned().map_or(Watcher::Fetch(number), Watcher::Session);
@@ -155,7 +156,7 @@ impl Fetches {
 
     /// A fetch has waited long enough.
     pub(crate) fn due(&mut self, logs: &mut Logs<'_>, number: u64) {
-        let bytes = self.step(logs, number, |fetch, _| fetch.cell.expire());
+        let bytes = self.step(logs, number, |fetch, logs| fetch.cell.expire(logs.now()));
         logs.env.totals.fetches.expired += u64::from(bytes.is_some());
         logs.env.totals.fetches.short += u64::from(matches!(bytes, Some(1..)));
     }
@@ -168,9 +169,10 @@ impl Fetches {
         step: impl FnOnce(&mut Fetch, &mut Logs<'_>) -> FetchStep<TopicPartition, Vec<StoredBatch>, Watch>,
     ) -> Option<usize> {
         let fetch = self.waiting.get_mut(&number)?;
-        let FetchStep { unwatch, reply, watch } = step(fetch, logs);
+        let FetchStep { unwatch, reply, watch, .. } = step(fetch, logs);
         logs.unwatch(unwatch);
-        for ToWatch { partition, beyond, place } in watch {
+        for ToWatch { partition, awaited, place } in watch {
+            let (Awaited::Records(beyond) | Awaited::Store(beyond)) = awaited;
             let cell = logs.cells.get_mut(&partition).expect("it was found in this step");
             let token = cell.watch(logs.env, Waiter::Fetch { watcher: fetch.watcher.clone(), place }, beyond);
             let needless = fetch.cell.watched(place, (partition, cell.number, token));

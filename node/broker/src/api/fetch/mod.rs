@@ -58,7 +58,8 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         Err(code) => return response::send_error(call.responder, code),
     };
     let rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty()).map(Arc::from);
-    let is_paced = call.broker.broker_config().paces_fetches && call.conn.state.librdkafka_reader.is_some();
+    let config = call.broker.broker_config();
+    let is_paced = config.paces_fetches && call.conn.state.librdkafka_reader.is_some();
     let is_near = call.conn.info.peer.ip().is_loopback();
     let paced_bytes_max = if is_paced { call.conn.state.fetch_pace.asked(now, is_near) } else { usize::MAX };
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
@@ -70,6 +71,7 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         request_bytes_max: request.max_bytes,
         bytes_min: request.min_bytes,
         deadline: call.deadline(request.max_wait_ms),
+        store_deadline: now + config.tiering.fetch_wait_max,
     };
     let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller);
     let progress = pending.advance();

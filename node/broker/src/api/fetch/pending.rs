@@ -11,7 +11,8 @@ use crate::requests::fetches::{Session, WaitingFetch, Watch, unwatch};
 use crate::runtime::timers::Timed;
 
 use highwater_core::cell::{
-    FetchCell, FetchHome, FetchReply, FetchStep, FetchWanted, PartitionRead, Readable, SessionLock, ToWatch,
+    Awaited, FetchCell, FetchHome, FetchReply, FetchStep, FetchWanted, PartitionRead, Readable, SessionLock,
+    ToWatch,
 };
 use highwater_core::fetch::{FetchPartition, ReadLimit, Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
@@ -88,11 +89,15 @@ impl Pending {
             None => {}
         }
         step.watch.into_iter().for_each(|watch| self.watch(watch));
+        if let Some(at) = step.expire_at {
+            self.arm_deadline(at);
+        }
         progress
     }
 
     /// Sets a watch. No lock is held: it may fire at once.
-    fn watch(&self, ToWatch { partition, beyond, place }: ToWatch<Arc<Partition>>) {
+    fn watch(&self, ToWatch { partition, awaited, place }: ToWatch<Arc<Partition>>) {
+        let (Awaited::Records(beyond) | Awaited::Store(beyond)) = awaited;
         let waker = Arc::new(match &self.session {
             Some(session) => Waker::Session(session.clone(), place),
             None => Waker::Fetch(self.me.clone(), place),
@@ -207,9 +212,9 @@ impl WaitingFetch for Pending {
 }
 
 impl Timed for Pending {
-    /// Has waited `max_wait_ms`: answers with what there is.
-    fn due(&self, _at: Instant) {
-        self.step(FetchCell::expire);
+    /// Has waited `max_wait_ms`, or `remote.fetch.max.wait.ms` for the object store: answers with what there is.
+    fn due(&self, at: Instant) {
+        self.step(|cell| cell.expire(at));
     }
 }
 

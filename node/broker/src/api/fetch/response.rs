@@ -9,7 +9,7 @@ use crate::partition::Fetched;
 use crate::storage::log::FileRegion;
 use crate::storage::region::RegionPart;
 use bytes::Bytes;
-use highwater_core::cell::{FetchReply, PartitionRead};
+use highwater_core::cell::{FetchReply, Origin, PartitionRead};
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Aborted, Isolation};
@@ -34,7 +34,14 @@ pub(crate) struct Records {
 pub(super) fn partition_read(fetched: Fetched, unchecked: Option<Box<Unchecked>>) -> PartitionRead<Records> {
     let Fetched { bounds, plan, aborted, preferred } = fetched;
     let records = Records { regions: plan.regions, aborted, unchecked };
-    PartitionRead { bounds, records, bytes: plan.bytes, bytes_there: plan.bytes_there, preferred }
+    PartitionRead {
+        bounds,
+        records,
+        bytes: plan.bytes,
+        bytes_there: plan.bytes_there,
+        preferred,
+        origin: Origin::Disk,
+    }
 }
 
 /// What became of one partition.
