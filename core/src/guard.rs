@@ -410,6 +410,29 @@ AssignmentEpoch,
     SchemaIdMeansOne,
     /// The number of a subject's highest version is not given again after that version was deleted for good.
     SchemaVersionOnce,
+    // -- object store
+    /// A replica deletes local segments only below a committed pointer (O71).
+    LocalDeletionBelowPointer,
+    /// The controller takes a pointer only from the present leader, in its present epoch (O72).
+    PointerLeaderEpoch,
+    /// A pointer replaces the version that its leader has seen (O72).
+    PointerVersion,
+    /// A piece ends at the last stable offset, not at the high watermark (O70).
+    UploadBelowStable,
+    /// A piece names the aborted transactions that touch it (O70).
+    PieceHasAborted,
+    /// A replica leads only with a log that has what the store has (O72).
+    StoreWins,
+    /// A replica knows the producers of records that have left its disk (O74).
+    BorderHasProducers,
+    /// DeleteRecords is answered only when the pointer has the new start (O13).
+    DeletionWaitsForPointer,
+    /// A compacted log is uploaded anew if the cleaner was ahead of the upload (O75).
+    CleanedLogUploadedAnew,
+    /// The sweep spares objects that a leader can still propose (O72).
+    SweepSparesUploads,
+    /// Only the cluster with the newest claim deletes objects (O72).
+    SweepHoldsClaim,
 }
 
 /// Per-run switches and counters. One run, one thread.

@@ -25,6 +25,7 @@
 //! | [`registration`] | how a broker joins its cluster and leaves it |
 //! | [`config`] | which value a setting has |
 //! | [`quota`], [`retention`] | how long a client has to wait, and which segments are deleted |
+//! | [`tier`] | what an object store holds of a partition |
 //! | [`ageing`] | how old things are when the wall clock has jumped |
 //! | [`transport`], [`client`] | what nodes send each other, and what our own client sends |
 //!
@@ -56,6 +57,7 @@ pub mod security;
 pub mod share;
 pub mod sorted;
 pub mod sync;
+pub mod tier;
 pub mod transport;
 
 pub use highwater_batch as batch;

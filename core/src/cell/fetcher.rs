@@ -102,6 +102,7 @@ pub fn replicated(leader: BrokerId, answer: &PartitionAnswer, batches: Vec<Stamp
         FetchOutcome::OutOfRange { log_start, log_end } => {
             ReplicatedOutcome::OutOfRange { log_start, log_end }
         }
+        FetchOutcome::InStore => ReplicatedOutcome::InStore,
         FetchOutcome::Refused(_) => unreachable!("the fetcher delivers no refusal"),
     };
     Replicated { leader, leader_epoch, offset, last_epoch, outcome }

@@ -430,6 +430,10 @@ impl<W, L: 'static> Cell<W, L> {
             }
             return;
         };
+        if self.replica.waits_to_follow() {
+            // The fetcher has to hear of the next position, even if that is the same.
+            self.follows.1 = None;
+        }
         let position = self.replica.fetch_position();
         let at = position.map(|(_, position)| position);
         let has_moved = follower.leader != self.follows.0 || (at.is_some() && at != self.follows.1);

@@ -90,6 +90,11 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
+    /// Whether old records are to leave the disk for the object store. A compacted topic is only saved there.
+    pub const fn is_tiered(&self) -> bool {
+        self.tiering.is_enabled && !self.cleanup_policy.compact
+    }
+
     /// The effective settings of a topic with these overrides. Values are checked where they enter (here by
     /// [`validate_topic`], in the broker's file when it is loaded); one that is bad nevertheless counts as not set.
     pub fn resolve(layers: &Layers<'_>, overrides: &ConfigMap) -> Self {

@@ -25,6 +25,11 @@ impl MetadataImage {
         if self.next_producer_id() != before.next_producer_id() {
             records.push(Record::ProducerIds { next: self.next_producer_id() });
         }
+        for (partition, pointer) in self.pointers() {
+            if before.pointer(partition) != Some(pointer) {
+                records.push(Record::Pointer { partition, pointer: *pointer });
+            }
+        }
         records.extend(self.failures.changes_since(&before.failures));
         records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));
         records

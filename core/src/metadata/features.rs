@@ -24,5 +24,8 @@ pub const FORMAT_SECURITY: i16 = 3;
 /// The level from which on there is a [schema registry](crate::coordinator::schemas). An older node would lead its topic without it.
 pub const FORMAT_SCHEMAS: i16 = 4;
 
+/// The level from which on partitions have [pointers into an object store](crate::tier).
+pub const FORMAT_TIERING: i16 = 5;
+
 /// The newest level that this release knows.
-pub const FORMAT_NEWEST: i16 = FORMAT_SCHEMAS;
+pub const FORMAT_NEWEST: i16 = FORMAT_TIERING;

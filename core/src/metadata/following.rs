@@ -3,6 +3,7 @@
 use super::{BrokerState, ConfigResource, MetadataImage, PartitionState, Record, Topic};
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::tier::Pointer;
 
 /// What committed records change on a broker.
 #[derive(Debug, Default)]
@@ -13,6 +14,8 @@ pub struct Changes {
     pub opened: SortedSet<TopicId>,
     /// Partitions with another leader, ISR or replicas.
     pub changed: SortedMap<TopicPartition, PartitionState>,
+    /// Partitions with another pointer into the object store.
+    pub uploaded: SortedSet<TopicPartition>,
     /// Topics with other settings.
     pub configured: SortedSet<TopicId>,
     /// Groups with other settings.
@@ -38,6 +41,9 @@ impl Changes {
                 }
                 Record::PartitionChange { partition, state } => {
                     changes.changed.insert(*partition, state.clone());
+                }
+                Record::Pointer { partition, .. } => {
+                    changes.uploaded.insert(*partition);
                 }
                 Record::RemoveTopic { id } => changes.removed.push(*id),
                 Record::Config { resource, .. } => match resource {
@@ -71,8 +77,12 @@ pub trait Replicas {
     /// A partition has no replica here, or none any more.
     fn remove(&mut self, topic: &Topic, id: TopicPartition);
 
-    /// A partition has a replica here: its log is opened, or made, unless it is open.
+    /// A partition has a replica here: its log is opened, or made, unless it is open. It gets the pointer that the metadata
+    /// have, and then its border.
     fn open(&mut self, topic: &Topic, id: TopicPartition);
+
+    /// A partition has another pointer into the object store. It may have no replica here, or none that is open.
+    fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer);
 
     /// A replica takes the role that `state` gives it. One whose log could not be opened takes none.
     fn take_role(&mut self, id: TopicPartition, state: &PartitionState);
@@ -83,6 +93,12 @@ impl Changes {
     pub fn follow(&self, image: &MetadataImage, broker: BrokerId, replicas: &mut impl Replicas) {
         if !self.removed.is_empty() {
             replicas.remove_topics(&self.removed);
+        }
+        // Before the roles: a replica that is elected has to know what the store has.
+        for id in &self.uploaded {
+            if let Some(pointer) = image.pointer(*id) {
+                replicas.take_pointer(*id, pointer);
+            }
         }
         for topic in self.opened.iter().filter_map(|id| image.topic_by_id(*id)) {
             topic.follow(broker, replicas);

@@ -2,7 +2,9 @@
 
 use super::cow_map::CowMap;
 use super::failures::{Failures, Health};
-use super::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS};
+use super::features::{
+    FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_TIERING,
+};
 use super::records::{
     BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, at,
 };
@@ -12,6 +14,7 @@ use crate::coordinator::registry::InternalTopic;
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use crate::security::Security;
 use crate::sorted::SortedMap;
+use crate::tier::Pointer;
 use std::sync::Arc;
 
 /// A topic and its partitions.
@@ -55,6 +58,7 @@ pub struct MetadataImage {
     next_producer_id: ProducerId,
     pub(super) failures: Failures,
     security: Security,
+    pointers: CowMap<TopicPartition, Pointer>,
 }
 
 /// No settings.
@@ -99,6 +103,16 @@ impl MetadataImage {
     /// A partition by its topic's id.
     pub fn partition(&self, partition: TopicPartition) -> Option<&PartitionState> {
         self.topic_by_id(partition.topic_id)?.partitions.get(&partition.partition)
+    }
+
+    /// What the object store holds of a partition. Once it has a pointer, it keeps one.
+    pub fn pointer(&self, partition: TopicPartition) -> Option<&Pointer> {
+        self.pointers.get(&partition)
+    }
+
+    /// All pointers, by topic id and partition.
+    pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &Pointer)> {
+        self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
     }
 
     /// Another topic whose name would be this one's in metrics.
@@ -185,8 +199,13 @@ impl MetadataImage {
         self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
+    /// Whether every node reads pointers into an object store, so that they may be written (see [`FORMAT_FEATURE`]).
+    pub fn takes_pointers(&self) -> bool {
+        self.level(FORMAT_FEATURE) >= FORMAT_TIERING
+    }
+
     /// The first producer id that is not given out.
-    pub(crate) const fn next_producer_id(&self) -> ProducerId {
+    pub const fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 
@@ -253,6 +272,10 @@ impl MetadataImage {
                 }
             }
             Record::Security(record) => self.security.replay(record),
+            Record::Pointer { partition, pointer } => {
+                assert!(self.partition(*partition).is_some(), "there is no {partition:?}");
+                self.pointers.insert(*partition, *pointer);
+            }
             Record::ProducerIds { next } => {
                 assert!(*next >= self.next_producer_id, "producer ids were given out twice");
                 self.next_producer_id = *next;
@@ -319,6 +342,9 @@ impl MetadataImage {
             records.push(Record::ProducerIds { next: self.next_producer_id });
         }
         records.extend(self.failures.snapshot());
+        records.extend(
+            self.pointers().map(|(partition, pointer)| Record::Pointer { partition, pointer: *pointer }),
+        );
         records.extend(self.security.changes_since(&Security::default()).into_iter().map(Record::Security));
         records
     }
@@ -360,6 +386,10 @@ impl MetadataImage {
                 );
             }
         }
+        for (partition, pointer) in self.pointers() {
+            assert!(self.partition(partition).is_some(), "a pointer belongs to a partition");
+            assert!(pointer.is_consistent(), "the pointer of {partition:?} contradicts itself");
+        }
         for resource in self.config_resources() {
             if let ConfigResource::Topic(id) = resource {
                 assert!(self.names.contains_key(id), "settings belong to a topic");
@@ -388,7 +418,10 @@ impl MetadataImage {
 
     fn replay_remove_topic(&mut self, id: TopicId) {
         let name = self.names.remove(&id).unwrap_or_else(|| panic!("no topic has the id {id}"));
-        self.topics.remove(&name);
+        let topic = self.topics.remove(&name).expect("the id leads to a topic");
+        for (index, _) in topic.partitions.iter() {
+            self.pointers.remove(&at(id, index.0));
+        }
         self.configs.remove(&ConfigResource::Topic(id));
         self.failures.topic_is_gone(id);
         if let Some(key) = collision_key(&name) {

@@ -32,7 +32,9 @@ pub use controller::{
     resource_type,
 };
 pub use cow_map::CowMap;
-pub use features::{FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY};
+pub use features::{
+    FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY, FORMAT_TIERING,
+};
 pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
 pub use records::{

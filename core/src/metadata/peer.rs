@@ -9,6 +9,7 @@
 
 use super::records::{Endpoint, FeatureRange};
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, ProducerId, TopicPartition};
+use crate::tier::PointerProposal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -55,6 +56,13 @@ pub enum BrokerRequestBody {
         broker_epoch: BrokerEpoch,
         /// What is to be known, of each replica once.
         items: Vec<ReplicaHealth>,
+    },
+    /// To have the pointers of partitions changed that it leads; from [`FORMAT_TIERING`](super::FORMAT_TIERING) on.
+    ProposePointers {
+        /// Its own registration.
+        broker_epoch: BrokerEpoch,
+        /// The changes, each decided by itself.
+        items: Vec<PointerProposal>,
     },
 }
 
@@ -156,6 +164,8 @@ pub enum BrokerReplyBody {
     },
     /// What a `ReplicaHealth` said is committed, as far as there are such partitions.
     ReplicaHealthNoted,
+    /// Each item of a `ProposePointers` is committed or refused. The metadata say which.
+    PointersDecided,
 }
 
 /// What the committed metadata say of a broker that lives.
@@ -235,6 +245,7 @@ impl BrokerRequest {
                 items.len().max(items.iter().map(|item| item.isr.len()).max().unwrap_or(0))
             }
             BrokerRequestBody::ReplicaHealth { items, .. } => items.len(),
+            BrokerRequestBody::ProposePointers { items, .. } => items.len(),
             BrokerRequestBody::Heartbeat(_) | BrokerRequestBody::AllocateProducerIds { .. } => 0,
         };
         if items > BROKER_MESSAGE_ITEMS_MAX { Err(MessageError::TooLarge) } else { Ok(request) }

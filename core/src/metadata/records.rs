@@ -9,6 +9,7 @@ use crate::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 use crate::security::SecurityRecord;
+use crate::tier::Pointer;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -118,6 +119,13 @@ pub enum Record {
     },
     /// A rule, a credential or a token changed; from [`FORMAT_SECURITY`](super::FORMAT_SECURITY) on.
     Security(SecurityRecord),
+    /// The object store holds something else of a partition; from [`FORMAT_TIERING`](super::FORMAT_TIERING) on.
+    Pointer {
+        /// The partition.
+        partition: TopicPartition,
+        /// What it holds from now on.
+        pointer: Pointer,
+    },
 }
 
 /// Who holds and leads a partition.
@@ -359,6 +367,9 @@ pub(super) const fn at(topic_id: TopicId, partition: i32) -> TopicPartition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::Offset;
+    use crate::tier::{ObjectId, OldestPiece, PointerKind};
+    use crate::time::Timestamp;
 
     /// One of each kind.
     pub(crate) fn samples() -> Vec<Record> {
@@ -403,7 +414,23 @@ mod tests {
                 is_failed: true,
                 change: 1,
             },
+            Record::Pointer { partition: at(id, 3), pointer: pointer() },
         ]
+    }
+
+    fn pointer() -> Pointer {
+        let (leader_epoch, metadata_offset) = (LeaderEpoch(2), Offset(9));
+        Pointer {
+            end: Offset(6),
+            last_epoch: LeaderEpoch(1),
+            bytes: 100,
+            pieces: 2,
+            max_timestamp: Timestamp(7),
+            oldest: OldestPiece { end: Offset(5), bytes: 60, ages_from: Timestamp(6) },
+            uploaded_at: Timestamp(8),
+            list: Some(ObjectId { generation: 1, version: 3, leader_epoch, metadata_offset, random: 10 }),
+            ..Pointer::empty(3, PointerKind::Tiered, Offset(4))
+        }
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -441,6 +468,7 @@ mod tests {
         "010ad00f",
         "010b016602",
         "010c{7}06020a0101",
+        "010e{7}06 0301080c02 64020e 0a3c0c 10 01010304120a",
     ];
 
     fn golden(line: &str) -> String {

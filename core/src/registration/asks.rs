@@ -3,6 +3,7 @@
 use crate::ids::TopicPartition;
 use crate::metadata::peer::{AlterPartition, ReplicaHealth};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::tier::PointerProposal;
 use crate::time::Instant;
 
 /// The most changes in one request.
@@ -16,26 +17,49 @@ struct Out {
     until: Instant,
 }
 
-/// Changes of the ISR that leaders want: at most one for each partition waits, one batch is out.
-#[derive(Debug, Default)]
-pub(super) struct Alterations {
-    waiting: SortedMap<TopicPartition, AlterPartition>,
-    out: Option<(Out, Vec<AlterPartition>)>,
+/// A change of one partition that its leader wants: of the ISR, or of the pointer into the object store.
+pub(super) trait Alteration: PartialEq {
+    fn partition(&self) -> TopicPartition;
+}
+
+impl Alteration for AlterPartition {
+    fn partition(&self) -> TopicPartition {
+        self.partition
+    }
+}
+
+impl Alteration for PointerProposal {
+    fn partition(&self) -> TopicPartition {
+        self.partition
+    }
+}
+
+/// Changes that leaders want: at most one for each partition waits, one batch is out.
+#[derive(Debug)]
+pub(super) struct Alterations<T> {
+    waiting: SortedMap<TopicPartition, T>,
+    out: Option<(Out, Vec<T>)>,
     /// Nothing is sent before.
     not_before: Option<Instant>,
 }
 
-impl Alterations {
+impl<T> Default for Alterations<T> {
+    fn default() -> Self {
+        Self { waiting: SortedMap::new(), out: None, not_before: None }
+    }
+}
+
+impl<T: Alteration> Alterations<T> {
     /// A leader wants this, whatever it wanted before.
-    pub(super) fn want(&mut self, item: AlterPartition) {
+    pub(super) fn want(&mut self, item: T) {
         let is_out = self.out.as_ref().is_some_and(|(_, items)| items.contains(&item));
         if !is_out {
-            self.waiting.insert(item.partition, item);
+            self.waiting.insert(item.partition(), item);
         }
     }
 
     /// What is to be sent now.
-    pub(super) fn next_batch(&mut self, now: Instant) -> Option<Vec<AlterPartition>> {
+    pub(super) fn next_batch(&mut self, now: Instant) -> Option<Vec<T>> {
         if self.out.is_some() || self.waiting.is_empty() || self.not_before.is_some_and(|at| now < at) {
             return None;
         }
@@ -44,7 +68,7 @@ impl Alterations {
         Some(keys.iter().filter_map(|key| self.waiting.remove(key)).collect())
     }
 
-    pub(super) fn sent(&mut self, correlation: u64, items: Vec<AlterPartition>, until: Instant) {
+    pub(super) fn sent(&mut self, correlation: u64, items: Vec<T>, until: Instant) {
         self.out = Some((Out { correlation, until }, items));
     }
 
@@ -53,14 +77,14 @@ impl Alterations {
     }
 
     /// The items of the batch that is out, which is out no more.
-    pub(super) fn answered(&mut self) -> Vec<AlterPartition> {
+    pub(super) fn answered(&mut self) -> Vec<T> {
         self.out.take().map(|(_, items)| items).unwrap_or_default()
     }
 
     /// What is out waits again, but for what has a newer wish in its place.
     pub(super) fn take_back(&mut self) {
         for item in self.answered() {
-            self.waiting.entry(item.partition).or_insert(item);
+            self.waiting.entry(item.partition()).or_insert(item);
         }
         self.not_before = None;
     }
@@ -84,7 +108,7 @@ impl Alterations {
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert!(self.waiting.iter().all(|(partition, item)| *partition == item.partition));
+        assert!(self.waiting.iter().all(|(partition, item)| *partition == item.partition()));
         assert!(self.out.as_ref().is_none_or(|(_, items)| !items.is_empty() && items.len() <= BATCH_MAX));
     }
 }

@@ -161,6 +161,10 @@ impl Asker {
                 let plan = controller.plan_replica_health(context, id, *broker_epoch, items);
                 decided(plan, |()| Decided::Done(BrokerReplyBody::ReplicaHealthNoted))
             }
+            BrokerRequestBody::ProposePointers { broker_epoch, items } => {
+                let plan = controller.plan_pointers(context, id, *broker_epoch, items);
+                decided(plan, |()| Decided::Done(BrokerReplyBody::PointersDecided))
+            }
             BrokerRequestBody::AllocateProducerIds { broker_epoch } => {
                 decided(controller.plan_allocate_producer_ids(id, *broker_epoch), |block| {
                     Decided::Done(BrokerReplyBody::ProducerIds { first: block.first, len: block.len })

@@ -13,7 +13,7 @@
 //!
 //! A fenced broker is registered, but leads no partition and is in no ISR.
 //!
-//! The machine also carries what partitions need from the controller: changes of the ISR, in batches and one batch at
+//! The machine also carries what partitions need from the controller: changes of the ISR and of pointers, in batches and one batch at
 //! a time; blocks of producer ids; and reports of failed logs, until the controller confirms them.
 //!
 //! It does not decide who leads. The controller does that, in [`crate::metadata`]. It reads no metadata and sends
@@ -33,6 +33,7 @@ use crate::metadata::peer::{
     AlterPartition, AlterPartitionRefusal, AlteredPartition, BrokerHeartbeat, BrokerRefusal, BrokerReply,
     BrokerReplyBody, BrokerRequest, BrokerRequestBody, HeartbeatReply, RegisterBroker,
 };
+use crate::tier::PointerProposal;
 use crate::time::{Instant, Now};
 use asks::{Alterations, HealthReports, Wanted};
 use lease::Lease;
@@ -80,6 +81,8 @@ pub enum Input {
     Remembered(BrokerEpoch),
     /// A partition's leader wants another ISR. A newer wish takes the place of an older one.
     Alter(AlterPartition),
+    /// A partition's leader wants another pointer into the object store. It learns the outcome from the metadata.
+    ProposePointer(PointerProposal),
     /// A replica's log failed, or was made anew after that.
     Health {
         /// Of which partition.
@@ -166,7 +169,8 @@ pub struct BrokerLifecycle {
     /// When a registration or a heartbeat is due.
     speak_at: Option<Instant>,
     lease: Lease,
-    alterations: Alterations,
+    alterations: Alterations<AlterPartition>,
+    pointers: Alterations<PointerProposal>,
     health: HealthReports,
     producer_ids: Wanted,
 }
@@ -190,6 +194,7 @@ impl BrokerLifecycle {
             speak_at: None,
             lease: Lease::none(config.lease),
             alterations: Alterations::default(),
+            pointers: Alterations::default(),
             health: HealthReports::default(),
             producer_ids: Wanted::default(),
         }
@@ -293,6 +298,7 @@ impl BrokerLifecycle {
         self.registering = None;
         self.heartbeats.0 = self.correlation;
         self.alterations.take_back();
+        self.pointers.take_back();
         self.health.take_back();
         self.producer_ids.take_back();
         self.speak(now, out);
@@ -307,6 +313,12 @@ impl BrokerLifecycle {
             let body = BrokerRequestBody::AlterPartitions { broker_epoch, items: items.clone() };
             if let Some(sent) = self.send(body, out) {
                 self.alterations.sent(sent, items, until);
+            }
+        }
+        if let Some(items) = self.pointers.next_batch(now) {
+            let body = BrokerRequestBody::ProposePointers { broker_epoch, items: items.clone() };
+            if let Some(sent) = self.send(body, out) {
+                self.pointers.sent(sent, items, until);
             }
         }
         self.tell_health(now, broker_epoch, out);
@@ -336,6 +348,8 @@ impl BrokerLifecycle {
             self.registration_answered(now, reply.body, out);
         } else if self.alterations.is_out(to) {
             self.alterations_answered(now, reply.body, out);
+        } else if self.pointers.is_out(to) {
+            self.pointers_answered(now, reply.body, out);
         } else if self.health.is_out(to) {
             self.health_answered(now, reply.body, out);
         } else if self.producer_ids.is_out(to) {
@@ -414,6 +428,7 @@ impl BrokerLifecycle {
                 // What was asked under that epoch is answered to nobody.
                 self.heartbeats.0 = self.correlation;
                 self.alterations.take_back();
+                self.pointers.take_back();
                 self.health.take_back();
                 self.producer_ids.take_back();
                 self.set_standing(Standing::Starting, out);
@@ -444,6 +459,17 @@ impl BrokerLifecycle {
                     self.epoch_refused(now, why, out);
                 }
             }
+        }
+    }
+
+    fn pointers_answered(&mut self, now: Instant, body: BrokerReplyBody, out: &mut Outbox<Effect>) {
+        if body == BrokerReplyBody::PointersDecided {
+            self.pointers.answered();
+            return;
+        }
+        self.pointers.pause(now + self.config.retry_pause);
+        if let BrokerReplyBody::Refused(why) = body {
+            self.epoch_refused(now, why, out);
         }
     }
 
@@ -534,6 +560,10 @@ impl Machine for BrokerLifecycle {
                 self.alterations.want(item);
                 self.ask(now, out);
             }
+            Input::ProposePointer(proposal) => {
+                self.pointers.want(proposal);
+                self.ask(now, out);
+            }
             Input::Health { partition, is_failed } => {
                 self.health.note(partition, is_failed);
                 self.ask(now, out);
@@ -557,6 +587,7 @@ impl Machine for BrokerLifecycle {
             self.speak(now, out);
         }
         self.alterations.give_up(now);
+        self.pointers.give_up(now);
         self.health.give_up(now);
         self.producer_ids.give_up(now);
         self.ask(now, out);
@@ -567,7 +598,12 @@ impl Machine for BrokerLifecycle {
         self.controller?;
         let asks = self.epoch.and_then(|_| {
             let health = self.health.next_timeout();
-            let kinds = [self.alterations.next_timeout(), health, self.producer_ids.next_timeout()];
+            let kinds = [
+                self.alterations.next_timeout(),
+                self.pointers.next_timeout(),
+                health,
+                self.producer_ids.next_timeout(),
+            ];
             kinds.into_iter().flatten().min()
         });
         self.speak_at.into_iter().chain(asks).min()
@@ -584,6 +620,7 @@ impl Machine for BrokerLifecycle {
             "a broker that lives says so"
         );
         self.alterations.assert_invariants();
+        self.pointers.assert_invariants();
         self.health.assert_invariants();
     }
 }

@@ -88,7 +88,7 @@ impl Replica {
 
     /// Ends this replica if its records are damaged and another one has them all.
     pub(super) fn give_way(&mut self, out: &mut Outbox<Effect>) {
-        self.lost.keep(self.log.start, self.log.end);
+        self.lost.keep(self.log.local_start, self.log.end);
         if self.lost.is_empty() {
             return;
         }

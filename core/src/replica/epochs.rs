@@ -113,6 +113,18 @@ impl Epochs {
         }
     }
 
+    /// Puts the epochs that `older` has before `local_start` in front of those from there on. Nothing changes if the two
+    /// contradict each other.
+    pub(super) fn prepend(&mut self, older: &Self, local_start: Offset) {
+        let entries = older.entries.iter().copied().take_while(|entry| entry.start < local_start).collect();
+        let mut joined = Self { entries };
+        let mut local = self.clone();
+        local.truncate_start(local_start);
+        if local.entries.iter().all(|entry| joined.assign(entry.epoch, entry.start)) {
+            *self = joined;
+        }
+    }
+
     /// Panics if the order is broken.
     pub fn assert_invariants(&self) {
         for pair in self.entries.windows(2) {

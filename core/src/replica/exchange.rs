@@ -10,7 +10,9 @@ use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::sorted::SortedSet;
+use crate::tier::{Border, Pointer};
 use crate::time::Timestamp;
+use std::sync::Arc;
 
 /// When a produce request is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +125,29 @@ pub enum Input {
         /// Which end counts.
         isolation: Isolation,
     },
+    /// The metadata have this pointer into the object store. It comes before the role of the same metadata.
+    Pointer(Pointer),
+    /// The border of a committed list, which the file beside the log has by now.
+    Border(Arc<Border>),
+    /// Local retention lets uploaded segments go. The log's start stays where it is.
+    DeleteLocal {
+        /// The first offset that stays on the disk.
+        before: Offset,
+    },
+    /// Batches of a restored backup, for a replica that waits to lead.
+    Downloaded {
+        /// Whole batches in order. Those that the log has already are left out.
+        batches: Vec<StampedBatch>,
+        /// Whether the store has no more.
+        is_last: bool,
+    },
+    /// Wake `token` at the next [`Input::StoreAnswered`], or when the role or the log start changes. One-shot.
+    WatchStore {
+        /// Who is to be woken.
+        token: Token,
+    },
+    /// A cold read of this partition can go on.
+    StoreAnswered,
     /// Whoever waits under this token has gone, or timed out.
     Forget {
         /// The token of a produce, a deletion or a watch.
@@ -198,6 +223,8 @@ pub enum ReplicatedOutcome {
         /// The leader's log end.
         log_end: Offset,
     },
+    /// Only the object store has the position.
+    InStore,
 }
 
 /// One member of a proposed ISR.
@@ -246,6 +273,8 @@ pub enum CutReason {
     BeyondLogEnd,
     /// The leader's first batch begins before this empty log does.
     WithinBatch,
+    /// The object store has records that this log lacks, or other ones.
+    BehindStore,
 }
 
 /// Everything a replica asks for.
@@ -253,7 +282,8 @@ pub enum CutReason {
 pub enum Effect {
     /// Storage: append, then say [`Input::Appended`] or [`Input::AppendFailed`].
     Append(StampedBatch),
-    /// Storage: note the log start durably soon, then say [`Input::LogStartKept`]; segments wholly before it may go.
+    /// Storage: note the log start durably soon, then say [`Input::LogStartKept`]; segments wholly before it may go. The
+    /// disk of a tiered log may start later already, and then stays as it is.
     AdvanceLogStart {
         /// The first offset that stays.
         to: Offset,

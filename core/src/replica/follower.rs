@@ -5,6 +5,7 @@
 //!  fetch_position --> the leader --> Replicate{Data}       append, and then high watermark and log start
 //!                                    Replicate{Diverging}  cut to what both may share, ask again (KIP-101, KIP-279)
 //!                                    Replicate{OutOfRange} start over at the leader's log start
+//!                                    Replicate{InStore}    start over at the end of the object store
 //! ```
 //!
 //! A follower cuts its log only where the leader of its own epoch says that both differ, by epoch and offset. It never
@@ -72,7 +73,7 @@ impl Replica {
     pub fn fetch_position(&self) -> Option<(BrokerId, FetchPosition)> {
         let Role::Follower(follower) = &self.role else { return None };
         let leader = follower.leader?;
-        if !self.is_settled() {
+        if !self.is_settled() || self.waits_to_follow() {
             return None;
         }
         let safe_end = if self.settings.acks_durable { self.log.flushed } else { self.log.end };
@@ -102,13 +103,19 @@ impl Replica {
             return Err(NotReplicated::Stale);
         }
         match &replicated.outcome {
-            ReplicatedOutcome::Data { batches, .. } => self.check_batches(batches, position),
-            ReplicatedOutcome::Diverging(_) | ReplicatedOutcome::OutOfRange { .. } => Ok(()),
+            ReplicatedOutcome::Data { batches, .. } => self.check_batches(batches, position.leader_epoch),
+            ReplicatedOutcome::Diverging(_)
+            | ReplicatedOutcome::OutOfRange { .. }
+            | ReplicatedOutcome::InStore => Ok(()),
         }
     }
 
     /// Continuity: offsets and epochs rise, and none is of an epoch that the leader cannot have.
-    fn check_batches(&self, batches: &[StampedBatch], position: FetchPosition) -> Result<(), NotReplicated> {
+    pub(super) fn check_batches(
+        &self,
+        batches: &[StampedBatch],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), NotReplicated> {
         let (mut next, mut epoch) = (self.log.end, self.epochs.latest());
         for (n, batch) in batches.iter().enumerate() {
             let header = &batch.header;
@@ -117,7 +124,7 @@ impl Replica {
             if header.base_offset < next && !is_within {
                 return Err(NotReplicated::Misfit("a batch begins before the log's end"));
             }
-            if !guard!(ReplicaBatchEpoch, header.leader_epoch <= position.leader_epoch) {
+            if !guard!(ReplicaBatchEpoch, header.leader_epoch <= leader_epoch) {
                 return Err(NotReplicated::Misfit("a batch is of an epoch above the leader's"));
             }
             if header.leader_epoch < epoch || header.last_offset_delta < 0 {
@@ -129,7 +136,7 @@ impl Replica {
     }
 
     fn is_empty(&self) -> bool {
-        self.log.start == self.log.end
+        self.log.local_start == self.log.end
     }
 
     pub(super) fn replicate(&mut self, now: Now, replicated: Replicated, out: &mut Outbox<Effect>) {
@@ -149,10 +156,16 @@ impl Replica {
             }
             ReplicatedOutcome::Diverging(end) => self.reconcile(end, out),
             ReplicatedOutcome::OutOfRange { log_start, log_end } => self.leave_range(log_start, log_end, out),
+            ReplicatedOutcome::InStore => self.skip_ahead(now),
         }
     }
 
-    fn append_replicated(&mut self, now: Now, batches: Vec<StampedBatch>, out: &mut Outbox<Effect>) {
+    pub(super) fn append_replicated(
+        &mut self,
+        now: Now,
+        batches: Vec<StampedBatch>,
+        out: &mut Outbox<Effect>,
+    ) {
         if let Some(first) = batches.first().filter(|first| first.header.base_offset < self.log.end) {
             // The log begins with the whole batch, and its start stays inside of it, as on the leader. Nothing is
             // waited for: there is nothing to lose, and storage effects run in order.
@@ -162,7 +175,8 @@ impl Replica {
         let starts_within = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         for batch in batches {
             let header = batch.header;
-            let assigned = self.epochs.assign(header.leader_epoch, header.base_offset.max(self.log.start));
+            let assigned =
+                self.epochs.assign(header.leader_epoch, header.base_offset.max(self.log.local_start));
             assert!(assigned, "check_batches saw rising epochs");
             self.note_producer(now, &batch);
             self.log.next = header.next_offset();
@@ -170,7 +184,7 @@ impl Replica {
             out.push(Effect::Append(batch));
         }
         if starts_within {
-            out.push(Effect::AdvanceLogStart { to: self.log.start });
+            out.push(Effect::AdvanceLogStart { to: self.log.local_start });
         }
     }
 
@@ -192,11 +206,11 @@ impl Replica {
     /// the logs part even earlier, the next fetch finds it (KIP-279).
     fn reconcile(&mut self, theirs: EpochEnd, out: &mut Outbox<Effect>) {
         let ours = self.epochs.end_offset_for(theirs.epoch, self.log.end);
-        let ours = if ours == EpochEnd::UNDEFINED { self.log.start } else { ours.end };
+        let ours = if ours == EpochEnd::UNDEFINED { self.log.local_start } else { ours.end };
         let to = planted!(DivergenceMinimum, theirs.end.min(self.log.end), theirs.end.min(ours));
         let to = to.max(Offset::ZERO);
         let reason = CutReason::Diverged { epoch: theirs.epoch };
-        if to < self.log.start {
+        if to < self.log.local_start {
             self.start_over(to, reason, out);
         } else {
             self.cut(to, reason, out);
@@ -206,11 +220,12 @@ impl Replica {
     /// Decided by the ends that the leader had when it refused; those of a later moment may say the opposite (PR-10).
     fn leave_range(&mut self, log_start: Offset, log_end: Offset, out: &mut Outbox<Effect>) {
         let (at, reason) = if self.log.end < log_start {
+            self.tier.deleted_before = self.tier.deleted_before.max(log_start);
             (log_start, CutReason::BehindLogStart)
         } else {
             (log_end, CutReason::BeyondLogEnd)
         };
-        if at >= self.log.start && at < self.log.end {
+        if at >= self.log.local_start && at < self.log.end {
             self.cut(at, reason, out);
         } else {
             self.start_over(at, reason, out);
@@ -220,7 +235,7 @@ impl Replica {
     /// Cuts log, epochs, producers and watermarks together.
     pub(super) fn cut(&mut self, to: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
         assert!(self.is_settled(), "a log is cut only while nothing else is asked of it");
-        assert!(to >= self.log.start && to <= self.log.end, "a cut lies within the log");
+        assert!(to >= self.log.local_start && to <= self.log.end, "a cut lies within the log");
         self.epochs.truncate_end(to);
         if to == self.log.end {
             return; // an election without a record was all there was to forget
@@ -231,11 +246,14 @@ impl Replica {
         self.set_end(to);
     }
 
-    fn start_over(&mut self, at: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
+    pub(super) fn start_over(&mut self, at: Offset, reason: CutReason, out: &mut Outbox<Effect>) {
         assert!(self.is_settled(), "a log is cut only while nothing else is asked of it");
         out.push(Effect::StartOver { at, reason });
         self.log.is_cutting = true;
-        (self.log.start, self.log.start_kept) = (at, at);
+        (self.log.start, self.log.local_start, self.log.start_kept) = (at, at, at);
+        // A leader that was elected uncleanly may have less than what was deleted here.
+        self.tier.deleted_before = self.tier.deleted_before.min(at);
+        self.forget_border();
         self.epochs.clear();
         self.set_end(at);
         // The empty log is on the device once it is there at all.
@@ -273,14 +291,17 @@ impl Replica {
         self.log.is_cutting = false;
         if let Some(producers) = producers {
             self.producers = producers;
+            self.learn_from_border();
         }
         if end < self.log.end && self.log.end == self.log.next {
             self.epochs.truncate_end(end);
             self.log.start = self.log.start.min(end);
+            self.log.local_start = self.log.local_start.min(end);
             self.log.start_kept = self.log.start_kept.min(end);
             self.set_end(end);
         }
         self.flush_rest(now, out);
+        self.follow_pointer(now, out);
         self.advance(out);
     }
 }

@@ -135,6 +135,9 @@ pub enum FetchOutcome {
     },
     /// Refused, with Kafka's error code.
     Refused(i16),
+    /// The position has left the leader's disk for the object store, at whose end the follower is to begin. Only partitions
+    /// with a pointer get this answer, so every node knows it.
+    InStore,
 }
 
 impl FetchOutcome {

@@ -36,6 +36,7 @@ mod queries;
 mod recovery;
 mod session;
 mod settings;
+mod tier;
 mod transactions;
 
 pub use damage::{LostOffsets, LostRange};
@@ -59,6 +60,7 @@ pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffse
 pub use recovery::{CorruptLog, Recovered, Recovery};
 pub use session::{ReplicaSession, SessionConfig, SessionRefusal};
 pub use settings::Settings;
+pub use tier::TierNeed;
 pub use transactions::{Aborted, AbortedBatches, AbortedIndex};
 
 use crate::batch::{Content, StampedBatch, TimestampType, ValidBatch, stamp};
@@ -69,6 +71,7 @@ use crate::machine::{Machine, Outbox};
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 use producers::Verdict;
+use tier::Tier;
 use transactions::Ending;
 
 /// What this replica is. Each state has only what belongs to it.
@@ -118,8 +121,10 @@ impl Offline {
 /// Where the log is, as far as this machine was told.
 #[derive(Clone, Copy, Debug)]
 struct LogEnds {
-    /// The first offset that is kept.
+    /// The first offset that is kept, on this disk or in the object store.
     start: Offset,
+    /// The first offset on this disk.
+    local_start: Offset,
     /// The start that would survive a crash. A follower vouches for no other, or what a request deleted, and was answered
     /// for, came back with whoever leads after all have crashed (O13, KIP-107).
     start_kept: Offset,
@@ -152,6 +157,7 @@ pub struct Replica {
     ending: Ending,
     watches: Watches,
     lost: LostOffsets,
+    tier: Tier,
     role: Role,
 }
 
@@ -170,6 +176,7 @@ impl Replica {
             settings,
             log: LogEnds {
                 start: log_start,
+                local_start: log_start,
                 start_kept: log_start,
                 end: log_end,
                 next: log_end,
@@ -185,6 +192,7 @@ impl Replica {
             ending: Ending::default(),
             watches: Watches::default(),
             lost: LostOffsets::default(),
+            tier: Tier::default(),
             role: Role::Offline(Offline::Starting),
         };
         replica.assert_invariants();
@@ -200,6 +208,14 @@ impl Replica {
             leader.isr.take_replicas(leadership.replicas);
             return self.advance(out);
         }
+        if let Some(elected) = &mut self.tier.elected
+            && elected.leader_epoch == leadership.leader_epoch
+        {
+            if leadership.partition_epoch > elected.partition_epoch {
+                *elected = leadership;
+            }
+            return;
+        }
         if self.has_ended() || !self.is_news(&leadership) {
             return;
         }
@@ -208,19 +224,37 @@ impl Replica {
             && leader.leader_epoch == leadership.leader_epoch
         {
             leader.isr.settle(now.mono, leadership);
+        } else if self.must_catch_up() || self.is_starting_at_border() {
+            return self.postpone(now, leadership, out);
         } else {
-            self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
-            let assigned = self.epochs.assign(leadership.leader_epoch, self.log.next);
-            assert!(assigned, "an election's epoch is above every epoch of the log");
-            self.role = Role::Leader(LeaderState::new(
-                now.mono,
-                leadership,
-                self.broker,
-                self.log.next,
-                self.high_watermark,
-                self.log.start,
-            ));
+            self.begin_leading(now, leadership, out);
         }
+        self.carry_on_leading(now, out);
+    }
+
+    /// Whether the log is being emptied to go on at the store's end. Its epochs and producers are not there yet.
+    fn is_starting_at_border(&self) -> bool {
+        self.log.is_cutting && self.border_end() == Some(self.log.next)
+    }
+
+    fn begin_leading(&mut self, now: Now, leadership: Leadership, out: &mut Outbox<Effect>) {
+        self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
+        self.tier.elected = None;
+        self.tier.asks_again_at = None;
+        let assigned = self.epochs.assign(leadership.leader_epoch, self.log.next);
+        assert!(assigned, "an election's epoch is above every epoch of the log");
+        self.role = Role::Leader(LeaderState::new(
+            now.mono,
+            leadership,
+            self.broker,
+            self.log.next,
+            self.high_watermark,
+            self.log.start,
+        ));
+    }
+
+    /// What a leader does after its leadership or its ISR has changed.
+    fn carry_on_leading(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if !self.producers.is_empty() {
             self.producers_expire_at.get_or_insert(now.mono + self.settings.producer_check_interval);
         }
@@ -276,10 +310,7 @@ impl Replica {
             known.renew(&state);
             return;
         }
-        self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
-        self.role = Role::Follower(state);
-        // An election in which nothing was written leaves no trace: the index is a function of the log again.
-        self.epochs.truncate_end(self.log.next);
+        self.stop_leading(state, out);
         if self.log.start_kept < self.log.start {
             // What it led to is not vouched for yet, and no leader tells it of that start as of news.
             out.push(Effect::AdvanceLogStart { to: self.log.start });
@@ -301,6 +332,7 @@ impl Replica {
 
     fn wake_all(&mut self, out: &mut Outbox<Effect>) {
         self.watches.wake_all(|token| out.push(Effect::Wake { token }));
+        self.wake_cold_readers(out);
     }
 
     /// Wakes whom the high watermark has passed.
@@ -314,6 +346,7 @@ impl Replica {
     fn end(&mut self, why: Offline, out: &mut Outbox<Effect>) {
         self.give_up_leadership(why.code(), out);
         self.role = Role::Offline(why);
+        self.tier.elected = None;
         self.log.unflushed_since = None;
         self.producers_expire_at = None;
     }
@@ -418,6 +451,9 @@ impl Replica {
             self.take_over_offsets(out);
         }
         self.watches.log_grew(self.log.end, |token| out.push(Effect::Wake { token }));
+        if self.waits_to_lead() {
+            self.follow_pointer(now, out);
+        }
     }
 
     fn flushed(&mut self, through: Offset, out: &mut Outbox<Effect>) {
@@ -445,13 +481,14 @@ impl Replica {
 
     /// Moves the high watermark as far as it goes, and answers and wakes whoever waited for that.
     fn advance(&mut self, out: &mut Outbox<Effect>) {
+        let durable_start = self.durable_start();
         let Role::Leader(leader) = &mut self.role else { return };
         let durable_end = planted!(HighWatermarkFlushed, self.log.end, self.log.flushed);
         let own_end = if self.settings.acks_durable { durable_end } else { self.log.end };
         let before = self.high_watermark;
         self.high_watermark = leader.advance(before, own_end, &self.settings);
         leader.answer_appended(self.log.end, self.high_watermark, &self.settings, out);
-        leader.answer_deletions(self.log.start, &self.settings, out);
+        leader.answer_deletions(durable_start, &self.settings, out);
         if self.high_watermark > before {
             self.wake_readers(out);
         }
@@ -462,7 +499,7 @@ impl Replica {
             Err(code) => out.push(Effect::Reply { token, reply: Reply::RecordsDeleted(Err(code)) }),
             Ok(before) => {
                 self.advance_log_start(before, out);
-                let log_start = self.log.start;
+                let log_start = self.durable_start();
                 let Role::Leader(leader) = &mut self.role else {
                     unreachable!("only a leader deletes records")
                 };
@@ -495,11 +532,11 @@ impl Replica {
             self.high_watermark
         };
         if to > self.log.start {
+            self.tier.deleted_before = self.tier.deleted_before.max(to);
             self.log.start = to;
             self.epochs.truncate_start(to);
-            self.producers.aborted_mut().truncate_start(to);
-            out.push(Effect::AdvanceLogStart { to });
-            self.watches.wake_all(|token| out.push(Effect::Wake { token }));
+            self.advance_local_start(to, out);
+            self.wake_all(out);
         }
     }
 
@@ -579,6 +616,7 @@ impl Replica {
 
     fn forget(&mut self, token: Token) {
         self.watches.remove(token);
+        self.tier.watches.remove(&token);
         if let Role::Leader(leader) = &mut self.role {
             leader.forget(token);
         }
@@ -647,6 +685,12 @@ impl Machine for Replica {
                 self.log.start_kept = self.log.start_kept.max(through.min(self.log.start));
             }
             Input::Watch { token, beyond, isolation } => self.watch(token, beyond, isolation, out),
+            Input::Pointer(pointer) => self.take_pointer(now, pointer, out),
+            Input::Border(border) => self.take_border(border, out),
+            Input::DeleteLocal { before } => self.delete_local(before, out),
+            Input::Downloaded { batches, is_last } => self.take_downloaded(now, batches, is_last, out),
+            Input::WatchStore { token } => self.watch_store(token, out),
+            Input::StoreAnswered => self.wake_cold_readers(out),
             Input::Forget { token } => self.forget(token),
             Input::Cleaned(markers) => self.producers.aborted_mut().remove(&markers),
             Input::Inactive(brokers) => {
@@ -677,17 +721,22 @@ impl Machine for Replica {
         if self.producers_expire_at.is_some_and(|at| at <= now.mono) {
             self.expire_producers(now);
         }
+        self.tier.asks_again_at.take_if(|at| *at <= now.mono);
         self.propose_isr(now, out);
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        [self.flush_due_at(), self.producers_expire_at, self.isr_due_at()].into_iter().flatten().min()
+        let deadlines =
+            [self.flush_due_at(), self.producers_expire_at, self.isr_due_at(), self.tier.asks_again_at];
+        deadlines.into_iter().flatten().min()
     }
 
     fn assert_invariants(&self) {
-        let LogEnds { start, start_kept, end, next, flushed, .. } = self.log;
+        let LogEnds { start, local_start, start_kept, end, next, flushed, .. } = self.log;
         assert!(start_kept <= start, "the log start that is kept is {start_kept} <= {start}");
-        assert!(start <= self.high_watermark, "log start {start} <= high watermark {}", self.high_watermark);
+        assert!(start <= local_start, "log start {start} <= local start {local_start}");
+        let high_watermark = self.high_watermark;
+        assert!(local_start <= high_watermark, "log start {local_start} <= high watermark {high_watermark}");
         assert!(self.high_watermark <= end, "high watermark {} <= log end {end}", self.high_watermark);
         assert!(end <= next, "log end {end} <= next offset {next}");
         assert!(flushed <= end, "flushed {flushed} <= log end {end}");

@@ -363,6 +363,32 @@ impl Producers {
         Some(EndedTransaction { producer_id, first_offset, last_offset, marker })
     }
 
+    /// Adds what `older` remembers of batches that this state has not seen, because they have left the disk.
+    ///
+    /// A transaction that is open in `older` counts as closed. Its pieces in the store already say how it has ended, and after
+    /// an unclean election its marker might never come.
+    pub(super) fn add_older(&mut self, older: &Self) {
+        for (id, old) in &older.producers {
+            let unseen = || Producer { batches: VecDeque::new(), open_transaction: None, ..old.clone() };
+            let known = self.producers.entry(*id).or_insert_with(unseen);
+            if known.epoch != old.epoch {
+                continue;
+            }
+            for batch in old.batches.iter().rev() {
+                let is_older =
+                    known.batches.front().is_none_or(|first| batch.last_offset < first.base_offset);
+                if is_older && known.batches.len() < RETAINED_BATCHES_MAX {
+                    known.batches.push_front(*batch);
+                }
+            }
+        }
+        for (id, marker) in &older.markers {
+            if older.producers.contains_key(id) {
+                self.markers.entry(*id).or_insert(*marker);
+            }
+        }
+    }
+
     /// Whether what lies at or behind `offset` has left a mark here. Else a log cut there has the same producers.
     pub(crate) fn wrote_at_or_behind(&self, offset: Offset) -> bool {
         // The producer of an aborted transaction may have expired.

@@ -138,7 +138,7 @@ impl Replica {
         }
     }
 
-    /// The first offset that is kept.
+    /// The first offset that is kept, on this disk or in the object store.
     pub const fn log_start(&self) -> Offset {
         self.log.start
     }
@@ -245,16 +245,20 @@ impl Replica {
         let found = |offset, leader_epoch| {
             Ok(ListedOffset::Found { timestamp: Timestamp::NONE, offset, leader_epoch })
         };
+        let found_with_epoch =
+            |offset| found(offset, self.epochs.epoch_of(offset).unwrap_or(LeaderEpoch::NONE));
+        let pointer = self.pointer();
+        let has_uploaded = pointer.has_records() && pointer.end > self.log.start;
         match timestamp {
-            special::EARLIEST | special::EARLIEST_LOCAL => {
-                let epoch = self.epochs.epoch_of(self.log.start);
-                found(self.log.start, epoch.unwrap_or(LeaderEpoch::NONE))
-            }
+            special::EARLIEST => found_with_epoch(self.log.start),
+            special::EARLIEST_LOCAL => found_with_epoch(self.log.local_start),
             special::LATEST => found(self.known_end(isolation)?, leader_epoch),
             special::MAX_TIMESTAMP => {
                 Ok(ListedOffset::LookupMaxTimestamp { end: self.known_end(isolation)? })
             }
-            // without tiered storage nothing was uploaded, nor waits for it
+            special::LATEST_TIERED if has_uploaded => found(pointer.end.plus(-1), pointer.last_epoch),
+            special::EARLIEST_PENDING_UPLOAD if has_uploaded => found_with_epoch(pointer.end),
+            special::EARLIEST_PENDING_UPLOAD if self.settings.tiers => found_with_epoch(self.log.start),
             special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => found(Offset(-1), LeaderEpoch::NONE),
             time if time < 0 => Err(ErrorCode::UnsupportedVersion),
             time => Ok(ListedOffset::Lookup { timestamp: Timestamp(time), end: self.known_end(isolation)? }),
@@ -333,6 +337,9 @@ impl Replica {
         let end_max = planted!(FollowerAheadOfAppend, log_end, self.log.next);
         if position.offset < log_start || position.offset > end_max || position.safe_end > position.offset {
             return Err(FetchOutcome::OutOfRange { log_start, log_end });
+        }
+        if position.offset < self.log.local_start {
+            return Err(FetchOutcome::InStore);
         }
         let bounds = FetchBounds {
             end: log_end,

@@ -26,6 +26,8 @@ pub struct Settings {
     pub lag_max: Duration,
     /// Whether `cleanup.policy` has `delete`, so that records may be deleted by request.
     pub deletes: bool,
+    /// `remote.storage.enable` of a topic that is not compacted: old records are to leave the disk for the object store.
+    pub tiers: bool,
 }
 
 impl Default for Settings {
@@ -41,6 +43,7 @@ impl Default for Settings {
             producer_check_interval: Duration::from_secs(600),
             lag_max: Duration::from_millis(30_000),
             deletes: true,
+            tiers: false,
         }
     }
 }

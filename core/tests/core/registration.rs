@@ -429,6 +429,7 @@ proptest! {
                         (_, BrokerRequestBody::AllocateProducerIds { .. }) => {
                             BrokerReplyBody::ProducerIds { first: ProducerId(1), len: 1 }
                         }
+                        (_, BrokerRequestBody::ProposePointers { .. }) => BrokerReplyBody::PointersDecided,
                     };
                     let before = broker.machine.epoch();
                     let effects = broker.answer(&request, body);

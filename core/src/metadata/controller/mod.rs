@@ -18,6 +18,7 @@ mod isr;
 mod leaders;
 mod liveness;
 mod partitions;
+mod pointers;
 mod quotas;
 mod reassignment;
 mod schemas_topic;

@@ -13,6 +13,7 @@ mod rolled;
 pub mod settings;
 mod state;
 mod storage;
+mod tier;
 mod transactions;
 mod waiter;
 

@@ -96,6 +96,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
         ),
         lag_max: Duration::from_millis(u64::try_from(broker.replica_lag_ms_max).unwrap_or(0)),
         deletes: topic.cleanup_policy.delete,
+        tiers: topic.is_tiered(),
     }
 }
 

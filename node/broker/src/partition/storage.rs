@@ -155,6 +155,7 @@ impl Storage {
             CutReason::BehindLogStart => "the leader's log begins behind its end",
             CutReason::BeyondLogEnd => "the leader's log ends before it",
             CutReason::WithinBatch => "the leader's log begins inside of a batch",
+            CutReason::BehindStore => "it goes on at the end of what the object store has",
         };
         tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was cut: {why}");
     }

@@ -7,6 +7,7 @@ use highwater_core::config::TopicConfig;
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Replicas, Topic};
 use highwater_core::sorted::SortedMap;
+use highwater_core::tier::Pointer;
 use std::sync::Arc;
 
 /// The replicas while they follow an image.
@@ -80,6 +81,12 @@ impl Replicas for Following<'_> {
         if self.replicas.view.registry().entry(id).is_none() {
             let config = self.config(topic);
             self.replicas.open_replica(topic, id, &config, &mut self.opened);
+        }
+    }
+
+    fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer) {
+        if let Some(partition) = self.replicas.view.registry().get(id) {
+            partition.take_pointer(*pointer);
         }
     }
 

@@ -143,6 +143,8 @@ impl Replicas for Following<'_> {
         }
     }
 
+    fn take_pointer(&mut self, _id: TopicPartition, _pointer: &highwater_core::tier::Pointer) {}
+
     fn take_role(&mut self, id: TopicPartition, state: &PartitionState) {
         if let Some(cell) = self.process.partitions.cells.get_mut(&id) {
             cell.take_role(self.env, state, self.image);

@@ -1,0 +1,58 @@
+//! A leader moves its partition's pointer into the object store, by compare-and-set.
+//!
+//! This is the only fence of uploads. What a deposed leader has uploaded is never pointed at, so the store needs neither
+//! conditional writes nor a true listing.
+
+use super::{Controller, Plan, PlanContext};
+use crate::guard;
+use crate::ids::{BrokerEpoch, BrokerId};
+use crate::metadata::peer::BrokerRefusal;
+use crate::metadata::records::Record;
+use crate::sorted::SortedSet;
+use crate::tier::{Pointer, PointerProposal};
+
+impl Controller {
+    /// Plans the pointers that a leader proposes, each by itself. The leader learns from the metadata which were taken.
+    pub fn plan_pointers(
+        &self,
+        context: PlanContext<'_>,
+        sender: BrokerId,
+        broker_epoch: BrokerEpoch,
+        proposals: &[PointerProposal],
+    ) -> Plan<Result<(), BrokerRefusal>> {
+        if let Err(why) = self.check_epoch(sender, broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(why) };
+        }
+        let mut seen = SortedSet::new();
+        let mut records = Vec::new();
+        for proposal in proposals {
+            if self.accepts_pointer(context, sender, proposal) && seen.insert(proposal.partition) {
+                records.push(Record::Pointer { partition: proposal.partition, pointer: proposal.pointer });
+            }
+        }
+        Plan { records, response: Ok(()) }
+    }
+
+    fn accepts_pointer(
+        &self,
+        context: PlanContext<'_>,
+        sender: BrokerId,
+        proposal: &PointerProposal,
+    ) -> bool {
+        let PointerProposal { partition, leader_epoch, pointer } = proposal;
+        let Some(state) = self.latest.partition(*partition) else { return false };
+        if !self.latest.takes_pointers() || !pointer.is_consistent() {
+            return false;
+        }
+        let before = self.latest.pointer(*partition).unwrap_or(&Pointer::NONE);
+        if pointer.is_tiered() && !before.is_tiered() {
+            // The leader may not know yet that the topic's settings have changed.
+            let config = self.latest.topic_config(context.node, context.fixed, partition.topic_id);
+            if !config.is_tiered() {
+                return false;
+            }
+        }
+        let leads = state.leader == Some(sender) && state.leader_epoch == *leader_epoch;
+        guard!(PointerLeaderEpoch, leads) && guard!(PointerVersion, pointer.version == before.version + 1)
+    }
+}
