@@ -1,0 +1,84 @@
+//! A store in memory that never fails, for tests and for the simulators' copies of a bucket.
+
+use crate::store::{LISTED_MAX, Listed, Pending, Store, StoreError, StoreErrorKind};
+use bytes::Bytes;
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use std::future::{Future, ready};
+use std::ops::Range;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+/// Objects by name. Every request is complete at once, so [`finish`] can run whatever uses it.
+#[derive(Debug, Default)]
+pub struct MemoryStore {
+    objects: Mutex<SortedMap<String, Bytes>>,
+}
+
+impl MemoryStore {
+    /// A store with these objects.
+    pub fn with(objects: impl IntoIterator<Item = (String, Bytes)>) -> Self {
+        Self { objects: Mutex::new(objects.into_iter().collect()) }
+    }
+
+    /// All objects, in the order of their names.
+    pub fn objects(&self) -> Vec<(String, Bytes)> {
+        self.objects.lock().iter().map(|(name, body)| (name.clone(), body.clone())).collect()
+    }
+}
+
+impl Store for MemoryStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+        self.objects.lock().insert(name.to_owned(), parts.concat().into());
+        Box::pin(ready(Ok(())))
+    }
+
+    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+        let mut objects = self.objects.lock();
+        if objects.contains_key(name) {
+            return Box::pin(ready(Err(StoreError::new(StoreErrorKind::Exists, format!("{name} exists")))));
+        }
+        objects.insert(name.to_owned(), body);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+        let body = self.objects.lock().get(name).cloned().ok_or_else(|| StoreError::not_found(name));
+        Box::pin(ready(body.map(|body| part_of(&body, range))))
+    }
+
+    fn delete(&self, name: &str) -> Pending<()> {
+        self.objects.lock().remove(name);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+        let objects = self.objects.lock();
+        let from = after.unwrap_or(prefix).max(prefix).to_owned();
+        let listed = objects
+            .range(from..)
+            .filter(|(name, _)| Some(name.as_str()) != after)
+            .take_while(|(name, _)| name.starts_with(prefix))
+            .take(LISTED_MAX)
+            .map(|(name, body)| Listed { name: name.clone(), bytes: body.len() as u64 });
+        Box::pin(ready(Ok(listed.collect())))
+    }
+}
+
+/// The bytes of an object within a range, as far as it has them.
+pub fn part_of(body: &Bytes, range: Option<Range<u64>>) -> Bytes {
+    let Some(range) = range else { return body.clone() };
+    let within = |position: u64| usize::try_from(position).unwrap_or(usize::MAX).min(body.len());
+    body.slice(within(range.start.min(range.end))..within(range.end))
+}
+
+/// The result of work that waits for nothing but a [`MemoryStore`].
+///
+/// # Panics
+/// If it waits for something else.
+pub fn finish<T>(work: impl Future<Output = T>) -> T {
+    match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("a store in memory keeps nobody waiting"),
+    }
+}

@@ -1,0 +1,131 @@
+//! Where the objects of partitions lie below the store's prefix.
+//!
+//! ```text
+//!  topics/{topic id}/{partition}/{generation}-{version}-{leader epoch}-{metadata offset}-{random}.piece
+//!                                                                                                .page
+//!                                                                                                .list
+//! ```
+//!
+//! The topic id is in hex, because some file systems do not tell upper from lower case.
+
+use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::tier::ObjectId;
+use std::fmt;
+
+/// Below it lie the objects of all partitions.
+pub const TOPICS: &str = "topics/";
+
+/// What an object of a partition holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ObjectKind {
+    /// Batches, and a footer.
+    Piece,
+    /// Entries of a list that have left its root.
+    Page,
+    /// The root of a list.
+    List,
+}
+
+impl ObjectKind {
+    const ALL: [Self; 3] = [Self::Piece, Self::Page, Self::List];
+
+    const fn extension(self) -> &'static str {
+        match self {
+            Self::Piece => "piece",
+            Self::Page => "page",
+            Self::List => "list",
+        }
+    }
+}
+
+/// The name of an object of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectName {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Which of its objects.
+    pub id: ObjectId,
+    /// What it holds.
+    pub kind: ObjectKind,
+}
+
+impl ObjectName {
+    /// The name of a list's root.
+    pub const fn list(partition: TopicPartition, id: ObjectId) -> Self {
+        Self { partition, id, kind: ObjectKind::List }
+    }
+
+    /// Reads a name. `None` for any that we would not have written.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (topic_id, rest) = split_topic(name)?;
+        let (index, file) = rest.split_once('/')?;
+        let (stem, extension) = file.split_once('.')?;
+        let mut fields = stem.split('-');
+        let id = ObjectId {
+            generation: fields.next()?.parse().ok()?,
+            version: fields.next()?.parse().ok()?,
+            leader_epoch: LeaderEpoch(fields.next()?.parse().ok()?),
+            metadata_offset: Offset(fields.next()?.parse().ok()?),
+            random: u64::from_str_radix(fields.next()?, 16).ok()?,
+        };
+        let kind = ObjectKind::ALL.into_iter().find(|kind| kind.extension() == extension)?;
+        let partition = TopicPartition { topic_id, partition: PartitionIndex(index.parse().ok()?) };
+        let parsed = Self { partition, id, kind };
+        (parsed.to_string() == name).then_some(parsed)
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ObjectId { generation, version, leader_epoch, metadata_offset, random } = self.id;
+        let (prefix, extension) = (partition_prefix(self.partition), self.kind.extension());
+        write!(
+            f,
+            "{prefix}{generation:04}-{version:012}-{leader_epoch}-{metadata_offset}-{random:016x}.{extension}"
+        )
+    }
+}
+
+/// Below it lie the objects of a topic.
+pub fn topic_prefix(topic_id: TopicId) -> String {
+    format!("{TOPICS}{:032x}/", u128::from_be_bytes(topic_id.0))
+}
+
+/// Below it lie the objects of a partition.
+pub fn partition_prefix(partition: TopicPartition) -> String {
+    format!("{}{}/", topic_prefix(partition.topic_id), partition.partition)
+}
+
+/// The topic below whose prefix a name lies, and the rest of the name.
+pub fn split_topic(name: &str) -> Option<(TopicId, &str)> {
+    let (hex, rest) = name.strip_prefix(TOPICS)?.split_once('/')?;
+    let topic_id = TopicId(u128::from_str_radix(hex, 16).ok()?.to_be_bytes());
+    name.starts_with(&topic_prefix(topic_id)).then_some((topic_id, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: &str =
+        "topics/07070707070707070707070707070707/3/0001-000000000020-4-500-00000000000000ff.piece";
+
+    #[test]
+    fn a_name_is_read_as_it_was_written() {
+        let partition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(3) };
+        let (leader_epoch, metadata_offset) = (LeaderEpoch(4), Offset(500));
+        let id = ObjectId { generation: 1, version: 20, leader_epoch, metadata_offset, random: 255 };
+        let name = ObjectName { partition, id, kind: ObjectKind::Piece };
+        assert_eq!(name.to_string(), NAME);
+        assert_eq!(ObjectName::parse(NAME), Some(name));
+    }
+
+    #[test]
+    fn names_of_others_are_not_ours() {
+        for (ours, theirs) in
+            [(".piece", ".piece.bak"), ("/3/", "/03/"), ("ff.", "ff-1."), ("topics/07", "topics/7")]
+        {
+            assert_eq!(ObjectName::parse(&NAME.replace(ours, theirs)), None, "{theirs}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The frame around everything in the store that is not a record batch.
+//!
+//! ```text
+//!  tag: 4 bytes | version: 1 byte | the value in postcard | CRC-32C of all before it: 4 bytes
+//! ```
+
+use bytes::Bytes;
+use highwater_core::batch::crc32c;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt;
+
+/// The version that this release writes, and the newest that it reads.
+const VERSION: u8 = 1;
+
+/// Says what a frame holds, so that one kind is never read as another.
+pub type Tag = [u8; 4];
+
+/// Why bytes from the store cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FormatError {
+    /// They are not what was written.
+    Checksum,
+    /// A newer release wrote them, in this version.
+    Newer(u8),
+    /// Their checksum holds, but they are not what was expected.
+    Malformed(&'static str),
+}
+
+impl fmt::Display for FormatError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Checksum => f.write_str("it is damaged or cut off: its checksum does not hold"),
+            Self::Newer(version) => {
+                write!(f, "a newer release wrote it in format {version}, and this one reads up to {VERSION}")
+            }
+            Self::Malformed(why) => write!(f, "it is malformed: {why}"),
+        }
+    }
+}
+
+impl std::error::Error for FormatError {}
+
+/// The bytes of a value.
+pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {
+    let mut head = tag.to_vec();
+    head.push(VERSION);
+    let mut bytes = postcard::to_extend(value, head).expect("numbers and lists in memory always serialize");
+    bytes.extend(crc32c(&bytes).to_be_bytes());
+    bytes.into()
+}
+
+/// The value that [`seal`] has written with the same tag.
+pub fn open<T: DeserializeOwned>(tag: Tag, bytes: &[u8]) -> Result<T, FormatError> {
+    let (covered, crc) = bytes.split_last_chunk::<4>().ok_or(FormatError::Checksum)?;
+    if covered.is_empty() || crc32c(covered) != u32::from_be_bytes(*crc) {
+        return Err(FormatError::Checksum);
+    }
+    let Some([version, body @ ..]) = covered.strip_prefix(&tag) else {
+        return Err(FormatError::Malformed("it is another kind of object"));
+    };
+    if *version > VERSION {
+        return Err(FormatError::Newer(*version));
+    }
+    match postcard::take_from_bytes(body) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(FormatError::Malformed("its fields cannot be read")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_wrong_bit_and_every_cut_is_found() {
+        let sealed = seal(*b"test", &(7u64, "text"));
+        assert_eq!(open(*b"test", &sealed), Ok((7u64, "text".to_owned())));
+        for at in 0..sealed.len() {
+            assert_eq!(open::<(u64, String)>(*b"test", &sealed[..at]), Err(FormatError::Checksum));
+            let mut damaged = sealed.to_vec();
+            damaged[at] ^= 1 << (at % 8);
+            assert_eq!(open::<(u64, String)>(*b"test", &damaged), Err(FormatError::Checksum));
+        }
+        assert!(matches!(open::<(u64, String)>(*b"else", &sealed), Err(FormatError::Malformed(_))));
+    }
+
+    #[test]
+    fn a_newer_version_is_named() {
+        let mut newer = b"test\x02\x07".to_vec();
+        newer.extend(crc32c(&newer).to_be_bytes());
+        assert_eq!(open::<u64>(*b"test", &newer), Err(FormatError::Newer(2)));
+    }
+}
