@@ -22,6 +22,7 @@ pub mod rng;
 pub mod scenario;
 mod schemas;
 mod small_scale;
+pub mod tier;
 mod transactions;
 
 #[cfg(madsim)]

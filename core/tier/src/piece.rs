@@ -154,7 +154,14 @@ impl Piece {
                     block.max_timestamp = block.max_timestamp.max(max_timestamp);
                 }
                 None => {
-                    blocks.push(Block { position: position as u64, bytes, first, end, max_timestamp, crc: 0 });
+                    blocks.push(Block {
+                        position: position as u64,
+                        bytes,
+                        first,
+                        end,
+                        max_timestamp,
+                        crc: 0,
+                    });
                 }
             }
             position += batch.len();

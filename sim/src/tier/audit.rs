@@ -1,0 +1,114 @@
+//! Holds a bucket against the pointers of the metadata: nothing is missing (O72), and nothing is left over (O73).
+
+use super::pieces::{Ledger, StoredList, StoredPiece};
+use super::store::Objects;
+use highwater_core::ids::TopicPartition;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::Pointer;
+use highwater_tier::names::{ObjectName, TOPICS};
+
+/// An oracle's code, and what it saw.
+pub type Complaint = (&'static str, String);
+
+/// The pointers that were looked at last. It reads each piece once.
+#[derive(Debug, Default)]
+pub struct Audit {
+    partitions: SortedMap<TopicPartition, (Pointer, SortedSet<ObjectName>)>,
+}
+
+impl Audit {
+    /// The pointer of a partition that was looked at last.
+    pub fn seen(&self, partition: TopicPartition) -> Option<&Pointer> {
+        self.partitions.get(&partition).map(|(pointer, _)| pointer)
+    }
+
+    /// Looks at a committed pointer, and returns its list if the pointer is new. Without a ledger it checks only the objects.
+    ///
+    /// O72: all that it names is there, and equals the committed log. O70: its pieces tell how their transactions have ended.
+    pub fn pointer(
+        &mut self,
+        objects: &Objects,
+        partition: TopicPartition,
+        pointer: &Pointer,
+        ledger: Option<Ledger<'_>>,
+    ) -> Result<Option<StoredList>, Complaint> {
+        let (before, named) = self.partitions.entry(partition).or_insert((Pointer::NONE, SortedSet::new()));
+        if pointer == before {
+            return Ok(None);
+        }
+        let broken = |what: String| ("O72", format!("version {} of the pointer: {what}", pointer.version));
+        follows(before, pointer).map_err(broken)?;
+        let list = StoredList::read(objects, partition, pointer).map_err(broken)?;
+        for entry in list.pieces.iter().filter(|entry| !named.contains(&entry.name(partition))) {
+            let piece = StoredPiece::read(objects, partition, entry).map_err(broken)?;
+            if let Some(ledger) = ledger {
+                piece.equals(ledger).map_err(broken)?;
+                piece.tells_outcomes(ledger).map_err(|what| ("O70", what))?;
+            }
+        }
+        *before = *pointer;
+        *named = list.names.iter().copied().collect();
+        Ok(Some(list))
+    }
+
+    /// Forgets the partitions of deleted topics.
+    pub fn retain(&mut self, image: &MetadataImage) {
+        self.partitions.retain(|partition, _| image.pointer(*partition).is_some());
+    }
+
+    /// O72: no pointer names an object that was deleted. The newest committed pointers have to be looked at first.
+    pub fn deleted(&self, name: &str) -> Result<(), Complaint> {
+        let Some(object) = ObjectName::parse(name) else { return Ok(()) };
+        match self.partitions.get(&object.partition).filter(|(_, named)| named.contains(&object)) {
+            Some((pointer, _)) => Err((
+                "O72",
+                format!("{name} is deleted, and version {} of its pointer names it", pointer.version),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Versions rise, and a log that relies on the store moves only forward.
+fn follows(before: &Pointer, pointer: &Pointer) -> Result<(), String> {
+    let stays_tiered = before.is_tiered() && pointer.is_tiered() && pointer.version == before.version + 1;
+    let goes_back = pointer.start < before.start || pointer.end < before.end;
+    if pointer.version <= before.version || (stays_tiered && goes_back) {
+        return Err(format!("{pointer:?} follows {before:?}"));
+    }
+    Ok(())
+}
+
+/// O73: checks that the sweep has deleted those of these objects that nobody needs.
+///
+/// What a present pointer names may stay, and what the present leader can still propose, and one backup of the metadata.
+pub fn leftovers<'a>(
+    objects: &Objects,
+    image: &MetadataImage,
+    old_names: impl IntoIterator<Item = &'a str>,
+) -> Result<(), String> {
+    let mut named = SortedSet::new();
+    for (partition, pointer) in image.pointers() {
+        named.extend(StoredList::read(objects, partition, pointer)?.names);
+    }
+    let can_be_proposed = |ObjectName { partition, id, .. }: ObjectName| {
+        let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
+        id.version > version
+            && image.partition(partition).is_some_and(|state| state.leader_epoch == id.leader_epoch)
+    };
+    let mut backups = Vec::new();
+    for name in old_names {
+        if name.starts_with("metadata/") {
+            backups.push(name);
+        }
+        let is_needed = |object| named.contains(&object) || can_be_proposed(object);
+        if name.starts_with(TOPICS) && !ObjectName::parse(name).is_some_and(is_needed) {
+            return Err(format!("nothing names {name}, and the store still has it"));
+        }
+    }
+    if backups.len() > 1 {
+        return Err(format!("the store still has these old backups: {backups:?}"));
+    }
+    Ok(())
+}

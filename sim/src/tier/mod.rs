@@ -1,0 +1,20 @@
+//! The object store of both simulators, and the oracles that read a bucket.
+//!
+//! ```text
+//!  node ──▶ StoreClient ──▶ SimStore { faults, outages, objects } ◀── Audit, leftovers (no faults)
+//!               └──▶ the simulator's clock
+//! ```
+//!
+//! [`SimStore`] has no clock and no runtime. It gets the time with each call, and draws the delay and the outcome of each request.
+
+mod audit;
+mod client;
+mod faults;
+mod pieces;
+mod store;
+
+pub use audit::{Audit, Complaint, leftovers};
+pub use client::{SharedStore, StoreClient, StoreClock};
+pub use faults::{Outage, StoreFaults};
+pub use pieces::{CommittedBatch, Ledger, StoredList, StoredPiece};
+pub use store::{Objects, SimStore, StoreTotals};
