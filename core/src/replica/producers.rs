@@ -404,8 +404,14 @@ impl Producers {
     /// Forgets producers that were silent for `expiration_ms` and have no transaction open
     /// (`producer.id.expiration.ms`).
     pub fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
-        self.producers.retain(|_, producer| {
-            producer.open_transaction.is_some() || now.ms_since(producer.last_timestamp) < expiration_ms
+        self.expire_unless(now, expiration_ms, |_| false);
+    }
+
+    /// As [`Producers::expire`], but those that `stays` picks stay in any case.
+    pub fn expire_unless(&mut self, now: Timestamp, expiration_ms: i64, stays: impl Fn(ProducerId) -> bool) {
+        self.producers.retain(|id, producer| {
+            let is_recent = now.ms_since(producer.last_timestamp) < expiration_ms;
+            producer.open_transaction.is_some() || is_recent || stays(*id)
         });
         self.markers.retain(|id, _| self.producers.contains_key(id));
     }

@@ -8,6 +8,7 @@
 //! | [`store`], [`memory`] | the operations of a store, and a store in memory |
 //! | [`names`], [`sealed`] | where objects lie, and the checksum around what describes records |
 //! | [`piece`], [`list`] | a run of batches, and the list of a partition's pieces |
+//! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -21,3 +22,4 @@ pub mod names;
 pub mod piece;
 pub mod sealed;
 pub mod store;
+pub mod upload;

@@ -1,0 +1,261 @@
+//! Which job is due, from the pointer, the log and the settings alone.
+
+use super::border::{BorderJob, InputJob};
+use super::download::Download;
+use super::expiry::{self, Expiry};
+use super::pieces::{Upload, UploadPlan};
+use super::proposal::{Author, Proposal};
+use super::{DISK_PAUSE, Job, Kind, Local, Pause, Rest, first_pending};
+use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::planted;
+use highwater_core::random::SplitMix64;
+use highwater_core::replica::{HighWatermark, Input, Replica, Role, TierNeed};
+use highwater_core::retention::{RetentionLimits, retention};
+use highwater_core::tier::{Pointer, PointerKind};
+use highwater_core::time::{Instant, Now};
+use std::time::Duration;
+
+/// How soon a leader looks again at records that are not stable yet. Nothing wakes it when they become so.
+const STABLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The first job that is due and not paused, or else when to look again.
+pub(super) fn choose(
+    now: Now,
+    local: &Local<'_>,
+    pauses: &[Pause; 4],
+    random: &mut SplitMix64,
+) -> Result<(Kind, Box<dyn Job>), Rest> {
+    let mut choice = Choice { now, local, rest: Rest::default() };
+    if matches!(local.replica.role(), Role::Offline(_)) {
+        return Err(choice.rest);
+    }
+    for kind in [Kind::Pointing, Kind::Following, Kind::Expiring, Kind::Uploading] {
+        let job = match kind {
+            Kind::Pointing => choice.pointing(),
+            Kind::Following => choice.following(),
+            Kind::Expiring => choice.expiring(random),
+            Kind::Uploading => choice.uploading(random),
+        };
+        let Some(job) = job else { continue };
+        let paused_until = pauses[kind as usize].until;
+        if paused_until <= now.mono {
+            return Ok((kind, job));
+        }
+        choice.look_again_at(paused_until);
+    }
+    Err(choice.rest)
+}
+
+struct Choice<'a> {
+    now: Now,
+    local: &'a Local<'a>,
+    rest: Rest,
+}
+
+impl Choice<'_> {
+    fn look_again_at(&mut self, at: Instant) {
+        self.rest.until = Some(self.rest.until.map_or(at, |until| until.min(at)));
+    }
+
+    fn look_again_soon(&mut self) {
+        let pause = STABLE_PAUSE.min(self.local.rules.interval).max(DISK_PAUSE);
+        self.look_again_at(self.now.mono + pause);
+    }
+
+    /// The leader epoch, once this leader knows what is committed.
+    fn settled_epoch(&mut self) -> Option<LeaderEpoch> {
+        let Role::Leader(leader) = self.local.replica.role() else { return None };
+        if leader.high_watermark == HighWatermark::Unknown {
+            self.look_again_soon();
+            return None;
+        }
+        Some(leader.leader_epoch)
+    }
+
+    /// A change of the pointer that needs no new object.
+    fn pointing(&mut self) -> Option<Box<dyn Job>> {
+        let Local { replica, rules, generation, .. } = *self.local;
+        let (leader_epoch, pointer) = (replica.leader_epoch()?, *replica.pointer());
+        let version = pointer.version + 1;
+        let nothing = |kind, start| Pointer::empty(version, kind, start);
+        let start = replica.log_start();
+        let follows_start = rules.tiers || pointer.is_tiered() || pointer.has_records();
+        // A node that cannot reach its store may be set up wrongly. That must not end a backup.
+        let drops_backup = pointer.has_records() && !rules.keeps_objects && generation.is_some();
+        let next = match pointer.kind {
+            PointerKind::Restoring => {
+                // By then every replica in sync has what was downloaded.
+                self.settled_epoch()?;
+                Pointer { version, kind: PointerKind::Saved, ..pointer }
+            }
+            PointerKind::Tiered if rules.leaves_tier => nothing(PointerKind::Saved, replica.local_start()),
+            PointerKind::Saved if drops_backup => nothing(PointerKind::Saved, start),
+            kind if follows_start && start > pointer.start && start >= pointer.end => nothing(kind, start),
+            _ if follows_start && start > pointer.start => Pointer { version, start, ..pointer },
+            PointerKind::Saved if self.backup_can_become_tier() => {
+                Pointer { version, kind: PointerKind::Tiered, ..pointer }
+            }
+            _ => return None,
+        };
+        Some(Box::new(Proposal::new(leader_epoch, next)))
+    }
+
+    /// Whether replicas can rely on the backup as it is. For a log that was compacted once, see [`UploadPlan::kind`].
+    fn backup_can_become_tier(&mut self) -> bool {
+        let Local { replica, rules, log, generation, .. } = *self.local;
+        let pointer = replica.pointer();
+        let is_wanted = rules.tiers && generation.is_some() && pointer.has_records();
+        let ends_safely = !log.was_cleaned() || pointer.end == replica.last_stable_offset();
+        is_wanted && replica.agrees_with_pointer() && ends_safely && self.settled_epoch().is_some()
+    }
+
+    /// What brings the replica in line with the pointer.
+    fn following(&self) -> Option<Box<dyn Job>> {
+        let replica = self.local.replica;
+        let pointer = *replica.pointer();
+        match replica.tier_need() {
+            Some(TierNeed::Border) => return Some(Box::new(BorderJob::new(replica, None))),
+            Some(TierNeed::Batches(_)) => return Some(Box::new(Download::new(replica))),
+            None => {}
+        }
+        let joins_disk = pointer.is_tiered() && replica.local_start() <= pointer.end;
+        if joins_disk && pointer.start.min(replica.high_watermark()) > replica.log_start() {
+            // When the pointer came, the high watermark held the log start back.
+            return Some(Box::new(InputJob::new(replica, Input::Pointer(pointer))));
+        }
+        let before = self.local_cut()?;
+        if replica.border_end().is_some_and(|end| end >= before) {
+            return Some(Box::new(InputJob::new(replica, Input::DeleteLocal { before })));
+        }
+        Some(Box::new(BorderJob::new(replica, Some(before))))
+    }
+
+    /// Up to where local retention lets uploaded segments go.
+    fn local_cut(&self) -> Option<Offset> {
+        let Local { replica, rules, log, ageing_time, is_disk_short, .. } = *self.local;
+        let (pointer, mut limits) = (replica.pointer(), rules.local_retention?);
+        if !pointer.is_tiered() || !pointer.has_records() || !replica.agrees_with_pointer() {
+            return None;
+        }
+        if is_disk_short {
+            // The active segment stays.
+            limits.size_bytes_max = Some(1);
+        }
+        let bound = pointer.end.min(replica.high_watermark());
+        let cut = retention(&log.segments(), replica.local_start(), bound, ageing_time, limits)?.log_start;
+        (cut > replica.local_start()).then_some(cut)
+    }
+
+    fn author(&mut self, random: &mut SplitMix64) -> Option<Author> {
+        let Local { replica, generation, metadata_offset, .. } = *self.local;
+        let generation = generation.filter(|_| replica.pointer().kind != PointerKind::Restoring)?;
+        let leader_epoch = self.settled_epoch()?;
+        Some(Author::new(replica, generation, leader_epoch, metadata_offset, random.next_u64()))
+    }
+
+    fn expiring(&mut self, random: &mut SplitMix64) -> Option<Box<dyn Job>> {
+        self.local.replica.leader_epoch()?;
+        let limits = expiry::Limits::of(self.local)?;
+        if !limits.expire_oldest(self.local.replica.pointer()) {
+            return None;
+        }
+        Some(Box::new(Expiry::new(self.author(random)?, limits)))
+    }
+
+    fn uploading(&mut self, random: &mut SplitMix64) -> Option<Box<dyn Job>> {
+        let Local { replica, rules, log, .. } = *self.local;
+        let pointer = *replica.pointer();
+        if !rules.uploads {
+            return None;
+        }
+        let author = self.author(random)?;
+        let until = planted!(UploadBelowStable, replica.high_watermark(), replica.last_stable_offset());
+        if pointer.has_records() && !pointer.is_tiered() && self.backup_is_outdated() {
+            let plan = UploadPlan::anew(self.local, until);
+            return Some(Box::new(Upload::new(self.now, self.local, author, plan)));
+        }
+        let (from, until) = (first_pending(replica), until.min(self.lag_bound()));
+        if pointer.has_records() && from != pointer.end {
+            // The log start has passed the pointer, which follows it first.
+            return None;
+        }
+        let ready_bytes =
+            if from < until { log.bytes_from(from).saturating_sub(log.bytes_from(until)) } else { 0 };
+        if !self.is_upload_due(from, until, ready_bytes) {
+            return None;
+        }
+        let plan = UploadPlan::onwards(self.local, from, until);
+        Some(Box::new(Upload::new(self.now, self.local, author, plan)))
+    }
+
+    /// Whether the backup has other records than the log, or twice as many bytes as compaction has left of them.
+    fn backup_is_outdated(&self) -> bool {
+        let Local { replica, log, .. } = *self.local;
+        let pointer = replica.pointer();
+        if !replica.agrees_with_pointer() {
+            return true;
+        }
+        // Pieces before the start are not counted: they go by expiry.
+        let has_expired_piece = pointer.oldest.end <= pointer.start;
+        let kept_bytes = || log.bytes_from(replica.local_start()).saturating_sub(log.bytes_from(pointer.end));
+        log.was_cleaned() && !has_expired_piece && pointer.bytes > 2 * kept_bytes()
+    }
+
+    /// Up to where `remote.copy.lag.*` lets records go.
+    fn lag_bound(&self) -> Offset {
+        let Local { replica, rules, log, ageing_time, is_disk_short, .. } = *self.local;
+        let is_held_back = |_: &RetentionLimits| !is_disk_short && !log.was_cleaned();
+        let Some(limits) = rules.copy_lag.filter(is_held_back) else { return replica.next_offset() };
+        let (start, bound) = (replica.local_start(), replica.high_watermark());
+        retention(&log.segments(), start, bound, ageing_time, limits).map_or(start, |cut| cut.log_start)
+    }
+
+    /// Records go when they fill a piece, when their segment is finished, or when the last upload is an interval ago.
+    fn is_upload_due(&mut self, from: Offset, until: Offset, ready_bytes: u64) -> bool {
+        let Local { replica, rules, log, .. } = *self.local;
+        let piece_bytes = rules.piece_bytes as u64;
+        if ready_bytes == 0 {
+            if from < replica.log_end() && rules.copy_lag.is_none() {
+                self.look_again_soon();
+                self.rest.after_bytes = Some(piece_bytes);
+            } else if rules.copy_lag.is_none() {
+                self.rest.after_bytes = Some(1);
+            }
+            return false;
+        }
+        // The active segment begins where the last finished one ends.
+        let finished_end = log.segments().last().map_or(from, |active| active.base_offset);
+        let waits_for = time_to_upload(replica, rules.interval, self.now);
+        let has_finished_segment = from < finished_end && finished_end <= until;
+        let is_released = rules.copy_lag.is_some() || self.is_wanted_off_the_disk(from);
+        if ready_bytes >= piece_bytes || has_finished_segment || waits_for.is_zero() || is_released {
+            return true;
+        }
+        self.look_again_at(self.now.mono + waits_for);
+        if finished_end > until {
+            self.look_again_soon();
+        }
+        // The last stable offset trails the log's end, so the exact rest would bring a turn for every batch.
+        self.rest.after_bytes = Some((piece_bytes - ready_bytes).max(piece_bytes / 8));
+        false
+    }
+
+    /// Whether local retention would delete records from `from` on if they were uploaded.
+    fn is_wanted_off_the_disk(&self, from: Offset) -> bool {
+        let Local { replica, rules, log, ageing_time, .. } = *self.local;
+        let Some(limits) = rules.local_retention else { return false };
+        let (start, bound) = (replica.local_start(), replica.last_stable_offset());
+        retention(&log.segments(), start, bound, ageing_time, limits).is_some_and(|cut| cut.log_start > from)
+    }
+}
+
+/// How long new records still wait for more. The time of the last upload is in the pointer, so a new leader does not wait anew.
+fn time_to_upload(replica: &Replica, interval: Duration, now: Now) -> Duration {
+    let pointer = replica.pointer();
+    if !pointer.has_records() {
+        return Duration::ZERO;
+    }
+    // A clock that was set back must not hold up the upload.
+    let since = u64::try_from(now.wall.ms_since(pointer.uploaded_at)).map_or(interval, Duration::from_millis);
+    interval.saturating_sub(since)
+}

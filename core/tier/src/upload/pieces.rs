@@ -1,0 +1,280 @@
+//! The upload itself: the leader turns stable records into pieces, and writes the list that names them.
+//!
+//! A backup of a compacted log may grow piece by piece only while the cleaner has not been there first. Otherwise a tombstone may
+//! be gone whose key the store still has. Then the whole log is uploaded anew, and the pointer changes once.
+
+use super::proposal::{Author, get_list, read_list};
+use super::{Failure, Job, Local, Step, Task};
+use crate::list::List;
+use crate::piece::Piece;
+use bytes::Bytes;
+use highwater_core::batch::Content;
+use highwater_core::ids::Offset;
+use highwater_core::replica::{Input, LostRange, Replica, Role};
+use highwater_core::tier::{Pointer, PointerKind};
+use highwater_core::time::{Now, Timestamp};
+use highwater_core::{guard, planted};
+use std::collections::VecDeque;
+
+/// A leader that is behind uploads so many pieces for one change of the pointer.
+const PIECES_MAX: u32 = 4;
+
+/// Which records an upload is for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UploadPlan {
+    from: Offset,
+    until: Offset,
+    /// The pieces join those of the pointer's list.
+    extends_list: bool,
+    /// The pointer changes only when everything before `until` is uploaded.
+    is_whole: bool,
+}
+
+impl UploadPlan {
+    /// The records behind those that the store has.
+    pub(super) fn onwards(local: &Local<'_>, from: Offset, until: Offset) -> Self {
+        Self { from, until, extends_list: local.replica.pointer().has_records(), is_whole: false }
+    }
+
+    /// The whole log, in the place of what the store has.
+    pub(super) const fn anew(local: &Local<'_>, until: Offset) -> Self {
+        Self { from: local.replica.local_start(), until, extends_list: false, is_whole: true }
+    }
+
+    /// What the new pointer is to the replicas, if its list ends at `end`.
+    ///
+    /// A replica compares its log with a tiered pointer by the epoch of the last offset. Compaction may have removed that record
+    /// from one replica and not from another, except at the last stable offset. So a log that was compacted once stays a backup
+    /// until the upload is there.
+    pub(super) fn kind(&self, local: &Local<'_>, end: Offset) -> PointerKind {
+        let ends_safely = !local.log.was_cleaned() || end >= self.until;
+        if local.replica.pointer().is_tiered() || (local.rules.tiers && ends_safely) {
+            PointerKind::Tiered
+        } else {
+            PointerKind::Saved
+        }
+    }
+}
+
+/// An upload of one or more pieces.
+#[derive(Debug)]
+pub(super) struct Upload {
+    author: Author,
+    plan: UploadPlan,
+    /// The pieces so far. Its border is where the next one begins.
+    list: List,
+    stage: Stage,
+    /// Objects that are ready, in the order in which they are written.
+    puts: VecDeque<Task>,
+    pieces: u32,
+    begun_at: Timestamp,
+    /// What [`super::LocalLog::cleanings`] said at the beginning.
+    cleanings: u64,
+    block_bytes: usize,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Loading,
+    /// The next piece is read, or the list is written.
+    Between,
+    Reading,
+    /// A piece lacks only its aborted transactions. `is_cleaned`: the cleaner has removed records from it.
+    Read {
+        piece: Option<Piece>,
+        is_cleaned: bool,
+    },
+    Listed(Pointer),
+}
+
+impl Upload {
+    pub(super) fn new(now: Now, local: &Local<'_>, author: Author, plan: UploadPlan) -> Self {
+        Self {
+            author,
+            plan,
+            list: List::empty(plan.from),
+            stage: if plan.extends_list { Stage::Loading } else { Stage::Between },
+            puts: VecDeque::new(),
+            pieces: 0,
+            begun_at: now.wall,
+            cleanings: local.log.cleanings(),
+            block_bytes: local.rules.block_bytes,
+        }
+    }
+
+    /// Reads the next piece, or ends the upload.
+    fn go_on(&mut self, local: &Local<'_>) -> Step {
+        let (from, until) = (self.list.border.end, self.plan.until);
+        if from < local.replica.local_start() {
+            return Step::GiveUp;
+        }
+        let bytes_left = local.log.bytes_from(from).saturating_sub(local.log.bytes_from(until));
+        let fills_piece = bytes_left >= local.rules.piece_bytes as u64;
+        let wants_more = self.plan.is_whole || self.pieces == 0 || (fills_piece && self.pieces < PIECES_MAX);
+        if from >= until || !wants_more {
+            return self.write_list(local);
+        }
+        let lost = local.replica.lost().ranges().iter().copied().find(|lost| lost.next > from);
+        match lost {
+            Some(lost) if lost.first <= from => self.pass_lost(local, lost),
+            _ => {
+                let until = lost.map_or(until, |lost| lost.first.min(until));
+                let bytes_max =
+                    local.rules.piece_bytes.min(usize::try_from(bytes_left).unwrap_or(usize::MAX));
+                self.stage = Stage::Reading;
+                Step::Do(Task::ReadLog { from, until, bytes_max })
+            }
+        }
+    }
+
+    /// Records that no other replica can have are noted as lost in the store, too. Otherwise the upload waits for a good copy.
+    fn pass_lost(&mut self, local: &Local<'_>, lost: LostRange) -> Step {
+        let from = self.list.border.end;
+        let is_only_copy =
+            matches!(local.replica.role(), Role::Leader(leader) if leader.replicas().len() == 1);
+        if !is_only_copy && self.pieces > 0 && !self.plan.is_whole {
+            return self.write_list(local);
+        }
+        if !is_only_copy || lost.next > self.plan.until {
+            return Step::Fail(Failure::Lost(lost));
+        }
+        for entry in local.replica.epochs().entries().iter().filter(|entry| entry.start < lost.next) {
+            // Epochs that the border has passed are refused.
+            let _ = self.list.border.epochs.assign(entry.epoch, entry.start.max(from));
+        }
+        self.list.border.end = lost.next;
+        self.add(local, Piece::lost(from, lost.next))
+    }
+
+    /// Makes a piece of what was read. It runs without the lock.
+    fn take_read(&mut self, read: &Bytes) -> Result<(), Failure> {
+        let border = &mut self.list.border;
+        let (from, mut is_cleaned, mut misfit) = (border.end, false, None);
+        let piece = Piece::of(from, read, self.block_bytes, |header, batch| {
+            is_cleaned |= header.base_offset > border.end || header.record_count <= header.last_offset_delta;
+            if !border.observe(header, Content::of(header, batch)) {
+                misfit.get_or_insert(header.base_offset);
+            }
+        });
+        if let Some(offset) = misfit {
+            return Err(Failure::Disk(format!(
+                "the batch at offset {offset} does not follow what was uploaded"
+            )));
+        }
+        self.stage = Stage::Read { piece, is_cleaned };
+        Ok(())
+    }
+
+    fn take_piece(&mut self, local: &Local<'_>, piece: Option<Piece>, is_cleaned: bool) -> Step {
+        let Some(piece) = piece else {
+            // Compaction has left nothing between here and the last stable offset.
+            return if self.pieces > 0 || self.plan.is_whole { self.write_list(local) } else { Step::GiveUp };
+        };
+        let is_backup = !self.author.base.is_tiered();
+        if is_backup && !guard!(CleanedLogUploadedAnew, !is_cleaned) {
+            if self.plan.extends_list {
+                self.plan = UploadPlan::anew(local, self.plan.until);
+                (self.list, self.pieces) = (List::empty(self.plan.from), 0);
+                return self.go_on(local);
+            }
+            self.plan.is_whole = true;
+        }
+        self.add(local, piece)
+    }
+
+    fn add(&mut self, local: &Local<'_>, mut piece: Piece) -> Step {
+        let aborted = local.replica.producers().aborted().within(piece.footer.start, piece.footer.end);
+        piece.set_aborted(planted!(PieceHasAborted, &aborted[..0], &aborted));
+        let partition = self.author.partition;
+        let (entry, parts) = piece.seal(self.author.new_id(), self.begun_at);
+        let pages = self.list.push(entry, local.rules.page_entries, || self.author.new_id());
+        self.puts.extend(
+            pages
+                .into_iter()
+                .map(|(page, bytes)| Task::Put { name: page.name(partition), parts: vec![bytes] }),
+        );
+        self.pieces += 1;
+        self.stage = Stage::Between;
+        Step::Do(Task::Put { name: entry.name(partition), parts })
+    }
+
+    fn write_list(&mut self, local: &Local<'_>) -> Step {
+        let (base, replica) = (self.author.base, local.replica);
+        let start = if self.plan.extends_list { base.start } else { self.plan.from }.max(replica.log_start());
+        let end = self.list.border.end;
+        if start >= end {
+            // Records were deleted meanwhile, or a log that is uploaded anew has none.
+            let is_needed = self.plan.is_whole && base.has_records();
+            let nothing = Pointer::empty(base.version + 1, base.kind, start);
+            return if is_needed { self.author.propose(nothing) } else { Step::GiveUp };
+        }
+        self.forget_what_has_gone(replica, start, local.ageing_time);
+        let id = self.author.new_id();
+        self.stage = Stage::Listed(self.list.pointer(id, self.plan.kind(local, end), start, self.begun_at));
+        Step::Do(self.author.put_list(id, &self.list))
+    }
+
+    /// Keeps the border as small as a replica's own state.
+    fn forget_what_has_gone(&mut self, replica: &Replica, start: Offset, now: Timestamp) {
+        let border = &mut self.list.border;
+        border.epochs.truncate_start(start);
+        // Records may be much older than their upload. Whom the leader still knows may still send a batch again.
+        let known = replica.producers();
+        border
+            .producers
+            .expire_unless(now, replica.settings().producer_expiration_ms, |id| known.get(id).is_some());
+    }
+}
+
+impl Job for Upload {
+    fn next(&mut self, _: Now, local: &Local<'_>) -> Step {
+        if !self.author.is_current(local) || !local.rules.uploads {
+            return Step::Done;
+        }
+        if let Some(put) = self.puts.pop_front() {
+            return Step::Do(put);
+        }
+        let is_reading = !matches!(self.stage, Stage::Listed(_));
+        if is_reading && !guard!(CleanedLogUploadedAnew, local.log.cleanings() == self.cleanings) {
+            return Step::GiveUp;
+        }
+        match std::mem::replace(&mut self.stage, Stage::Between) {
+            Stage::Loading => {
+                self.stage = Stage::Loading;
+                Step::Do(get_list(self.author.partition, &self.author.base))
+            }
+            Stage::Between => self.go_on(local),
+            Stage::Read { piece, is_cleaned } => self.take_piece(local, piece, is_cleaned),
+            Stage::Listed(pointer) => {
+                if planted!(
+                    LocalDeletionBelowPointer,
+                    local.replica.local_start() < pointer.end && pointer.is_tiered(),
+                    false
+                ) {
+                    self.stage = Stage::Listed(pointer);
+                    return Step::Do(Task::Input(Input::DeleteLocal { before: pointer.end }));
+                }
+                self.author.propose(pointer)
+            }
+            Stage::Reading => unreachable!("a job ends when its read fails"),
+        }
+    }
+
+    fn done(&mut self, bytes: Bytes) -> Result<(), Failure> {
+        match self.stage {
+            Stage::Loading => {
+                self.list = read_list(self.author.partition, &self.author.base, &bytes)?;
+                self.stage = Stage::Between;
+            }
+            Stage::Reading => self.take_read(&bytes)?,
+            // An object is written.
+            Stage::Between | Stage::Listed(_) => {}
+            Stage::Read { .. } => unreachable!("no task is under way"),
+        }
+        Ok(())
+    }
+
+    fn is_rewriting(&self) -> bool {
+        self.plan.is_whole
+    }
+}
