@@ -30,6 +30,7 @@ impl MetadataImage {
                 records.push(Record::Pointer { partition, pointer: *pointer });
             }
         }
+        records.extend(self.claim_since(before));
         records.extend(self.failures.changes_since(&before.failures));
         records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));
         records

@@ -59,6 +59,8 @@ pub struct MetadataImage {
     pub(super) failures: Failures,
     security: Security,
     pointers: CowMap<TopicPartition, Pointer>,
+    store_mark: Option<u64>,
+    restored_generation: u32,
 }
 
 /// No settings.
@@ -113,6 +115,28 @@ impl MetadataImage {
     /// All pointers, by topic id and partition.
     pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &Pointer)> {
         self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
+    }
+
+    /// The number that the controller drew when it first had an object store. People can give two clusters one id, but not this.
+    pub const fn store_mark(&self) -> Option<u64> {
+        self.store_mark
+    }
+
+    /// The claim on the object store under which this cluster was restored; 0 if it never was.
+    pub const fn restored_generation(&self) -> u32 {
+        self.restored_generation
+    }
+
+    /// Records that lead from what `before` knows of the cluster's claim to what this image does.
+    pub(super) fn claim_since(&self, before: &Self) -> Vec<Record> {
+        let mut records = Vec::new();
+        if let (None, Some(mark)) = (before.store_mark, self.store_mark) {
+            records.push(Record::StoreMark { mark });
+        }
+        if self.restored_generation != before.restored_generation {
+            records.push(Record::Restored { generation: self.restored_generation });
+        }
+        records
     }
 
     /// Another topic whose name would be this one's in metrics.
@@ -276,6 +300,11 @@ impl MetadataImage {
                 assert!(self.partition(*partition).is_some(), "there is no {partition:?}");
                 self.pointers.insert(*partition, *pointer);
             }
+            Record::StoreMark { mark } => {
+                assert!(self.store_mark.is_none(), "the cluster's mark was drawn twice");
+                self.store_mark = Some(*mark);
+            }
+            Record::Restored { generation } => self.restored_generation = *generation,
             Record::ProducerIds { next } => {
                 assert!(*next >= self.next_producer_id, "producer ids were given out twice");
                 self.next_producer_id = *next;
@@ -341,6 +370,7 @@ impl MetadataImage {
         if self.next_producer_id != ProducerId::default() {
             records.push(Record::ProducerIds { next: self.next_producer_id });
         }
+        records.extend(self.claim_since(&Self::default()));
         records.extend(self.failures.snapshot());
         records.extend(
             self.pointers().map(|(partition, pointer)| Record::Pointer { partition, pointer: *pointer }),

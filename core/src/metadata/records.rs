@@ -126,6 +126,16 @@ pub enum Record {
         /// What it holds from now on.
         pointer: Pointer,
     },
+    /// See [`MetadataImage::store_mark`](super::MetadataImage::store_mark); from the same level on.
+    StoreMark {
+        /// A random number.
+        mark: u64,
+    },
+    /// The records before it have restored a whole cluster from the object store; from the same level on.
+    Restored {
+        /// The claim on the store that the restore has made.
+        generation: u32,
+    },
 }
 
 /// Who holds and leads a partition.
@@ -415,6 +425,8 @@ mod tests {
                 change: 1,
             },
             Record::Pointer { partition: at(id, 3), pointer: pointer() },
+            Record::StoreMark { mark: 300 },
+            Record::Restored { generation: 2 },
         ]
     }
 
@@ -469,6 +481,8 @@ mod tests {
         "010b016602",
         "010c{7}06020a0101",
         "010e{7}06 0301080c02 64020e 0a3c0c 10 01010304120a",
+        "010fac02",
+        "011002",
     ];
 
     fn golden(line: &str) -> String {

@@ -23,6 +23,7 @@ mod quotas;
 mod reassignment;
 mod schemas_topic;
 mod sessions;
+mod store_mark;
 mod tokens;
 mod topics;
 mod users;
