@@ -9,6 +9,7 @@
 //! | [`names`], [`sealed`] | where objects lie, and the checksum around what describes records |
 //! | [`piece`], [`list`] | a run of batches, and the list of a partition's pieces |
 //! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
+//! | [`claim`], [`backup`], [`sweep`] | whose the store is, backups of the metadata, and deleting what no backup needs |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -16,6 +17,8 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
+pub mod backup;
+pub mod claim;
 pub mod list;
 pub mod memory;
 pub mod names;
@@ -23,3 +26,4 @@ pub mod piece;
 pub mod sealed;
 pub mod store;
 pub mod upload;
+pub mod sweep;

@@ -1,0 +1,80 @@
+//! The objects that the pointers of one partition name: lists, pages and pieces.
+
+use crate::list::{List, Page};
+use crate::names::{ObjectKind, ObjectName};
+use crate::sealed::FormatError;
+use crate::store::{Store, StoreError};
+use bytes::Bytes;
+use highwater_core::ids::TopicPartition;
+use highwater_core::sorted::SortedSet;
+use highwater_core::tier::{ObjectId, Pointer};
+use std::fmt;
+
+/// See the [module](self). It takes some 50 bytes for each piece.
+#[derive(Debug)]
+pub(super) struct Named(SortedSet<(ObjectId, ObjectKind)>);
+
+/// Why a list or a page cannot be read.
+#[derive(Debug)]
+pub(super) enum NamedError {
+    Store(ObjectName, StoreError),
+    Format(ObjectName, FormatError),
+}
+
+impl fmt::Display for NamedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(name, error) => write!(f, "{name} cannot be read: {error}"),
+            Self::Format(name, error) => write!(f, "{name} cannot be read: {error}"),
+        }
+    }
+}
+
+impl Named {
+    /// Reads the lists of these pointers. A page that both name is read once.
+    pub(super) async fn load(
+        store: &dyn Store,
+        partition: TopicPartition,
+        pointers: [Option<&Pointer>; 2],
+    ) -> Result<Self, NamedError> {
+        let mut named = Self(SortedSet::new());
+        for pointer in pointers {
+            if let Some(pointer) = pointer
+                && let Some(id) = pointer.list
+            {
+                named.add_list(store, ObjectName::list(partition, id), pointer).await?;
+            }
+        }
+        Ok(named)
+    }
+
+    pub(super) fn contains(&self, object: &ObjectName) -> bool {
+        self.0.contains(&(object.id, object.kind))
+    }
+
+    async fn add_list(
+        &mut self,
+        store: &dyn Store,
+        root: ObjectName,
+        pointer: &Pointer,
+    ) -> Result<(), NamedError> {
+        if !self.0.insert((root.id, root.kind)) {
+            return Ok(());
+        }
+        let list = List::decode(&get(store, root).await?, pointer);
+        let mut entries = list.map_err(|error| NamedError::Format(root, error))?.entries;
+        while let Some(entry) = entries.pop() {
+            let name = entry.name(root.partition);
+            let is_new = self.0.insert((name.id, name.kind));
+            if is_new && !entry.is_piece() {
+                let page = Page::decode(&get(store, name).await?, &entry);
+                entries.extend(page.map_err(|error| NamedError::Format(name, error))?.entries);
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn get(store: &dyn Store, name: ObjectName) -> Result<Bytes, NamedError> {
+    store.get(&name.to_string(), None).await.map_err(|error| NamedError::Store(name, error))
+}
