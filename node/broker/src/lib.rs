@@ -43,6 +43,8 @@ pub mod start;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod storage;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod tiering;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod upkeep;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod view;

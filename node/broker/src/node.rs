@@ -34,6 +34,7 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
+use crate::tiering::{Bucket, Duties, OpenStore};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::housekeeping::{House, Housekeeper};
 use crate::upkeep::scrubbing::Scrubber;
@@ -103,15 +104,26 @@ impl Node {
         config: NodeSetup,
         platform: Platform,
     ) -> Result<Arc<Self>, StartError> {
+        Self::start_with_store(runtime, config, platform, None)
+    }
+
+    /// As [`Node::start_on`], with a way to open the object store that the settings name.
+    pub(crate) fn start_with_store(
+        runtime: Runtime,
+        config: NodeSetup,
+        platform: Platform,
+        open_store: Option<OpenStore>,
+    ) -> Result<Arc<Self>, StartError> {
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
         let foundation = Foundation::lay(config, platform, runtime.clock)?;
         let knows_nobody = foundation.knows_nobody;
-        let node = Self::build(foundation, disk, runtime.workers);
+        let node = Self::build(foundation, disk, runtime.workers, open_store);
         node.replication.configure(&node.broker_config());
         node.membership.carry_isr_changes();
         node.note_presence(&node.image());
         node.replicas.start()?;
         node.start_workers(&control);
+        node.start_store_duties();
         node.ask_bootstrap_servers(&control, knows_nobody);
         let image = node.image();
         node.registrar.started(&image);
@@ -124,7 +136,12 @@ impl Node {
     }
 
     /// Gives each part what it works with. Nothing happens yet.
-    fn build(foundation: Foundation, disk: Arc<dyn Disk>, workers: Workers) -> Arc<Self> {
+    fn build(
+        foundation: Foundation,
+        disk: Arc<dyn Disk>,
+        workers: Workers,
+        open_store: Option<OpenStore>,
+    ) -> Arc<Self> {
         let Foundation { config, clock, data_dir, checkpoints, starting, beginning, peers, seed, .. } =
             foundation;
         let image = starting.image().clone();
@@ -145,6 +162,7 @@ impl Node {
             reads: Turns::new(&clock.steady(), READERS, Bounds::READS),
             grown: Grown::new(view.broker_config().upkeep.grown_bytes, rolled.bell().clone()),
             rolled,
+            bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
             integrity: Integrity::default(),
             notices: Mutex::default(),
         });
@@ -281,6 +299,19 @@ impl Node {
             control.spawn(async move { control_timers.run().await }),
         ];
         self.timers_tasks.lock().extend(tasks);
+    }
+
+    fn start_store_duties(&self) {
+        let Shell { bucket, jobs, .. } = &*self.shell;
+        if bucket.can_open() {
+            let duties = Duties {
+                bucket: bucket.clone(),
+                view: self.view.clone(),
+                controller: self.controller.clone(),
+                jobs: jobs.clone(),
+            };
+            self.timers_tasks.lock().extend(duties.start(self.random_u64()));
+        }
     }
 
     /// What it knows now, for whoever needs no more of it.
@@ -576,6 +607,9 @@ impl Host for Node {
                         self.controller.voter_is_at(*id, &address);
                     }
                 }
+                Record::Feature { .. } | Record::StoreMark { .. } | Record::Restored { .. } => {
+                    self.shell.bucket.look_again();
+                }
                 _ => {}
             }
         }
@@ -591,6 +625,7 @@ impl Host for Node {
             let topic_ids = image.topics().map(|topic| topic.id);
             planted!(ReplicasFollowDefaults, (), changes.configured.extend(topic_ids));
             self.replication.configure(&self.broker_config());
+            self.shell.bucket.configure(&self.broker_config().tiering);
         }
         for id in changes.configured {
             self.replicas.configure_topic(image, id);
@@ -615,12 +650,14 @@ impl Host for Node {
                 .submit(|controller| crate::start::first_users::plan(controller, self.fixed()), |_| {});
         }
         self.place_voters();
+        self.shell.bucket.look_again();
     }
 
     fn controller_changed(&self) {
         self.registrar.controller_changed();
         self.membership.controller_changed();
         self.forwarder.controller_changed();
+        self.shell.bucket.look_again();
     }
 
     /// Whoever runs the node ends it and says why.

@@ -105,6 +105,8 @@ pub struct Shell {
     pub rolled: Rolled,
     /// Partitions whose recovery point is to move on, for the housekeeper.
     pub grown: Grown,
+    /// The object store.
+    pub bucket: Arc<crate::tiering::Bucket>,
     /// What is known of damage.
     pub integrity: Integrity,
     /// What the operator was told lately of what clients ask for in vain.

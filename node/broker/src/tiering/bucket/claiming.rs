@@ -1,0 +1,162 @@
+//! Every node follows the store's newest claim. The active controller also makes the cluster's first one.
+
+use super::Metered;
+use crate::tiering::duties::Duties;
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_TIERING, MetadataImage};
+use highwater_core::time::Instant;
+use highwater_tier::backup::{self, BackupError};
+use highwater_tier::claim::{self, ClaimError, Owner, Standing};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node that waits for a claim looks after this time, and then ever more rarely.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// The longest pause while the store fails or is not ours. Uploads begin so soon after a restore or an outage.
+const PAUSE_WAITING_MAX: Duration = Duration::from_secs(2);
+
+/// The pause while all is well. A cluster that was overtaken stops so soon.
+const PAUSE_OWNING: Duration = Duration::from_secs(10);
+
+/// A listing costs ten times as much as a GET, and finds more only if somebody has deleted claims.
+const LISTING_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A node that starts may have old metadata, and the controller needs a moment to claim. Only what lasts so long is reported.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Follows the claim for as long as the node runs. `mark` is random, for a cluster that has none yet.
+pub(crate) async fn follow_claim(duties: Duties, mark: u64) {
+    let clock = duties.clock().clone();
+    let mut follower = Follower { duties, mark, listed_at: None, waiting_since: None };
+    let mut pause = PAUSE_MIN;
+    loop {
+        let is_well = follower.look().await;
+        let bucket = &follower.duties.bucket;
+        pause = if is_well { PAUSE_MIN } else { (pause * 2).min(PAUSE_WAITING_MAX) };
+        let rest = if is_well { PAUSE_OWNING } else { pause };
+        let until = bucket.is_set().then(|| clock.mono() + rest);
+        if clock.before(until, bucket.look.notified()).await.is_some() {
+            pause = PAUSE_MIN;
+            // However often somebody asks.
+            clock.sleep(PAUSE_MIN / 5).await;
+        }
+    }
+}
+
+struct Follower {
+    duties: Duties,
+    mark: u64,
+    listed_at: Option<Instant>,
+    /// Since when the node has waited for a level, a claim or a restore.
+    waiting_since: Option<Instant>,
+}
+
+impl Follower {
+    /// Looks once. Returns whether the store is this cluster's, and works.
+    async fn look(&mut self) -> bool {
+        let bucket = self.duties.bucket.clone();
+        if bucket.metered().is_none() {
+            bucket.configure(&self.duties.view.broker_config().tiering);
+        }
+        let Some(store) = bucket.metered() else { return false };
+        let image = self.duties.view.image();
+        let Some(owner) = self.owner(&image) else { return false };
+        match self.read(&store, &image, &owner).await {
+            Ok(standing) => self.report(&standing, &image),
+            // The alarm tells of these.
+            Err(ClaimError::Store(_) | ClaimError::Backup(BackupError::Store(..))) => {}
+            Err(error @ ClaimError::Unreadable { .. }) => self.wait(error.to_string()),
+            Err(error) => bucket.set_obstacle(Some(format!("nothing is uploaded: {error}"))),
+        }
+        bucket.generation().is_some() && bucket.trouble().is_none() && self.waiting_since.is_none()
+    }
+
+    /// This cluster as the owner of a claim, once its metadata allow that.
+    fn owner(&mut self, image: &MetadataImage) -> Option<Owner> {
+        image.cluster_id()?;
+        if !image.takes_pointers() {
+            self.wait(format!(
+                "nothing is uploaded: the object store needs level {FORMAT_TIERING} of {FORMAT_FEATURE}. When every \
+                 node runs this release, `highwater cluster features upgrade` raises it"
+            ));
+            return None;
+        }
+        let owner = Owner::of(image);
+        if owner.is_none() && self.duties.controller.is_active() {
+            let mark = self.mark;
+            self.duties.controller.submit(move |controller| controller.plan_store_mark(mark), |_| {});
+        }
+        owner
+    }
+
+    async fn read(
+        &mut self,
+        store: &Arc<Metered>,
+        image: &MetadataImage,
+        owner: &Owner,
+    ) -> Result<Standing, ClaimError> {
+        let (bucket, clock) = (&self.duties.bucket, self.duties.clock());
+        let before = bucket.standing();
+        let lists = self.listed_at.is_none_or(|at| clock.mono().since(at) >= LISTING_INTERVAL);
+        let seen = before.as_ref().and_then(Standing::claim).map(|claim| claim.generation);
+        let newest = claim::newest(&**store, if lists { None } else { seen }).await?;
+        let mut standing = Standing::of(newest, owner);
+        bucket.stands(store, standing.clone());
+
+        let has_changed = before.as_ref() != Some(&standing);
+        let may_lack_claim = standing == Standing::Unclaimed || has_changed || lists;
+        if may_lack_claim && self.duties.controller.is_active() {
+            // After a failure here, the next look is a thorough one again.
+            self.listed_at = None;
+            standing = claim::establish(&**store, standing, image, clock.timestamp()).await?;
+            bucket.stands(store, standing.clone());
+        }
+        if lists {
+            self.listed_at = Some(clock.mono());
+        }
+        Ok(standing)
+    }
+
+    fn report(&mut self, standing: &Standing, image: &MetadataImage) {
+        if self.waiting_since.is_none() && standing.generation().is_some() {
+            // The store may have been another cluster's until now.
+            self.duties.bucket.set_obstacle(None);
+        }
+        match standing {
+            Standing::Ours(claim) if backup::awaits_restore(image, claim.generation) => self.wait(
+                "no backup is written: a restore has claimed the object store for this cluster, and has not ended. If \
+                 it was interrupted, run `highwater restore` again"
+                    .to_owned(),
+            ),
+            Standing::Ours(_) => {
+                self.waiting_since = None;
+                self.duties.bucket.set_obstacle(None);
+            }
+            Standing::Foreign(claim) => {
+                self.waiting_since = None;
+                let id = &claim.owner.cluster_id;
+                let which = if image.cluster_id() == Some(id) { "another cluster with the id" } else { "the cluster" };
+                self.duties.bucket.set_obstacle(Some(format!(
+                    "the object store belongs to {which} {id}, so this cluster writes nothing there. `highwater \
+                     restore` takes it over; or give this cluster another prefix in highwater.tiering.url"
+                )));
+            }
+            Standing::Unclaimed => self.wait(
+                "nothing is uploaded: this node finds no claim of the controller in the object store. Check that all \
+                 nodes have the same highwater.tiering.url, and that they share a file:// directory"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Reports an obstacle if it lasts while the cluster has a controller.
+    fn wait(&mut self, obstacle: String) {
+        let now = self.duties.clock().mono();
+        if self.duties.controller.active_controller().is_none() {
+            self.waiting_since = Some(now);
+        }
+        if now.since(*self.waiting_since.get_or_insert(now)) >= PATIENCE {
+            self.duties.bucket.set_obstacle(Some(obstacle));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The active controller deletes what the store no longer needs ([`highwater_tier::sweep`]).
+
+use super::duties::Duties;
+use highwater_core::time::Instant;
+use highwater_tier::backup::BackupError;
+use highwater_tier::claim::{Claim, Standing};
+use highwater_tier::store::{Store, StoreErrorKind};
+use highwater_tier::sweep::{self, Sweep, SweepError, Swept};
+use std::time::Duration;
+
+/// How often the controller looks whether a sweep is due.
+const TICK: Duration = Duration::from_secs(1);
+
+/// A new controller sweeps after this time, and so does one whose last sweep has failed, unless the interval is shorter.
+const SOON: Duration = Duration::from_secs(60);
+
+/// Sweeps now and then while this node is the active controller of the cluster that owns the store.
+pub(super) async fn run_sweeps(duties: Duties) {
+    let clock = duties.clock();
+    // When the last sweep ended, or this node became the one to sweep; and whether that sweep came to its end.
+    let mut last: Option<(Instant, bool)> = None;
+    let mut told = None;
+    loop {
+        duties.bucket.rest(clock, TICK).await;
+        let (true, Some(store), Some(Standing::Ours(claim))) =
+            (duties.controller.is_active(), duties.bucket.store(), duties.bucket.standing())
+        else {
+            last = None;
+            continue;
+        };
+        let delay = duties.view.broker_config().tiering.delete_delay;
+        let (at, was_complete) = *last.get_or_insert((clock.mono(), false));
+        let pause = if was_complete { sweep::interval(delay) } else { sweep::interval(delay).min(SOON) };
+        if clock.mono().since(at) < pause {
+            continue;
+        }
+        let outcome = sweep_while_active(&duties, &*store, &claim, delay).await;
+        last = Some((clock.mono(), matches!(outcome, Some(Ok(_)))));
+        let Some(outcome) = outcome else { continue };
+        let problem = note(&duties, outcome);
+        if let Some(problem) = &problem
+            && told.as_ref() != Some(problem)
+        {
+            tracing::warn!("the object store keeps objects that are no longer needed: {problem}");
+        }
+        told = problem;
+    }
+}
+
+/// One sweep; `None` if another node has become the controller meanwhile, or the delay has changed.
+async fn sweep_while_active(
+    duties: &Duties,
+    store: &dyn Store,
+    claim: &Claim,
+    delay: Duration,
+) -> Option<Result<Swept, SweepError>> {
+    let present = duties.view.image();
+    let sweep = Sweep { claim, now: duties.clock().ageing_time(), delay, present: &present };
+    let is_outdated = async {
+        while duties.controller.is_active() && duties.view.broker_config().tiering.delete_delay == delay {
+            duties.clock().sleep(TICK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = is_outdated => None,
+        outcome = sweep::sweep(store, sweep) => Some(outcome),
+    }
+}
+
+/// Logs what a sweep has deleted. Returns what it has left undone, unless the bucket tells of that itself.
+fn note(duties: &Duties, outcome: Result<Swept, SweepError>) -> Option<String> {
+    match outcome {
+        Ok(Swept { backups, objects, bytes, skipped, first_error, .. }) => {
+            if objects > 0 {
+                tracing::info!(objects, bytes, backups, "deleted what the object store no longer needs");
+            }
+            first_error.map(|first| format!("{first} (errors in all: {skipped})"))
+        }
+        Err(SweepError::Overtaken) => {
+            duties.bucket.look_again();
+            None
+        }
+        Err(SweepError::Store(_)) => None,
+        Err(SweepError::Basis(BackupError::Store(_, error))) if error.kind != StoreErrorKind::NotFound => {
+            None
+        }
+        Err(error @ (SweepError::Basis(_) | SweepError::ForeignBasis(_))) => {
+            duties.bucket.count_damage();
+            Some(error.to_string())
+        }
+    }
+}
