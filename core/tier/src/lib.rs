@@ -25,5 +25,5 @@ pub mod names;
 pub mod piece;
 pub mod sealed;
 pub mod store;
-pub mod upload;
 pub mod sweep;
+pub mod upload;

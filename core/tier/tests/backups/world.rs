@@ -1,0 +1,293 @@
+//! A store with faults, and a cluster that is only its metadata and what its leaders upload.
+
+use bytes::Bytes;
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_TIERING, MetadataImage, PartitionState, Record};
+use highwater_core::sorted::SortedSet;
+use highwater_core::sync::Mutex;
+use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
+use highwater_core::time::Timestamp;
+use highwater_tier::backup::{self, BackupName};
+use highwater_tier::claim::{self, Claim, Owner};
+use highwater_tier::list::{Entry, List, Page};
+use highwater_tier::memory::{MemoryStore, finish};
+use highwater_tier::names::{ObjectName, TOPICS};
+use highwater_tier::store::{Listed, Pending, Store, StoreError, StoreErrorKind};
+use highwater_tier::sweep::{self, Hold, Sweep, SweepError, Swept};
+use std::future::ready;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) const DELAY_MS: i64 = 1_000_000;
+pub(crate) const DELAY: Duration = Duration::from_millis(DELAY_MS as u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Faults {
+    /// Listings miss names that contain this.
+    pub(crate) unlisted: Option<&'static str>,
+    /// A conditional PUT takes effect, and reports a failure.
+    pub(crate) loses_answers: bool,
+    /// The store refuses to delete names that contain this.
+    pub(crate) locked: Option<String>,
+    /// Another client writes this object when the first DELETE comes.
+    pub(crate) written_meanwhile: Option<(String, Bytes)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FaultyStore {
+    pub(crate) objects: MemoryStore,
+    pub(crate) faults: Mutex<Faults>,
+}
+
+impl FaultyStore {
+    pub(crate) fn names(&self, prefix: &str) -> SortedSet<String> {
+        let names = self.objects.objects().into_iter().map(|(name, _)| name);
+        names.filter(|name| name.starts_with(prefix)).collect()
+    }
+
+    pub(crate) fn write(&self, name: &str, body: Bytes) {
+        finish(self.put(name, vec![body])).unwrap();
+    }
+
+    pub(crate) fn remove(&self, name: &str) {
+        finish(self.objects.delete(name)).unwrap();
+    }
+}
+
+impl Store for FaultyStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+        self.objects.put(name, parts)
+    }
+
+    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+        let outcome = finish(self.objects.put_new(name, body));
+        if self.faults.lock().loses_answers {
+            return Box::pin(ready(Err(StoreError::new(StoreErrorKind::Unavailable, "no answer"))));
+        }
+        Box::pin(ready(outcome))
+    }
+
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+        self.objects.get(name, range)
+    }
+
+    fn delete(&self, name: &str) -> Pending<()> {
+        let mut faults = self.faults.lock();
+        if let Some((name, body)) = faults.written_meanwhile.take() {
+            self.write(&name, body);
+        }
+        if faults.locked.as_ref().is_some_and(|locked| name.contains(locked)) {
+            return Box::pin(ready(Err(StoreError::new(StoreErrorKind::Refused, "locked"))));
+        }
+        self.objects.delete(name)
+    }
+
+    /// Its pages are short, so that every caller has to ask for the next.
+    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+        let unlisted = self.faults.lock().unlisted;
+        let page = finish(self.objects.list(prefix, after)).unwrap().into_iter();
+        let shown = page.filter(|listed| unlisted.is_none_or(|part| !listed.name.contains(part)));
+        Box::pin(ready(Ok(shown.take(7).collect())))
+    }
+}
+
+/// The only partition of a topic.
+pub(crate) const fn partition(topic: u8) -> TopicPartition {
+    TopicPartition { topic_id: TopicId([topic; 16]), partition: PartitionIndex(0) }
+}
+
+/// Objects that are in the store, and a pointer that is not proposed yet.
+pub(crate) struct Upload {
+    pub(crate) partition: TopicPartition,
+    pub(crate) pointer: Pointer,
+}
+
+pub(crate) struct Cluster {
+    pub(crate) store: Arc<FaultyStore>,
+    pub(crate) image: MetadataImage,
+    pub(crate) generation: u32,
+    pub(crate) now: Timestamp,
+    objects: u64,
+}
+
+impl Cluster {
+    /// A new cluster that has not claimed the store. All have the same id.
+    pub(crate) fn beside(store: &Arc<FaultyStore>, mark: u64) -> Self {
+        let image = MetadataImage::default().replayed(&[
+            Record::Cluster { id: "east".to_owned() },
+            Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_TIERING },
+            Record::StoreMark { mark },
+        ]);
+        Self { store: store.clone(), image, generation: 0, now: Timestamp(50 * DELAY_MS), objects: 0 }
+    }
+
+    /// The first cluster of a new store.
+    pub(crate) fn first() -> Self {
+        let mut cluster = Self::beside(&Arc::default(), 1);
+        cluster.claim(0);
+        cluster
+    }
+
+    pub(crate) fn owner(&self) -> Owner {
+        Owner::of(&self.image).unwrap()
+    }
+
+    pub(crate) fn claim(&mut self, generation: u32) {
+        let standing = finish(claim::claim(&*self.store, generation, &self.owner(), self.now)).unwrap();
+        self.generation = standing.generation().expect("nobody was first");
+    }
+
+    pub(crate) fn wait(&mut self, ms: i64) {
+        self.now.0 += ms;
+    }
+
+    pub(crate) fn create(&mut self, topic: u8) {
+        let state = PartitionState::new(vec![BrokerId(1)], vec![BrokerId(1)]);
+        self.image.replay(&Record::Topic { id: partition(topic).topic_id, name: format!("t{topic}") });
+        self.image.replay(&Record::Partition { partition: partition(topic), state });
+    }
+
+    pub(crate) fn delete(&mut self, topic: u8) {
+        self.image.replay(&Record::RemoveTopic { id: partition(topic).topic_id });
+    }
+
+    pub(crate) fn elect(&mut self, topic: u8) {
+        let state = self.image.partition(partition(topic)).unwrap().elect(BrokerId(1));
+        self.image.replay(&Record::PartitionChange { partition: partition(topic), state });
+    }
+
+    /// Uploads a piece and a list. With `expires`, the list keeps none of the pieces before.
+    pub(crate) fn put(&mut self, topic: u8, expires: bool) -> Upload {
+        let partition = partition(topic);
+        let before = self.image.pointer(partition).copied().unwrap_or(Pointer::NONE);
+        let mut list = match before.list {
+            Some(id) if !expires => {
+                List::decode(&self.read(ObjectName::list(partition, id)), &before).unwrap()
+            }
+            _ => List::empty(before.end),
+        };
+        let template = ObjectId {
+            generation: self.generation,
+            version: before.version + 1,
+            leader_epoch: self.image.partition(partition).unwrap().leader_epoch,
+            metadata_offset: self.image.offset(),
+            random: 0,
+        };
+        let mut new_id = || {
+            self.objects += 1;
+            ObjectId { random: self.objects, ..template }
+        };
+        let piece = Entry {
+            id: new_id(),
+            height: 0,
+            start: before.end,
+            end: before.end.plus(10),
+            bytes: 5,
+            footer_bytes: 0,
+            pieces: 1,
+            max_timestamp: Timestamp(1),
+            ages_from: Timestamp(1),
+        };
+        list.border = Border::empty(piece.end);
+        let pages = list.push(piece, 2, &mut new_id);
+        let id = new_id();
+        for (entry, body) in pages.into_iter().chain([(piece, Bytes::from_static(b"piece"))]) {
+            self.store.write(&entry.name(partition).to_string(), body);
+        }
+        self.store.write(&ObjectName::list(partition, id).to_string(), list.encode());
+        Upload { partition, pointer: list.pointer(id, PointerKind::Tiered, Offset::ZERO, self.now) }
+    }
+
+    /// Commits a pointer if the controller would.
+    pub(crate) fn propose(&mut self, Upload { partition, pointer }: Upload) {
+        let epoch = self.image.partition(partition).map(|state| state.leader_epoch);
+        let version = self.image.pointer(partition).map_or(0, |before| before.version);
+        if epoch == pointer.list.map(|id| id.leader_epoch) && pointer.version == version + 1 {
+            self.image.replay(&Record::Pointer { partition, pointer });
+        }
+    }
+
+    pub(crate) fn upload(&mut self, topic: u8, expires: bool) {
+        let upload = self.put(topic, expires);
+        self.propose(upload);
+    }
+
+    pub(crate) fn back_up(&self) -> BackupName {
+        finish(backup::write(&*self.store, self.generation, &self.image, self.now)).unwrap()
+    }
+
+    pub(crate) fn backups(&self) -> Vec<BackupName> {
+        finish(backup::list(&self.store.objects)).unwrap()
+    }
+
+    pub(crate) fn load(&self, name: BackupName) -> MetadataImage {
+        finish(backup::load(&*self.store, name)).unwrap().image
+    }
+
+    /// The first step of `restore --topic`.
+    pub(crate) fn hold(&self, topic: u8) {
+        let hold = Hold { generation: self.generation, metadata_offset: self.image.offset(), time: self.now };
+        self.store.write(&hold.name(partition(topic).topic_id), Bytes::new());
+    }
+
+    /// The controller's step of a restore.
+    pub(crate) fn bring_back(&mut self, topic: u8, backup: &MetadataImage) {
+        let partition = partition(topic);
+        let mut state = backup.partition(partition).unwrap().clone();
+        state.leader_epoch.0 += 1000;
+        self.image.replay(&Record::Topic { id: partition.topic_id, name: format!("t{topic}") });
+        self.image.replay(&Record::Partition { partition, state });
+        if let Some(pointer) = backup.pointer(partition).copied() {
+            self.image.replay(&Record::Pointer { partition, pointer });
+        }
+    }
+
+    pub(crate) fn sweep(&self) -> Result<Swept, SweepError> {
+        let claim = Claim { generation: self.generation, owner: self.owner(), at: Timestamp(0) };
+        let sweep = Sweep { claim: &claim, now: self.now, delay: DELAY, present: &self.image };
+        finish(sweep::sweep(&*self.store, sweep))
+    }
+
+    /// Writes a backup, and sweeps when that is old enough.
+    pub(crate) fn sweep_later(&mut self) -> Swept {
+        self.back_up();
+        self.wait(DELAY_MS);
+        self.sweep().unwrap()
+    }
+
+    fn read(&self, name: ObjectName) -> Bytes {
+        finish(self.store.get(&name.to_string(), None)).expect("what a pointer names is there")
+    }
+
+    /// All objects that these metadata name. Panics if one is missing.
+    pub(crate) fn named(&self, image: &MetadataImage) -> SortedSet<String> {
+        let mut names = SortedSet::new();
+        for (partition, pointer) in image.pointers() {
+            let root = ObjectName::list(partition, pointer.list.unwrap());
+            names.insert(root.to_string());
+            let mut entries = List::decode(&self.read(root), pointer).unwrap().entries;
+            while let Some(entry) = entries.pop() {
+                let body = self.read(entry.name(partition));
+                names.insert(entry.name(partition).to_string());
+                if !entry.is_piece() {
+                    entries.extend(Page::decode(&body, &entry).unwrap().entries);
+                }
+            }
+        }
+        names
+    }
+
+    /// The present metadata and every backup in the store have all their objects.
+    pub(crate) fn assert_whole(&self) {
+        self.named(&self.image);
+        for name in self.backups() {
+            self.named(&self.load(name));
+        }
+    }
+
+    /// The store has what the present metadata name, and no other object of a topic.
+    pub(crate) fn assert_clean(&self) {
+        assert_eq!(self.store.names(TOPICS), self.named(&self.image));
+    }
+}
