@@ -34,7 +34,7 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
-use crate::tiering::{Bucket, Duties, OpenStore};
+use crate::tiering::{Bucket, Duties, OpenStore, UploadTurns, Uploads};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::housekeeping::{House, Housekeeper};
 use crate::upkeep::scrubbing::Scrubber;
@@ -124,6 +124,7 @@ impl Node {
         node.replicas.start()?;
         node.start_workers(&control);
         node.start_store_duties();
+        node.start_uploads();
         node.ask_bootstrap_servers(&control, knows_nobody);
         let image = node.image();
         node.registrar.started(&image);
@@ -163,6 +164,7 @@ impl Node {
             grown: Grown::new(view.broker_config().upkeep.grown_bytes, rolled.bell().clone()),
             rolled,
             bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
+            upload_turns: UploadTurns::default(),
             integrity: Integrity::default(),
             notices: Mutex::default(),
         });
@@ -257,6 +259,18 @@ impl Node {
             }
         });
         self.timers_tasks.lock().push(asking);
+    }
+
+    /// Also without a store: a tiered topic needs its uploader to delete records.
+    fn start_uploads(&self) {
+        let shell = &self.shell;
+        let uploads =
+            Uploads::new(shell.clone(), self.view.clone(), self.membership.clone(), self.data_dir.clone());
+        let (worker, bell) = uploads.worker();
+        let running = shell.workers.start(&shell.clock, "hw-uploads", worker, bell);
+        self.workers.lock().push(running);
+        let seed = random::mix(!self.random.load(Ordering::Relaxed));
+        self.timers_tasks.lock().push(tokio::spawn(uploads.run(seed)));
     }
 
     fn start_workers(&self, control: &tokio::runtime::Handle) {
@@ -629,6 +643,9 @@ impl Host for Node {
         }
         for id in changes.configured {
             self.replicas.configure_topic(image, id);
+        }
+        if changes.are_settings {
+            self.shell.upload_turns.ask_for_round();
         }
         self.shares.configure(&changes.groups);
         if changes.are_quotas || changes.are_settings {

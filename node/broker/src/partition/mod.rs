@@ -25,6 +25,8 @@ pub use open::{Snapshot, Tail};
 pub use read::{Fetched, Listed};
 pub use replicate::LeaderView;
 pub use rolled::Rolled;
+pub use tier::Backlog;
+pub(crate) use tier::Surroundings;
 pub use transactions::TransactionPost;
 pub use waiter::{Waiter, Woken};
 
@@ -39,6 +41,7 @@ use crate::storage::disk::{OpId, SpareRoom};
 use crate::storage::flusher::{Flush, Flusher};
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{FlushJob, FlushNote, Log, LogAccess, StartNote};
+use crate::tiering::UploadTurns;
 use highwater_core::batch::ValidBatch;
 use highwater_core::cell::Cell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
@@ -107,6 +110,8 @@ pub struct Shell {
     pub grown: Grown,
     /// The object store.
     pub bucket: Arc<crate::tiering::Bucket>,
+    /// Partitions whose uploader wants a turn.
+    pub upload_turns: UploadTurns,
     /// What is known of damage.
     pub integrity: Integrity,
     /// What the operator was told lately of what clients ask for in vain.
@@ -279,6 +284,9 @@ impl Partition {
         if state.storage.take_growth(self.shell.grown.bytes_min()) {
             self.shell.grown.push(self.me.clone());
         }
+        if state.storage.tier.take_request(state.cell.replica(), || self.shell.upload_turns.has_store()) {
+            self.shell.upload_turns.list(self.me.clone());
+        }
         if let Some(reading) = state.cell.coordinators_mut().begin_reading()
             && let Some(me) = self.me.upgrade()
         {
@@ -305,7 +313,10 @@ impl Partition {
         image: &MetadataImage,
     ) -> Result<(), CellBroken> {
         let inactive = || image.inactive_replicas(self.id, state);
-        self.step(|cell, now| cell.cell.take_role(now, broker, state, inactive))
+        self.step(|cell, now| {
+            cell.cell.take_role(now, broker, state, inactive);
+            cell.storage.tier.wake();
+        })
     }
 
     /// Puts other settings in force.
@@ -315,6 +326,7 @@ impl Partition {
             state.storage.log.reconfigure(crate::partition::settings::log_config(&config, self.id));
             let settings = crate::partition::settings::replica_settings(&config, broker);
             state.cell.input(now, Input::Configure(settings));
+            state.storage.tier.wake();
         })
     }
 
@@ -409,6 +421,10 @@ impl Partition {
     pub fn retain(&self, now: Timestamp) -> Result<bool, CellBroken> {
         self.step(|state, step_now| {
             let before = state.cell.replica().log_start();
+            if before < state.cell.replica().local_start() {
+                // The oldest records are in the object store, and the uploader lets them go first.
+                return false;
+            }
             let cut = state.storage.log.retention_cut(state.cell.replica().high_watermark(), now);
             if let Some(log_start) = cut {
                 state.cell.input(step_now, Input::Retain { log_start });

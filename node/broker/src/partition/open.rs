@@ -12,6 +12,7 @@ use highwater_core::replica::{
     CorruptLog, EpochStart, Epochs, Input, LostRange, Producers, Recovery, Replica,
 };
 use highwater_core::sync::RwLock;
+use highwater_core::tier::Pointer;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -160,6 +161,8 @@ pub(crate) struct Opening<'a> {
     pub(crate) broker_config: Arc<BrokerConfig>,
     /// The last checkpoint, if the store had one.
     pub(crate) snapshot: Option<Snapshot>,
+    /// What the metadata say that the object store has.
+    pub(crate) pointer: Option<Pointer>,
     /// The coordinators that live on the partition, for an internal topic.
     pub(crate) coordinators: Coordinators<()>,
     /// Whether the log is to be served although it is corrupt: there is no other copy.
@@ -207,7 +210,14 @@ impl Opening<'_> {
         recovered.log_end = log.end();
         let settings = settings::replica_settings(&self.config, &self.broker_config);
         let replica = Replica::new(self.id, self.broker, settings, recovered);
+        let border = self.pointer.filter(Pointer::is_tiered).and_then(|_| log.border_file().read());
         let mut state = State::new(replica, log, self.coordinators);
+        if let Some(pointer) = self.pointer {
+            state.cell.input(now, Input::Pointer(pointer));
+        }
+        if let Some(border) = border {
+            state.cell.input(now, Input::Border(Arc::new(border)));
+        }
         for damage in &report.lost {
             let range = LostRange { first: damage.found.offset, next: damage.next };
             state.cell.input(now, Input::Damaged(range));

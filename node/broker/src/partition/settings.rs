@@ -20,6 +20,9 @@ use std::time::Duration;
 /// The most that one segment reserves ahead.
 const PREALLOCATE_BYTES: u32 = 16 << 20;
 
+/// `local.retention.bytes` makes no segment smaller than this.
+const TIERED_SEGMENT_BYTES_MIN: u32 = 16 << 20;
+
 /// The time-outs of the metadata quorum, which only file, environment and command line can set.
 pub fn quorum_config(fixed: &ConfigMap) -> QuorumConfig {
     let defaults = QuorumConfig::default();
@@ -63,7 +66,7 @@ pub(crate) fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogC
     let lag_ms_max = topic.compaction_lag_ms_max.unwrap_or(i64::MAX);
     let segment_ms = if compact { topic.segment_ms.min(lag_ms_max) } else { topic.segment_ms };
     LogConfig {
-        segment_bytes: as_u32(topic.segment_bytes),
+        segment_bytes: segment_bytes(topic),
         segment_ms: segment_ms - jitter_ms(topic.segment_jitter_ms.min(segment_ms), partition),
         index_interval_bytes: as_u32(topic.index_interval_bytes),
         segment_index_bytes_max: as_u32(topic.segment_index_bytes),
@@ -79,6 +82,16 @@ pub(crate) fn log_config(topic: &TopicConfig, partition: TopicPartition) -> LogC
         preallocate_bytes: if topic.preallocate { PREALLOCATE_BYTES } else { 0 },
         spare_bytes: 0,
     }
+}
+
+/// Segments leave a disk whole. So that `local.retention.bytes` also means something beside the default `segment.bytes` of 1 GiB,
+/// a segment of a tiered topic is a quarter of it at most.
+fn segment_bytes(topic: &TopicConfig) -> u32 {
+    let local_bytes = topic.tiering.local_retention.size_bytes_max.filter(|_| topic.is_tiered());
+    let quarter = local_bytes.and_then(|bytes| u32::try_from(bytes / 4).ok());
+    // A batch has to fit a segment.
+    let least = TIERED_SEGMENT_BYTES_MIN.max(as_u32(topic.message_bytes_max));
+    as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(least)))
 }
 
 /// The settings that the replica machine itself follows.

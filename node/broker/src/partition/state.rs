@@ -98,7 +98,7 @@ impl State {
         let producers = replica.producers_snapshot()?;
         let end = replica.log_end();
         let tail = open::Tail::of(&self.storage.log, end)?;
-        let (start, epochs) = (replica.log_start(), replica.epochs().clone());
+        let (start, epochs) = (replica.local_start(), replica.epochs().clone());
         let aborted = self.storage.log.save_aborted(replica.producers().aborted());
         let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
         Some(open::Snapshot { start, end, epochs, producers, tail, aborted })

@@ -9,6 +9,7 @@ use highwater_core::replica::{CutReason, Producers};
 use highwater_core::time::Now;
 use std::io;
 
+use super::tier::TierState;
 use super::{OpenError, open};
 
 /// A partition's log, and the work that it needs from the flusher and the housekeeper.
@@ -41,6 +42,8 @@ pub(super) struct Storage {
     pub(super) unmarked_bytes: u64,
     /// The housekeeper watches this log until it is quiet and flushed.
     pub(super) is_growth_listed: bool,
+    /// The turns of the uploader.
+    pub(super) tier: TierState,
 }
 
 impl Storage {
@@ -60,6 +63,7 @@ impl Storage {
             is_roll_listed: false,
             is_damage_untold: false,
             is_growth_listed: false,
+            tier: TierState::default(),
         }
     }
 
@@ -135,6 +139,9 @@ impl Storage {
             Ok(appended) => {
                 self.is_seal_asked |= appended.has_rolled;
                 self.is_roll_untold |= appended.has_rolled;
+                if appended.has_rolled {
+                    self.tier.wake();
+                }
                 LogResult::Done(appended.end)
             }
             Err(error) => self.failed(&error, "appending failed; the partition goes offline"),
@@ -164,7 +171,9 @@ impl Storage {
 impl cell::Log for Storage {
     fn append(&mut self, now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
         let (taken, submitted) = self.log.append_together(batches, now.wall);
-        self.unmarked_bytes += batches[..taken].iter().map(|batch| batch.size_bytes() as u64).sum::<u64>();
+        let bytes = batches[..taken].iter().map(|batch| batch.size_bytes() as u64).sum();
+        self.unmarked_bytes += bytes;
+        self.tier.appended(bytes);
         let outcome = match submitted {
             Submitted::Done(result) => self.append_done(result),
             Submitted::Pending(id) => {
@@ -222,6 +231,7 @@ impl cell::Log for Storage {
         }
         // A leader's own is noted by whoever asked for it, before anybody is answered.
         self.is_start_asked |= !is_leader;
+        self.tier.wake();
         LogResult::Done(false)
     }
 

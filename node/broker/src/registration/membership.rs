@@ -15,6 +15,7 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::{AlterPartition, BROKER_MESSAGE_VERSION, BrokerReply, RegisterBroker};
 use highwater_core::registration::{BrokerLifecycle, Effect, Input, LifecycleConfig, Standing};
+use highwater_core::tier::PointerProposal;
 use highwater_core::time::{Alarm, Instant};
 use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
 use std::fmt;
@@ -329,6 +330,13 @@ impl Membership {
 pub(crate) fn remember(data_dir: &DataDir, epoch: BrokerEpoch) {
     if let Err(error) = data_dir.recovery_points().remember_broker_epoch(epoch) {
         tracing::warn!(%error, "a stop of this process will count as unclean");
+    }
+}
+
+impl Membership {
+    /// Asks the controller for another pointer into the object store. The proposal may get lost.
+    pub(crate) fn propose_pointer(&self, proposal: PointerProposal) {
+        self.drive(|_| true, Input::ProposePointer(proposal));
     }
 }
 

@@ -193,6 +193,7 @@ impl LocalReplicas {
                 config: config.clone(),
                 broker_config: broker_config.clone(),
                 snapshot: self.checkpoints.get(id),
+                pointer: self.view.image().pointer(id).copied(),
                 coordinators: coordinators(),
                 keeps_damaged,
             };

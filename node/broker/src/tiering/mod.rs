@@ -4,7 +4,11 @@ mod backups;
 mod bucket;
 mod duties;
 mod sweeps;
+mod turns;
+mod uploads;
 
 pub use backups::BackupStatus;
 pub use bucket::{Bucket, OpenStore, Operation, StoreCounters};
 pub(crate) use duties::Duties;
+pub use turns::Turns as UploadTurns;
+pub(crate) use uploads::Uploads;

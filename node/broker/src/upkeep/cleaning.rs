@@ -70,6 +70,9 @@ impl Cleaner {
         let keys_max = keys_max(&house.view.broker_config());
         while let Some(waiting) = self.waiting.pop_front() {
             let Some(partition) = waiting.upgrade() else { continue };
+            if partition.holds_cleaner_back() {
+                continue;
+            }
             // A broken cell keeps its log as it is.
             if let Ok(Some(cleaning)) = partition.plan_cleaning(keys_max, Outlook::of(house, &partition)) {
                 return Some(Pass { partition: waiting, cleaning });

@@ -213,6 +213,7 @@ impl Log {
             let dropped = copy.discard(&self.context);
             return self.poison_on_error(dropped).map(|()| false);
         };
+        self.swaps += 1;
         let swapped = self.swap_files(copy, first, cleaning.now);
         self.poison_on_error(swapped).map(|()| true)
     }

@@ -18,7 +18,7 @@
 //! Files: [`append`], [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
 //! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`data_dir`] (the directory
 //! of all logs), [`owner`] (whose it is), [`removal`] (logs that go), [`file`] (descriptors), [`trust`] and [`damage`]
-//! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions).
+//! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions), [`tier`] (uploads).
 //!
 //! **Invariant.** After a write or sync error nothing is appended any more ([`LogError::Poisoned`]), and nothing
 //! below the recovery point is ever cut away because it does not parse (ST-01, ST-05, ST-06).
@@ -48,6 +48,7 @@ mod scan;
 mod scrub;
 mod search;
 mod segment;
+mod tier;
 mod time_search;
 mod trust;
 
@@ -114,6 +115,8 @@ pub struct Log {
     /// Removed segments whose files wait for `file.delete.delay.ms`.
     doomed: VecDeque<Doomed>,
     generation: u64,
+    /// How often compaction has replaced segments in this process.
+    swaps: u64,
 }
 
 /// A segment that is no longer part of the log.
@@ -144,7 +147,7 @@ impl Log {
         self.config = config;
     }
 
-    /// The first offset that may be read.
+    /// The first offset on this disk that may be read. A tiered log has earlier ones in the object store.
     pub const fn log_start(&self) -> Offset {
         self.log_start
     }
@@ -422,19 +425,22 @@ impl Log {
     /// How far retention lets the log start move; `None` if everything may stay. Only offsets below `bound` (the
     /// high watermark) may go. Pass the answer to [`Log::advance_log_start`].
     pub fn retention_cut(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
-        let segments: Vec<_> = self
-            .segments()
-            .map(|segment| SegmentSummary {
-                base_offset: segment.base,
-                next_offset: segment.end,
-                size_bytes: segment.bytes,
-                max_timestamp: segment.max_timestamp,
-            })
-            .collect();
+        let segments = self.summaries();
         let LogConfig { is_delete_policy, retention_ms, retention_bytes, .. } = self.config;
         let limits = RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes);
         let retention = retention(&segments, self.log_start, bound, now, limits)?;
         Some(retention.log_start).filter(|cut| *cut > self.log_start)
+    }
+
+    /// The segments as retention sees them.
+    fn summaries(&self) -> Vec<SegmentSummary> {
+        let summary = |segment: SegmentStats| SegmentSummary {
+            base_offset: segment.base,
+            next_offset: segment.end,
+            size_bytes: segment.bytes,
+            max_timestamp: segment.max_timestamp,
+        };
+        self.segments().map(summary).collect()
     }
 
     /// Takes note of log start and flushed end for the next write of the recovery points.

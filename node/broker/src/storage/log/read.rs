@@ -172,7 +172,12 @@ impl Log {
     }
 
     /// The first batch of a segment whose last offset is not below `offset`; of the newest batches from memory.
-    fn place(&self, segment: &Segment, number: usize, offset: Offset) -> Result<Option<Located>, LogError> {
+    pub(super) fn place(
+        &self,
+        segment: &Segment,
+        number: usize,
+        offset: Offset,
+    ) -> Result<Option<Located>, LogError> {
         if number + 1 == self.segments.len()
             && let Some(oldest) = self.recent.front()
             && offset >= oldest.header.base_offset

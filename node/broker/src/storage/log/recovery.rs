@@ -187,6 +187,7 @@ impl Opening<'_> {
             is_deleted: false,
             doomed: VecDeque::new(),
             generation,
+            swaps: 0,
         };
         log.note_point();
         Ok((log, report))
