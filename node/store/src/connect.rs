@@ -1,0 +1,118 @@
+//! Connections to a store's server, with TLS for `https`.
+
+use crate::refused;
+use highwater_tier::store::StoreError;
+use hyper::Uri;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::error::Error;
+use std::fs::File;
+use std::io::Read;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tower_service::Service;
+
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+/// After this much silence the kernel asks whether the server is still there.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+/// Larger files of certificates are somebody's mistake.
+const CA_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// A connection with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+/// Opens connections for hyper's pool.
+#[derive(Clone, Debug)]
+pub(crate) struct Connector {
+    tcp: HttpConnector,
+    tls: Arc<ClientConfig>,
+}
+
+impl Connector {
+    /// Trusts the certificates in `ca_file`, or else those of the operating system.
+    #[allow(
+        deprecated,
+        reason = "ring has no post-quantum key exchange; aws-lc, which has, adds minutes to every build"
+    )]
+    pub(crate) fn new(ca_file: Option<&str>) -> Result<Self, StoreError> {
+        let mut roots = RootCertStore::empty();
+        match ca_file {
+            Some(path) => trust_file(path, &mut roots)
+                .map_err(|error| refused(format!("highwater.tiering.ca.file={path}: {error}")))?,
+            None => {
+                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            }
+        }
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring has ciphers for the default versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIME_MAX));
+        tcp.set_keepalive(Some(KEEPALIVE));
+        // A server that takes no bytes must not keep a cancelled upload in memory for ever.
+        #[cfg(target_os = "linux")]
+        tcp.set_tcp_user_timeout(Some(KEEPALIVE * 2));
+        Ok(Self { tcp, tls: Arc::new(tls) })
+    }
+}
+
+fn trust_file(path: &str, roots: &mut RootCertStore) -> Result<(), Box<dyn Error>> {
+    let mut pem = Vec::new();
+    File::open(path)?.take(CA_FILE_BYTES_MAX).read_to_end(&mut pem)?;
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+    for certificate in CertificateDer::pem_slice_iter(pem) {
+        // The parser's error would quote a line, and the file may hold a private key by mistake.
+        roots.add(certificate.map_err(|_| "the file is not valid PEM")?)?;
+    }
+    if roots.is_empty() {
+        return Err(
+            "the file has no certificate in PEM, which begins with -----BEGIN CERTIFICATE-----".into()
+        );
+    }
+    Ok(())
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = Box<dyn Error + Send + Sync>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.tcp.poll_ready(context).map_err(Into::into)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connecting = self.tcp.call(uri.clone());
+        let tls = TlsConnector::from(self.tls.clone());
+        Box::pin(async move {
+            let tcp = connecting.await?.into_inner();
+            let stream: Box<dyn Stream> = if uri.scheme_str() == Some("https") {
+                let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+                let handshake = tls.connect(ServerName::try_from(host.to_owned())?, tcp);
+                Box::new(tokio::time::timeout(KEEPALIVE, handshake).await??)
+            } else {
+                Box::new(tcp)
+            };
+            Ok(TokioIo::new(stream))
+        })
+    }
+}

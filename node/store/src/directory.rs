@@ -1,0 +1,299 @@
+//! A store in a directory: one file for each object.
+//!
+//! An object is written in [`INCOMING`], synced, and then moved to its name, so nobody sees a part of it. Several
+//! nodes may share the directory, also over NFS.
+
+use crate::runner::Runner;
+use crate::{READ_BYTES_MAX, exists, refused, too_large, unavailable};
+use bytes::Bytes;
+use highwater_core::sync::Mutex;
+use highwater_tier::store::{LISTED_MAX, Listed, Pending, Store, StoreError};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tempfile::NamedTempFile;
+
+/// Where objects lie while they are written. It also shows that the store is there: an empty mount point lacks it.
+const INCOMING: &str = ".incoming";
+/// A file in [`INCOMING`] that nobody has written to for this long is the leftover of a crash.
+const LEFTOVER_AGE: Duration = Duration::from_secs(3600);
+/// How often a writer makes an object's directory again after a deletion has removed it as empty.
+const PLACING_ATTEMPTS: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct Directory {
+    files: Arc<Files>,
+    runner: Runner,
+}
+
+#[derive(Debug)]
+struct Files {
+    root: PathBuf,
+    /// Whether this process has seen the store. If it vanishes after that, it is away and not empty.
+    was_seen: AtomicBool,
+    /// When this process last removed leftovers.
+    tidied_at: Mutex<Option<Instant>>,
+}
+
+/// What a write does if its name is taken.
+#[derive(Clone, Copy, Debug)]
+enum IfTaken {
+    Replace,
+    Fail,
+}
+
+impl Directory {
+    /// The first write makes the directory, so that reading a mistyped path leaves nothing behind.
+    pub(crate) fn open(root: PathBuf) -> Result<Self, StoreError> {
+        let files = Files { root, was_seen: AtomicBool::new(false), tidied_at: Mutex::new(None) };
+        Ok(Self { files: Arc::new(files), runner: Runner::start()? })
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Files, &str) -> Result<T, StoreError> + Send + 'static,
+    ) -> Pending<T> {
+        let files = self.files.clone();
+        let name = name.to_owned();
+        self.runner.run_blocking(Box::new(move || work(&files, &name)))
+    }
+}
+
+impl Store for Directory {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+        self.run(name, move |files, name| files.put(name, &parts, IfTaken::Replace))
+    }
+
+    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+        self.run(name, move |files, name| files.put(name, &[body], IfTaken::Fail))
+    }
+
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+        self.run(name, move |files, name| files.get(name, range))
+    }
+
+    fn delete(&self, name: &str) -> Pending<()> {
+        self.run(name, Files::delete)
+    }
+
+    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+        let after = after.unwrap_or_default().to_owned();
+        self.run(prefix, move |files, prefix| files.list(prefix, &after))
+    }
+}
+
+impl Files {
+    fn put(&self, name: &str, parts: &[Bytes], if_taken: IfTaken) -> Result<(), StoreError> {
+        let path = self.path(name)?;
+        let failed = |error| self.failed("write", name, &error);
+        if !self.is_there()? {
+            make_directories(&self.root.join(INCOMING)).map_err(failed)?;
+            self.was_seen.store(true, Ordering::Relaxed);
+        }
+        self.remove_leftovers();
+        let mut file = NamedTempFile::new_in(self.root.join(INCOMING)).map_err(failed)?;
+        for part in parts {
+            file.as_file_mut().write_all(part).map_err(failed)?;
+        }
+        file.as_file().sync_all().map_err(failed)?;
+        match self.place(file, &path, if_taken) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_file() => Err(exists(name)),
+            placed => placed.map_err(failed),
+        }
+    }
+
+    /// Gives a synced file its name, durably.
+    fn place(&self, mut file: NamedTempFile, path: &Path, if_taken: IfTaken) -> io::Result<()> {
+        let directory = path.parent().expect("an object lies below the root");
+        for _ in 0..PLACING_ATTEMPTS {
+            match private_directories().create(directory) {
+                // A deletion has removed a directory on the way, perhaps just after another writer made it.
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
+                    continue;
+                }
+                made => made?,
+            }
+            let moved = match if_taken {
+                IfTaken::Replace => file.persist(path),
+                IfTaken::Fail => file.persist_noclobber(path),
+            };
+            match moved {
+                // Another writer may have made one of the directories without having synced it yet.
+                Ok(_) => {
+                    return directory
+                        .ancestors()
+                        .take_while(|dir| dir.starts_with(&self.root))
+                        .try_for_each(sync);
+                }
+                Err(failure) if failure.error.kind() == ErrorKind::NotFound => file = failure.file,
+                Err(failure) => return Err(failure.error),
+            }
+        }
+        Err(io::Error::other("its directory cannot be made"))
+    }
+
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let failed = |error| self.failed("read", name, &error);
+        let opened = File::open(self.path(name)?);
+        self.is_there()?;
+        let mut file = match opened {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::not_found(name)),
+            opened => opened.map_err(failed)?,
+        };
+        let size = file.metadata().map_err(failed)?.len();
+        let range = range.unwrap_or(0..size);
+        let bytes = range.end.min(size).saturating_sub(range.start);
+        if bytes > READ_BYTES_MAX {
+            return Err(too_large(name, size));
+        }
+        let mut body = vec![0; usize::try_from(bytes).expect("at most READ_BYTES_MAX")];
+        file.seek(SeekFrom::Start(range.start.min(size))).map_err(failed)?;
+        file.read_exact(&mut body).map_err(failed)?;
+        Ok(body.into())
+    }
+
+    /// A deletion is not synced: if a power cut undoes it, the next sweep finds the object again.
+    fn delete(&self, name: &str) -> Result<(), StoreError> {
+        let path = self.path(name)?;
+        self.is_there()?;
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(self.failed("delete", name, &error));
+            }
+            _ => {}
+        }
+        // Only an empty directory can be removed.
+        for directory in path.ancestors().skip(1).take_while(|directory| *directory != self.root) {
+            if fs::remove_dir(directory).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, StoreError> {
+        let mut found = Vec::new();
+        let walked = self.walk("", prefix, after, &mut found);
+        self.is_there()?;
+        walked.map_err(|error| self.failed("list", prefix, &error))?;
+        Ok(found)
+    }
+
+    /// Adds the objects below `directory`, which is empty or ends with a slash, in the order of their names.
+    fn walk(&self, directory: &str, prefix: &str, after: &str, found: &mut Vec<Listed>) -> io::Result<()> {
+        let Some(entries) = unless_deleted(fs::read_dir(self.root.join(directory)))? else { return Ok(()) };
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            // No object has such a name. `lost+found` lies in the root of a volume, and only root may read it.
+            let Ok(own_name) = entry.file_name().into_string() else { continue };
+            if own_name.starts_with('.') || own_name == "lost+found" {
+                continue;
+            }
+            let Some(kind) = unless_deleted(entry.file_type())? else { continue };
+            // With its slash, a directory sorts as the names in it do.
+            let name = format!("{directory}{own_name}{}", if kind.is_dir() { "/" } else { "" });
+            let leads_to = |other: &str| kind.is_dir() && other.starts_with(&name);
+            if (name.starts_with(prefix) || leads_to(prefix)) && (name.as_str() > after || leads_to(after)) {
+                names.push(Reverse(name));
+            }
+        }
+        // A heap, because a page needs only the first of perhaps very many names.
+        let mut names = BinaryHeap::from(names);
+        while found.len() < LISTED_MAX {
+            let Some(Reverse(name)) = names.pop() else { break };
+            if name.ends_with('/') {
+                self.walk(&name, prefix, after, found)?;
+            } else if let Some(metadata) = unless_deleted(fs::metadata(self.root.join(&name)))? {
+                found.push(Listed { name, bytes: metadata.len() });
+            }
+        }
+        Ok(())
+    }
+
+    fn path(&self, name: &str) -> Result<PathBuf, StoreError> {
+        if name.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
+            return Err(refused(format!("{name:?} is not the name of an object")));
+        }
+        Ok(self.root.join(name))
+    }
+
+    /// Whether anything was ever written here. It is an error if the store has vanished.
+    fn is_there(&self) -> Result<bool, StoreError> {
+        // Read first: another thread may make the store between the two steps.
+        let was_seen = self.was_seen.load(Ordering::Relaxed);
+        let found = unless_deleted(fs::metadata(self.root.join(INCOMING)));
+        if found.map_err(|error| self.failed("open", "the store", &error))?.is_some() {
+            self.was_seen.store(true, Ordering::Relaxed);
+            return Ok(true);
+        }
+        if was_seen {
+            let root = self.root.display();
+            return Err(unavailable(format!(
+                "{root}/{INCOMING} has vanished: is the store's file system mounted?"
+            )));
+        }
+        Ok(false)
+    }
+
+    /// Removes what crashed writers left. What it cannot remove waits for the next time.
+    fn remove_leftovers(&self) {
+        {
+            let mut tidied_at = self.tidied_at.lock();
+            if tidied_at.is_some_and(|at| at.elapsed() < LEFTOVER_AGE) {
+                return;
+            }
+            *tidied_at = Some(Instant::now());
+        }
+        for entry in fs::read_dir(self.root.join(INCOMING)).into_iter().flatten().flatten() {
+            let written = entry.metadata().and_then(|metadata| metadata.modified());
+            if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= LEFTOVER_AGE)) {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+
+    fn failed(&self, verb: &str, name: &str, error: &io::Error) -> StoreError {
+        let message = format!("cannot {verb} {name} in {}: {error}", self.root.display());
+        match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::NotADirectory => {
+                refused(message)
+            }
+            _ => unavailable(message),
+        }
+    }
+}
+
+fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The store holds the cluster's secrets, so only its owner may enter.
+fn private_directories() -> DirBuilder {
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(0o700);
+    builder
+}
+
+/// Makes a directory and those above it, durably.
+fn make_directories(path: &Path) -> io::Result<()> {
+    let missing = path.ancestors().take_while(|directory| !directory.exists()).count();
+    private_directories().create(path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(sync)
+}
+
+/// A directory that is gone held nothing any more.
+fn sync(directory: &Path) -> io::Result<()> {
+    unless_deleted(File::open(directory))?.map_or(Ok(()), |directory| directory.sync_all())
+}

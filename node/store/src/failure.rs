@@ -1,0 +1,248 @@
+//! Why a request to a bucket failed, in words that name the setting to change.
+
+use crate::{refused, unavailable};
+use highwater_tier::store::StoreError;
+use hyper::StatusCode;
+use hyper::http::response::Parts;
+use std::error::Error;
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
+
+/// Stores refuse a signature whose time is 15 minutes off, some of them earlier.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
+/// How much of a server's own words is shown.
+const QUOTED_CHARS_MAX: usize = 200;
+
+/// A request that got no success.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    /// Host and port.
+    server: String,
+    cause: Cause,
+}
+
+#[derive(Debug)]
+enum Cause {
+    Answered(Answer),
+    Certificate(String),
+    NoTls,
+    Unreachable(String),
+}
+
+/// What matters of an answer that is no success.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    status: StatusCode,
+    /// Such as `NoSuchKey`; empty if the server is no object store.
+    code: String,
+    message: String,
+    /// Where the server says that the bucket is.
+    region: Option<String>,
+    /// By how much the server's clock differs from ours.
+    clock_error: Option<Duration>,
+}
+
+/// What the messages say of the store's settings.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) bucket: String,
+    /// Host and port of the store. Any other server is asked for keys.
+    pub(crate) server: String,
+    /// Where the keys come from, for the person who has to check them.
+    pub(crate) keys_from: &'static str,
+    /// Texts that no message may have, even if the server sends them back.
+    pub(crate) secrets: Secrets,
+}
+
+#[derive(Default)]
+pub(crate) struct Secrets(pub(crate) Vec<String>);
+
+impl fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+impl Answer {
+    pub(crate) fn new(head: &Parts, body: &str) -> Self {
+        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let date = header("date").and_then(|date| httpdate::parse_http_date(date).ok());
+        Self {
+            status: head.status,
+            code: element(body, "Code").or_else(|| header("x-ms-error-code")).unwrap_or_default().to_owned(),
+            message: element(body, "Message").unwrap_or_default().to_owned(),
+            region: header("x-amz-bucket-region").or_else(|| element(body, "Region")).map(str::to_owned),
+            clock_error: date
+                .map(|date| SystemTime::now().duration_since(date).unwrap_or_else(|ahead| ahead.duration())),
+        }
+    }
+
+    /// Whether the same request may succeed later.
+    pub(crate) fn may_pass(&self) -> bool {
+        let is_overloaded = self.status.is_server_error() && self.status != StatusCode::NOT_IMPLEMENTED;
+        is_overloaded
+            || matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
+            || matches!(&*self.code, "RequestTimeout" | "ConditionalRequestConflict" | "OperationAborted")
+    }
+
+    /// Only the store's own code counts: a proxy whose store is away answers 404, too.
+    pub(crate) fn is_missing_object(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND && matches!(&*self.code, "NoSuchKey" | "BlobNotFound")
+    }
+
+    pub(crate) fn is_name_taken(&self) -> bool {
+        matches!(self.status, StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED)
+            || self.code == "BlobAlreadyExists"
+    }
+
+    pub(crate) fn is_beyond_end(&self) -> bool {
+        self.status == StatusCode::RANGE_NOT_SATISFIABLE
+    }
+
+    fn explain(&self, context: &Context) -> StoreError {
+        let Context { bucket, server, keys_from, .. } = context;
+        let code = &*self.code;
+        let said = format!("{} {}", self.status.as_u16(), context.quote(code));
+        let said = said.trim_end();
+        let message = context.quote(&self.message);
+        if self.may_pass() {
+            return unavailable(
+                format!("{server} cannot serve the request now ({said}) {message}").trim_end(),
+            );
+        }
+        let is_denied = matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        let clock_error = self.clock_error.filter(|error| *error >= CLOCK_ERROR_MAX);
+        if code == "RequestTimeTooSkewed" || (is_denied && clock_error.is_some()) {
+            let by = clock_error
+                .map(|error| format!(" by {} minutes", (error.as_secs() + 30) / 60))
+                .unwrap_or_default();
+            return refused(format!(
+                "the clock of this machine differs from that of {server}{by}: set it right ({said})"
+            ));
+        }
+        let is_elsewhere = self.status.is_redirection()
+            || matches!(
+                code,
+                "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException" | "InvalidRegion"
+            );
+        refused(match (code, &self.region) {
+            (_, Some(region)) if is_elsewhere => {
+                let region = context.quote(region);
+                format!("the bucket {bucket} is in the region {region}: set highwater.tiering.region={region} ({said})")
+            }
+            _ if is_elsewhere => format!(
+                "{server} does not serve the bucket {bucket} in this region: check highwater.tiering.region and \
+                 highwater.tiering.endpoint ({said}) {message}"
+            ),
+            ("NoSuchBucket" | "ContainerNotFound" | "InvalidBucketName", _) => {
+                format!("{server} has no bucket {bucket}: create it, or correct highwater.tiering.url ({said})")
+            }
+            ("InvalidAccessKeyId", _) => format!("{server} does not know the access key: check {keys_from} ({said})"),
+            ("SignatureDoesNotMatch" | "AuthenticationFailed", _) => {
+                format!("{server} says that the secret key is wrong: check {keys_from} ({said})")
+            }
+            ("ExpiredToken" | "InvalidToken" | "TokenRefreshRequired", _) => {
+                format!("{server} says that the keys have expired: renew {keys_from} ({said})")
+            }
+            _ if is_denied => format!(
+                "{server} denies access to the bucket {bucket}: check {keys_from}, and that the key may list, read, \
+                 write and delete there ({said})"
+            ),
+            ("", _) => {
+                // Also a proxy whose store is restarting, so it must not keep a node from starting.
+                return unavailable(format!(
+                    "{server} does not answer as an object store does: check highwater.tiering.endpoint ({said})"
+                ));
+            }
+            _ => format!("{server} refuses the request ({said}) {message}"),
+        }.trim_end())
+    }
+}
+
+/// The text of the first `<name>` in an error's XML.
+fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once('<')?.0.trim())
+}
+
+/// An error and its causes, the outermost first.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+impl Failure {
+    pub(crate) fn answered(server: String, answer: Answer) -> Self {
+        Self { server, cause: Cause::Answered(answer) }
+    }
+
+    pub(crate) fn without_answer(server: String, error: &(dyn Error + 'static)) -> Self {
+        let tls = causes(error)
+            .find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<rustls::Error>());
+        let cause = match tls {
+            Some(rustls::Error::InvalidCertificate(why)) => Cause::Certificate(why.to_string()),
+            Some(rustls::Error::InvalidMessage(_)) => Cause::NoTls,
+            _ => Cause::Unreachable(causes(error).last().map(ToString::to_string).unwrap_or_default()),
+        };
+        Self { server, cause }
+    }
+
+    /// The failure behind an error of `object_store`.
+    pub(crate) fn behind(error: &object_store::Error) -> Option<&Self> {
+        causes(error).find_map(|cause| cause.downcast_ref())
+    }
+
+    /// The answer, if the store itself gave one.
+    pub(crate) fn answer(&self, context: &Context) -> Option<&Answer> {
+        match &self.cause {
+            Cause::Answered(answer) if self.server == context.server => Some(answer),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn explain(&self, context: &Context) -> StoreError {
+        let server = &self.server;
+        if *server != context.server {
+            let message = format!("no keys for the store are set, and asking for some failed: {self}");
+            let is_final = matches!(&self.cause, Cause::Answered(answer) if !answer.may_pass());
+            return if is_final { refused(message) } else { unavailable(message) };
+        }
+        match &self.cause {
+            Cause::Answered(answer) => answer.explain(context),
+            Cause::Certificate(why) => refused(format!(
+                "the certificate of {server} is not accepted: {}. Check highwater.tiering.endpoint and this \
+                 machine's clock, or name the certificate's authority in highwater.tiering.ca.file",
+                context.quote(why)
+            )),
+            Cause::NoTls => refused(format!(
+                "{server} does not speak TLS: should highwater.tiering.endpoint begin with http://?"
+            )),
+            Cause::Unreachable(why) => unavailable(format!("the endpoint {server} cannot be reached: {why}")),
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    /// Without the server's own words, because `object_store` logs this.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let server = &self.server;
+        match &self.cause {
+            Cause::Answered(answer) => write!(f, "{server} answered {}", answer.status),
+            Cause::Certificate(_) => write!(f, "the certificate of {server} is not accepted"),
+            Cause::NoTls => write!(f, "{server} does not speak TLS"),
+            Cause::Unreachable(why) => write!(f, "{server} cannot be reached: {why}"),
+        }
+    }
+}
+
+impl Error for Failure {}
+
+impl Context {
+    /// Text from elsewhere, fit for one line of a log.
+    pub(crate) fn quote(&self, text: &str) -> String {
+        let hidden =
+            self.secrets.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[hidden]"));
+        hidden.chars().take(QUOTED_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    }
+}

@@ -1,0 +1,95 @@
+//! The HTTP client under `object_store`: hyper's pool of connections, which costs less to build than `reqwest`.
+//!
+//! It follows no redirect, so a signed request reaches nobody else. Every answer but a success becomes a [`Failure`],
+//! because `object_store` would keep only its text.
+
+use crate::READ_BYTES_MAX;
+use crate::connect::Connector;
+use crate::failure::{Answer, Failure};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Body;
+use hyper::header::{CONTENT_LENGTH, HeaderValue, USER_AGENT};
+use hyper::{Method, Response};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use std::pin::Pin;
+use std::time::Duration;
+
+const AGENT: &str = concat!("highwater/", env!("CARGO_PKG_VERSION"));
+/// Amazon closes a connection after 20 idle seconds. Closing it first spares a request that race.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
+/// How much of an error's body is read.
+const ERROR_BYTES_MAX: usize = 64 << 10;
+/// What each connection may buffer. A pool of connections with hyper's default would hold megabytes.
+const BUFFER_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Http {
+    client: Client<Connector, HttpRequestBody>,
+}
+
+impl Http {
+    pub(crate) fn new(connector: Connector) -> Self {
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIME_MAX)
+            .http1_max_buf_size(BUFFER_BYTES_MAX)
+            .build(connector);
+        Self { client }
+    }
+
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        // hyper leaves out the length of an empty body, and the servers that hand out keys demand it.
+        if request.method() == Method::PUT && request.body().content_length() == 0 {
+            request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+        let response = self.client.request(request).await.map_err(|error| {
+            let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
+            HttpError::new(kind, Failure::without_answer(server.clone(), &error))
+        })?;
+        let (head, body) = response.into_parts();
+        if !head.status.is_success() {
+            let body = Limited::new(body, ERROR_BYTES_MAX).collect().await;
+            let body = body.map(|collected| collected.to_bytes()).unwrap_or_default();
+            let answer = Answer::new(&head, &String::from_utf8_lossy(&body));
+            // `object_store` repeats an interrupted request if that is safe.
+            let kind = if answer.may_pass() { HttpErrorKind::Interrupted } else { HttpErrorKind::Unknown };
+            return Err(HttpError::new(kind, Failure::answered(server, answer)));
+        }
+        // `object_store` allocates as much as a listing says that it has.
+        if body.size_hint().lower() > READ_BYTES_MAX {
+            let why =
+                format!("the answer has {} bytes, more than Highwater writes", body.size_hint().lower());
+            return Err(HttpError::new_boxed(HttpErrorKind::Decode, why.into()));
+        }
+        let body = Limited::new(body, usize::try_from(READ_BYTES_MAX).unwrap_or(usize::MAX))
+            .map_err(|error| HttpError::new_boxed(HttpErrorKind::Interrupted, error));
+        Ok(Response::from_parts(head, HttpResponseBody::new(body)))
+    }
+}
+
+impl HttpService for Http {
+    fn call<'own, 'call>(
+        &'own self,
+        request: HttpRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'call>>
+    where
+        'own: 'call,
+        Self: 'call,
+    {
+        Box::pin(self.send(request))
+    }
+}
+
+impl HttpConnector for Http {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}

@@ -1,0 +1,163 @@
+//! What the URL of a store names, as people type it.
+
+use crate::refused;
+use highwater_tier::store::StoreError;
+use percent_encoding::percent_decode_str;
+use std::path::{Path, PathBuf};
+
+const FORMS: &str = "file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+
+/// Whose protocol a store speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Provider {
+    S3,
+    Google,
+    Azure,
+}
+
+/// A place in a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Bucket {
+    pub(crate) provider: Provider,
+    pub(crate) name: String,
+    /// Empty, or with a slash at its end.
+    pub(crate) prefix: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    /// An absolute path.
+    Directory(PathBuf),
+    Bucket(Bucket),
+}
+
+impl Location {
+    /// `home` is what `~` stands for.
+    pub(crate) fn parse(url: &str, home: Option<&str>) -> Result<Self, StoreError> {
+        let url = url.trim();
+        if is_path(url) {
+            return directory(url, home);
+        }
+        let Some((scheme, rest)) = url.split_once(':') else {
+            return Err(refused(format!("'{url}' names no store: write {FORMS}")));
+        };
+        let scheme = scheme.to_ascii_lowercase();
+        match (scheme.as_str(), rest.strip_prefix("//")) {
+            ("file", behind_slashes) => {
+                let path = behind_slashes.unwrap_or(rest);
+                let path =
+                    path.strip_prefix("localhost").filter(|path| path.starts_with('/')).unwrap_or(path);
+                if !is_path(path) {
+                    return Err(refused(format!(
+                        "'{url}' names no directory: write file:///{path} for one below the root, or \
+                         file://./{path} for one below the working directory"
+                    )));
+                }
+                directory(&percent_decode_str(path).decode_utf8_lossy(), home)
+            }
+            ("s3" | "s3a", Some(rest)) => bucket(Provider::S3, rest),
+            ("gs" | "gcs", Some(rest)) => bucket(Provider::Google, rest),
+            ("az" | "azure", Some(rest)) => bucket(Provider::Azure, rest),
+            // These messages leave out the URL: a link that was copied from a console may hold a token.
+            ("http" | "https", _) => Err(refused(
+                "the store's URL names a server: put that into highwater.tiering.endpoint, and write \
+                 s3://BUCKET/PREFIX as the URL",
+            )),
+            _ => Err(refused(format!("the store's URL must have one of the forms {FORMS}"))),
+        }
+    }
+}
+
+fn is_path(text: &str) -> bool {
+    let first = text.split('/').next().unwrap_or_default();
+    text.starts_with('/') || matches!(first, "." | ".." | "~")
+}
+
+fn directory(path: &str, home: Option<&str>) -> Result<Location, StoreError> {
+    let path = match (path.strip_prefix('~'), home) {
+        (None, _) => PathBuf::from(path),
+        (Some(rest), Some(home)) => Path::new(home).join(rest.trim_start_matches('/')),
+        (Some(_), None) => return Err(refused(format!("HOME is not set, so '{path}' names no directory"))),
+    };
+    std::path::absolute(&path)
+        .map(Location::Directory)
+        .map_err(|error| refused(format!("{} names no directory: {error}", path.display())))
+}
+
+fn bucket(provider: Provider, rest: &str) -> Result<Location, StoreError> {
+    let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    if !is_plain_name(name) {
+        return Err(refused(
+            "the store's URL must begin with the name of a bucket, which has only letters, digits, '.', '-' and \
+             '_'. A server and its port go into highwater.tiering.endpoint",
+        ));
+    }
+    let parts: Vec<&str> = prefix.split('/').filter(|part| !part.is_empty()).collect();
+    let is_odd =
+        |part: &&str| matches!(*part, "." | "..") || part.contains(|c: char| c.is_control() || c == '?');
+    if parts.iter().any(is_odd) {
+        return Err(refused(
+            "the prefix in the store's URL cannot have '.', '..', '?' or control characters",
+        ));
+    }
+    let prefix = parts.iter().map(|part| format!("{part}/")).collect();
+    Ok(Location::Bucket(Bucket { provider, name: name.to_owned(), prefix }))
+}
+
+/// Whether `text` can be a part of a host's name or of a path as it is.
+pub(crate) fn is_plain_name(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(url: &str) -> Result<Location, String> {
+        Location::parse(url, Some("/home/ada")).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn directories_are_taken_as_people_type_them() {
+        let here = std::env::current_dir().expect("tests run in a directory");
+        for (url, path) in [
+            ("file:///mnt/a b", PathBuf::from("/mnt/a b")),
+            ("file:///mnt/a%20b/", PathBuf::from("/mnt/a b")),
+            ("FILE://localhost/mnt", PathBuf::from("/mnt")),
+            ("file:/mnt", PathBuf::from("/mnt")),
+            (" /mnt/50%25 ", PathBuf::from("/mnt/50%25")),
+            ("~/store", PathBuf::from("/home/ada/store")),
+            ("file://~/store", PathBuf::from("/home/ada/store")),
+            ("./store", here.join("store")),
+            ("file://./store", here.join("store")),
+        ] {
+            assert_eq!(parse(url), Ok(Location::Directory(path)), "{url}");
+        }
+    }
+
+    #[test]
+    fn slashes_in_a_prefix_do_not_make_another_store() {
+        for url in ["s3://records/a/b", "s3://records/a/b/", "S3://records//a//b"] {
+            let expected = Bucket { provider: Provider::S3, name: "records".into(), prefix: "a/b/".into() };
+            assert_eq!(parse(url), Ok(Location::Bucket(expected)), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_url_says_what_to_write() {
+        for (url, advice) in [
+            ("file://mnt/store", "file:///mnt/store"),
+            ("records/east", "s3://BUCKET/PREFIX"),
+            ("https://minio:9000/records?token=hunter2", "highwater.tiering.endpoint"),
+            ("s3://minio:9000/records", "highwater.tiering.endpoint"),
+            ("s3://id:hunter2@records", "name of a bucket"),
+            ("s3://", "name of a bucket"),
+            ("s3:/records", "one of the forms"),
+            ("s3://records/../other", "prefix"),
+        ] {
+            let message = parse(url).expect_err(url);
+            assert!(message.contains(advice) && !message.contains("hunter2"), "{url}: {message}");
+        }
+    }
+}

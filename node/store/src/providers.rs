@@ -1,0 +1,301 @@
+//! Sets `object_store` up for each provider: the server, and where the keys come from.
+//!
+//! Keys in the settings are the only ones that count. Without them the provider's usual variables do. The metadata
+//! service of a machine is asked last, and only for the provider's own servers: nobody else may get what it hands out.
+
+use crate::failure::{Context, Secrets};
+use crate::http::Http;
+use crate::location::{Bucket, Provider, is_plain_name};
+use crate::refused;
+use highwater_core::config::StoreSettings;
+use highwater_tier::store::StoreError;
+use hyper::Uri;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
+use object_store::{ObjectStore, RetryConfig};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+const KEY_SETTINGS: &str = "highwater.tiering.access.key.id and highwater.tiering.secret.access.key";
+/// A key file of Google has about 2 KB.
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// What a bucket's client can do.
+pub(crate) trait Client: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> Client for T {}
+
+/// The variables of the environment, without empty ones and without the line end that secrets from files bring along.
+pub(crate) struct Environment(BTreeMap<String, String>);
+
+impl Environment {
+    pub(crate) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        let trimmed = variables.into_iter().map(|(name, value)| (name, value.trim().to_owned()));
+        Self(trimmed.filter(|(_, value)| !value.is_empty()).collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    fn first(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.get(name))
+    }
+
+    /// The variables that begin with `prefix` and are options of `object_store`.
+    fn options<Key: std::str::FromStr>(&self, prefix: &str) -> Vec<(Key, &str)> {
+        let own = self.0.iter().filter(|(name, _)| name.starts_with(prefix));
+        own.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
+            .collect()
+    }
+}
+
+/// What the three providers are built from.
+pub(crate) struct Setup<'a> {
+    pub(crate) bucket: &'a Bucket,
+    pub(crate) settings: &'a StoreSettings,
+    pub(crate) environment: &'a Environment,
+    pub(crate) http: Http,
+}
+
+type Built = Result<(Arc<dyn Client>, Context), StoreError>;
+
+impl Setup<'_> {
+    pub(crate) fn build(&self) -> Built {
+        match self.bucket.provider {
+            Provider::S3 => self.s3(),
+            Provider::Google => self.google(),
+            Provider::Azure => self.azure(),
+        }
+    }
+
+    fn s3(&self) -> Built {
+        let Self { bucket, settings, environment, .. } = self;
+        let region =
+            settings.region.as_deref().or_else(|| environment.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        let region = region.unwrap_or("us-east-1");
+        if !is_plain_name(region) {
+            return Err(refused(format!(
+                "{region:?} is no region: highwater.tiering.region takes one like eu-west-1"
+            )));
+        }
+        let variables = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+        let own_endpoint = settings.endpoint.as_deref().or_else(|| environment.first(&variables));
+        let amazons = format!(
+            "https://s3.{region}.amazonaws.com{}",
+            if region.starts_with("cn-") { ".cn" } else { "" }
+        );
+        let mut endpoint = Endpoint::parse(own_endpoint.unwrap_or(&amazons))?;
+        let is_amazon =
+            [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|end| endpoint.server.ends_with(end));
+        // Amazon's certificate does not cover a bucket with a dot as a part of the host's name.
+        let is_path_style =
+            settings.is_path_style.unwrap_or(own_endpoint.is_some() || bucket.name.contains('.'));
+        if !is_path_style {
+            endpoint = Endpoint::parse(&endpoint.url.replacen("://", &format!("://{}.", bucket.name), 1))
+                .map_err(|_| refused("the bucket cannot be a part of this host's name: set highwater.tiering.path.style=true"))?;
+        }
+        let (mut builder, keys_from) = self.s3_keys(is_amazon)?;
+        if is_amazon {
+            // Other stores refuse this header, or ignore it.
+            builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
+        }
+        let client = builder
+            .with_bucket_name(&bucket.name)
+            .with_region(region)
+            .with_config(AmazonS3ConfigKey::S3Endpoint, &endpoint.url)
+            .with_virtual_hosted_style_request(!is_path_style)
+            // SHA-256 of each piece would cost more CPU than producing its records.
+            .with_unsigned_payload(true)
+            // Deleting many objects at once needs a checksum on which stores disagree.
+            .with_disable_bulk_delete(true)
+            .with_retry(one_retry())
+            .with_http_connector(self.http.clone())
+            .build();
+        let context = self.context(endpoint, keys_from);
+        let client = client.map_err(|error| refused(context.quote(&error.to_string())))?;
+        Ok((Arc::new(client), context))
+    }
+
+    fn s3_keys(&self, is_amazon: bool) -> Result<(AmazonS3Builder, &'static str), StoreError> {
+        let Self { settings, environment, .. } = self;
+        let mut builder = AmazonS3Builder::new();
+        match (&settings.access_key_id, &settings.secret_access_key) {
+            (Some(id), Some(secret)) => {
+                check_header("highwater.tiering.access.key.id", id)?;
+                return Ok((builder.with_access_key_id(id).with_secret_access_key(secret), KEY_SETTINGS));
+            }
+            (None, None) => {}
+            _ => return Err(refused(format!("set both {KEY_SETTINGS}, or neither"))),
+        }
+        for (key, value) in environment.options("AWS_") {
+            if matches!(key, AmazonS3ConfigKey::AccessKeyId | AmazonS3ConfigKey::Token) {
+                check_header(&key.as_ref().to_ascii_uppercase(), value)?;
+            }
+            builder = builder.with_config(key, value);
+        }
+        if environment.get("AWS_ACCESS_KEY_ID").is_some() {
+            return Ok((builder, "the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+        }
+        let has = |name| environment.get(name).is_some();
+        let has_role = (has("AWS_WEB_IDENTITY_TOKEN_FILE") && has("AWS_ROLE_ARN"))
+            || has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+            || (has("AWS_CONTAINER_CREDENTIALS_FULL_URI") && has("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"));
+        let is_metadata_off =
+            environment.get("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if has_role || (is_amazon && !is_metadata_off) {
+            return Ok((builder, "the role of this machine or container"));
+        }
+        Err(refused(format!(
+            "there are no keys for the store: set {KEY_SETTINGS}, or the variables AWS_ACCESS_KEY_ID and \
+             AWS_SECRET_ACCESS_KEY"
+        )))
+    }
+
+    fn google(&self) -> Built {
+        const SETTING: &str = "highwater.tiering.google.credentials";
+        let Self { bucket, settings, environment, .. } = self;
+        let endpoint =
+            Endpoint::parse(settings.endpoint.as_deref().unwrap_or("https://storage.googleapis.com"))?;
+        let mut builder = GoogleCloudStorageBuilder::new();
+        let mut keys_from = "GOOGLE_APPLICATION_CREDENTIALS or the service account of this machine";
+        if let Some(credentials) = &settings.google_credentials {
+            let key = google_key(credentials).map_err(|error| {
+                refused(format!("{SETTING} is neither JSON nor a file that can be read: {error}"))
+            })?;
+            builder = builder.with_service_account_key(key);
+            keys_from = SETTING;
+        } else if settings.access_key_id.is_some() || settings.secret_access_key.is_some() {
+            return Err(refused(format!(
+                "gs:// takes its key from {SETTING}. With HMAC keys, use s3://{} and \
+                 highwater.tiering.endpoint=https://storage.googleapis.com",
+                bucket.name
+            )));
+        } else if settings.endpoint.is_some() {
+            return Err(refused(format!("there is no key for the store: set {SETTING}")));
+        } else {
+            for (key, value) in environment.options("GOOGLE_") {
+                builder = builder.with_config(key, value);
+            }
+        }
+        let client = builder
+            .with_bucket_name(&bucket.name)
+            .with_base_url(&endpoint.url)
+            .with_retry(one_retry())
+            .with_http_connector(self.http.clone())
+            .build()
+            // The parser's error may quote the key.
+            .map_err(|_| refused(format!("there is no valid key of a service account: check {keys_from}")))?;
+        Ok((Arc::new(client), self.context(endpoint, keys_from)))
+    }
+
+    fn azure(&self) -> Built {
+        let Self { bucket, settings, environment, .. } = self;
+        let account =
+            settings.access_key_id.as_deref().or_else(|| environment.get("AZURE_STORAGE_ACCOUNT_NAME"));
+        let Some(account) = account.filter(|account| is_plain_name(account)) else {
+            return Err(refused(
+                "az:// needs the name of the storage account in highwater.tiering.access.key.id",
+            ));
+        };
+        let azures = format!("https://{account}.blob.core.windows.net");
+        let own_endpoint = settings.endpoint.as_deref().or_else(|| environment.get("AZURE_STORAGE_ENDPOINT"));
+        let endpoint = Endpoint::parse(own_endpoint.unwrap_or(&azures))?;
+        let mut builder = MicrosoftAzureBuilder::new();
+        let mut keys_from = "the AZURE_ variables or the identity of this machine";
+        if let Some(key) = &settings.secret_access_key {
+            builder = builder.with_access_key(key);
+            keys_from = KEY_SETTINGS;
+        } else if settings.endpoint.is_some() {
+            return Err(refused("there is no key for the store: set highwater.tiering.secret.access.key"));
+        } else {
+            for (key, value) in environment.options::<AzureConfigKey>("AZURE_") {
+                builder = builder.with_config(key, value);
+            }
+            if let Some(identity_endpoint) = environment.get("IDENTITY_ENDPOINT") {
+                builder = builder.with_msi_endpoint(identity_endpoint);
+            }
+        }
+        let client = builder
+            .with_account(account)
+            .with_container_name(&bucket.name)
+            .with_endpoint(endpoint.url.clone())
+            .with_retry(one_retry())
+            .with_http_connector(self.http.clone())
+            .build()
+            .map_err(|_| {
+                refused(format!("there is no valid key of a storage account, in Base64: check {keys_from}"))
+            })?;
+        Ok((Arc::new(client), self.context(endpoint, keys_from)))
+    }
+
+    fn context(&self, endpoint: Endpoint, keys_from: &'static str) -> Context {
+        let variables = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
+        let of_variables = variables.iter().filter_map(|name| self.environment.get(name));
+        // The id, too: people swap the two.
+        let of_settings = [&self.settings.secret_access_key, &self.settings.access_key_id];
+        let secrets = of_settings.into_iter().filter_map(Option::as_deref).chain(of_variables);
+        Context {
+            bucket: self.bucket.name.clone(),
+            server: endpoint.server,
+            keys_from,
+            secrets: Secrets(secrets.filter(|secret| !secret.is_empty()).map(str::to_owned).collect()),
+        }
+    }
+}
+
+/// The second attempt gets past a connection that the server has just closed. Callers have their own backoff.
+fn one_retry() -> RetryConfig {
+    RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() }
+}
+
+/// `object_store` panics on a value that cannot be in a header.
+fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
+    if value.chars().all(|c| c.is_ascii_graphic()) {
+        return Ok(());
+    }
+    Err(refused(format!("{name} has a blank, a line break or a character that is not ASCII")))
+}
+
+/// The text of a service account's key, which is given as such or by its path.
+fn google_key(credentials: &str) -> std::io::Result<String> {
+    if credentials.starts_with('{') {
+        return Ok(credentials.to_owned());
+    }
+    let mut text = String::new();
+    std::fs::File::open(credentials)?.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// A checked URL of a server.
+struct Endpoint {
+    /// Without a slash at its end.
+    url: String,
+    /// Host and port, as requests have them.
+    server: String,
+}
+
+impl Endpoint {
+    /// `object_store` panics unless both `url` and `http` take it.
+    fn parse(text: &str) -> Result<Self, StoreError> {
+        let is_plain = |url: &Url| {
+            let has_more = !url.username().is_empty()
+                || url.password().is_some()
+                || url.query().is_some()
+                || url.fragment().is_some();
+            matches!(url.scheme(), "http" | "https") && !has_more
+        };
+        let endpoint = Url::parse(text).ok().filter(is_plain).and_then(|url| {
+            let server = url.as_str().parse::<Uri>().ok()?.authority()?.to_string();
+            Some(Self { url: url.as_str().trim_end_matches('/').to_owned(), server })
+        });
+        endpoint.ok_or_else(|| {
+            refused("the store's endpoint is no URL of a server: highwater.tiering.endpoint takes http://HOST:PORT or https://HOST:PORT")
+        })
+    }
+}

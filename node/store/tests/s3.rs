@@ -1,0 +1,46 @@
+//! The client against a real S3 server on loopback. `.ci/object-store` starts one and sets the variables.
+
+#[path = "store/contract.rs"]
+mod contract;
+
+use contract::wait;
+use highwater_core::config::StoreSettings;
+use highwater_tier::store::StoreErrorKind;
+
+fn settings() -> StoreSettings {
+    let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
+    let endpoint = variable("AWS_ENDPOINT_URL");
+    assert!(endpoint.starts_with("http://127.0.0.1:"), "tests talk only to loopback");
+    StoreSettings {
+        url: format!("s3://{}/contract ü+{}", variable("S3_BUCKET"), std::process::id()),
+        endpoint: Some(endpoint),
+        access_key_id: Some(variable("AWS_ACCESS_KEY_ID")),
+        secret_access_key: Some(variable("AWS_SECRET_ACCESS_KEY")),
+        ..StoreSettings::default()
+    }
+}
+
+#[test]
+fn the_server_keeps_the_contract() {
+    contract::check(&*highwater_store::open(&settings()).expect("the settings are valid"));
+}
+
+#[test]
+fn a_wrong_key_or_bucket_is_named() {
+    for (settings, words) in [
+        (
+            StoreSettings { access_key_id: Some("nobody".into()), ..settings() },
+            "does not know the access key",
+        ),
+        (
+            StoreSettings { secret_access_key: Some("hunter2".into()), ..settings() },
+            "the secret key is wrong",
+        ),
+        (StoreSettings { url: "s3://no-such-bucket".into(), ..settings() }, "has no bucket no-such-bucket"),
+    ] {
+        let store = highwater_store::open(&settings).expect("only the server can tell");
+        let error = wait(store.list("claims/", None)).expect_err("a setting is wrong");
+        assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
+        assert!(error.message.contains(words) && !error.message.contains("hunter2"), "{error}");
+    }
+}

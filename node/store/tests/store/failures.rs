@@ -1,0 +1,168 @@
+use crate::contract::{kind, put, wait};
+use crate::server::{Server, answer};
+use highwater_core::config::StoreSettings;
+use highwater_tier::store::StoreErrorKind::{NotFound, Refused, Unavailable};
+use highwater_tier::store::{Store, StoreError};
+use std::sync::Arc;
+
+const SECRET: &str = "aHVudGVyMg==";
+
+fn settings(server: &Server) -> StoreSettings {
+    StoreSettings {
+        url: "s3://records/east".into(),
+        endpoint: Some(server.endpoint.clone()),
+        access_key_id: Some("ours".into()),
+        secret_access_key: Some(SECRET.into()),
+        ..StoreSettings::default()
+    }
+}
+
+fn open(settings: &StoreSettings) -> Arc<dyn Store> {
+    highwater_store::open_with(settings, []).expect("the settings are valid")
+}
+
+fn failure_of_read(settings: &StoreSettings) -> StoreError {
+    let error = wait(open(settings).get("claims/0", None)).expect_err("the server gives no object");
+    assert!(!error.message.contains(SECRET) && !error.message.contains('\n'), "{error}");
+    error
+}
+
+fn error_xml(code: &str) -> String {
+    format!("<Error><Code>{code}</Code><Message>Not with\n{SECRET}</Message></Error>")
+}
+
+fn stored() -> String {
+    answer(200, "etag: \"1\"\r\n", "")
+}
+
+#[test]
+fn each_refusal_names_its_cause_and_not_the_secret() {
+    let region = "x-amz-bucket-region: eu-west-1\r\n";
+    let long_ago = "date: Sat, 01 Jan 2000 00:00:00 GMT\r\n";
+    for (status, headers, code, kind, words) in [
+        (404, "", "NoSuchKey", NotFound, "no object claims/0"),
+        (404, "", "NoSuchBucket", Refused, "has no bucket records"),
+        (403, "", "InvalidAccessKeyId", Refused, "does not know the access key"),
+        (403, "", "SignatureDoesNotMatch", Refused, "the secret key is wrong"),
+        (403, region, "AccessDenied", Refused, "denies access"),
+        (400, "", "ExpiredToken", Refused, "have expired"),
+        (301, region, "PermanentRedirect", Refused, "set highwater.tiering.region=eu-west-1"),
+        (400, "", "AuthorizationHeaderMalformed", Refused, "check highwater.tiering.region"),
+        (403, "", "RequestTimeTooSkewed", Refused, "the clock of this machine"),
+        (403, long_ago, "AuthenticationFailed", Refused, "the clock of this machine"),
+        (400, "", "SomethingNew", Refused, "(400 SomethingNew) Not with [hidden]"),
+        (503, "", "SlowDown", Unavailable, "503 SlowDown"),
+        (404, "", "", Unavailable, "check highwater.tiering.endpoint"),
+    ] {
+        let server = Server::answering(answer(status, headers, &error_xml(code)));
+        let error = failure_of_read(&settings(&server));
+        assert!(error.kind == kind && error.message.contains(words), "{status} {code}: {error:?}");
+    }
+}
+
+#[test]
+fn a_body_that_ends_early_or_promises_too_much_is_an_error() {
+    for length in [100, u64::MAX / 4] {
+        let head =
+            format!("HTTP/1.1 200 X\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {length}\r\n");
+        let server = Server::answering(format!("{head}\r\nshort"));
+        assert_eq!(failure_of_read(&settings(&server)).kind, Unavailable);
+        assert_eq!(kind(wait(open(&settings(&server)).list("claims/", None))), Some(Unavailable));
+    }
+}
+
+#[test]
+fn a_certificate_counts_only_if_it_is_trusted() {
+    let (server, certificate) = Server::with_tls(stored());
+    let error = failure_of_read(&settings(&server));
+    assert!(error.kind == Refused && error.message.contains("highwater.tiering.ca.file"), "{error:?}");
+
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, format!("\u{feff}{}", certificate.replace('\n', "\r\n"))).expect("it is ours");
+    let trusting = StoreSettings { ca_file: Some(file.path().display().to_string()), ..settings(&server) };
+    assert_eq!(wait(open(&trusting).put("piece", vec![vec![7; 1 << 20].into()])), Ok(()));
+}
+
+#[test]
+fn https_to_a_plain_server_is_named() {
+    let server = Server::answering(stored());
+    let endpoint = Some(server.endpoint.replace("http", "https"));
+    let error = failure_of_read(&StoreSettings { endpoint, ..settings(&server) });
+    assert!(error.kind == Refused && error.message.contains("http://"), "{error:?}");
+}
+
+#[test]
+fn uploads_are_not_hashed_and_share_connections() {
+    let server = Server::answering(stored());
+    let store = open(&settings(&server));
+    (0..20).for_each(|_| put(&*store, "topics/a", "piece"));
+    let requests = server.requests.lock();
+    let (_, head) = &requests[0];
+    assert!(head.starts_with("put /records/east/topics/a ") && head.contains("unsigned-payload"), "{head}");
+    let mut connections: Vec<_> = requests.iter().map(|(connection, _)| connection).collect();
+    connections.sort();
+    connections.dedup();
+    assert!(connections.len() < requests.len(), "{connections:?}");
+}
+
+#[test]
+fn keys_in_the_settings_are_the_only_ones_that_count() {
+    let server = Server::answering(stored());
+    let other = Server::answering(answer(404, "", ""));
+    let variables = [
+        ("AWS_METADATA_ENDPOINT", &*other.endpoint),
+        ("AWS_ENDPOINT_URL_S3", &other.endpoint),
+        ("AWS_ACCESS_KEY_ID", "theirs\n"),
+        ("AWS_SECRET_ACCESS_KEY", "secret\n"),
+        ("AWS_SESSION_TOKEN", "theirs"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let keyless = StoreSettings { access_key_id: None, secret_access_key: None, ..settings(&server) };
+    for settings in [&settings(&server), &keyless] {
+        put(&*highwater_store::open_with(settings, variables.clone()).expect("there are keys"), "a", "piece");
+    }
+    let requests = server.requests.lock();
+    assert!(requests[0].1.contains("credential=ours/") && !requests[0].1.contains("theirs"), "{requests:?}");
+    assert!(requests[1].1.contains("credential=theirs/"), "{requests:?}");
+    assert_eq!(*other.requests.lock(), []);
+}
+
+#[test]
+fn settings_that_cannot_be_right_are_refused_without_a_request() {
+    let server = Server::answering(stored());
+    let with = |change: &dyn Fn(&mut StoreSettings)| {
+        let mut settings = settings(&server);
+        change(&mut settings);
+        let error = highwater_store::open_with(&settings, []).expect_err("a setting is wrong");
+        assert!(error.kind == Refused && !error.message.contains(SECRET), "{error:?}");
+        error.message
+    };
+    let keyless = |settings: &mut StoreSettings, url: &str| {
+        settings.url = url.to_owned();
+        settings.access_key_id = None;
+        settings.secret_access_key = None;
+    };
+    for (message, words) in [
+        (with(&|it| it.endpoint = Some("127.0.0.1:9000".into())), "http://HOST:PORT"),
+        (with(&|it| it.region = Some("EU (Ireland)".into())), "eu-west-1"),
+        (with(&|it| it.access_key_id = Some(format!("id\n{SECRET}"))), "line break"),
+        (with(&|it| it.access_key_id = None), "set both"),
+        (with(&|it| it.is_path_style = Some(false)), "path.style=true"),
+        (with(&|it| it.ca_file = Some("Cargo.toml".into())), "no certificate"),
+        (with(&|it| keyless(it, "s3://records")), "there are no keys"),
+        (with(&|it| keyless(it, "gs://records")), "there is no key"),
+        (with(&|it| keyless(it, "az://records")), "storage account"),
+        (with(&|it| it.url = "gs://records".into()), "HMAC"),
+    ] {
+        assert!(message.contains(words), "{message}");
+    }
+    for credentials in [SECRET.to_owned(), format!("{{\"disable_oauth\": \"{SECRET}\"}}")] {
+        let message = with(&|it| {
+            keyless(it, "gs://records");
+            it.google_credentials = Some(credentials.clone());
+        });
+        assert!(message.contains("highwater.tiering.google.credentials"), "{message}");
+    }
+    assert!(!format!("{:?}", open(&settings(&server))).contains(SECRET));
+    assert_eq!(*server.requests.lock(), []);
+}

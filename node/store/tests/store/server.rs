@@ -1,0 +1,84 @@
+//! A server on loopback that gives every request the same answer.
+
+use highwater_core::sync::Mutex;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::thread;
+
+pub(crate) struct Server {
+    pub(crate) endpoint: String,
+    /// The head of each request in small letters, with the number of its connection.
+    pub(crate) requests: Arc<Mutex<Vec<(usize, String)>>>,
+}
+
+/// An answer with the headers in `more`, each with its line end.
+pub(crate) fn answer(status: u16, more: &str, body: &str) -> String {
+    format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{more}\r\n{body}", body.len())
+}
+
+impl Server {
+    pub(crate) fn answering(answer: String) -> Self {
+        Self::start(answer, None)
+    }
+
+    /// Also returns its certificate in PEM.
+    #[allow(deprecated, reason = "the store's client uses ring, too")]
+    pub(crate) fn with_tls(answer: String) -> (Self, String) {
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .and_then(|config| {
+                config.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)
+            })
+            .expect("the key fits");
+        (Self::start(answer, Some(Arc::new(config))), made.cert.pem())
+    }
+
+    fn start(answer: String, tls: Option<Arc<ServerConfig>>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let endpoint = format!("{scheme}://{}", listener.local_addr().expect("it is bound"));
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let server = Self { endpoint, requests: requests.clone() };
+        thread::spawn(move || {
+            for (number, socket) in listener.incoming().flatten().enumerate() {
+                let (answer, tls, requests) = (answer.clone(), tls.clone(), requests.clone());
+                let note = move |head| requests.lock().push((number, head));
+                thread::spawn(move || match tls.map(ServerConnection::new) {
+                    Some(tls) => {
+                        serve(&mut StreamOwned::new(tls.expect("a connection"), socket), &answer, &note)
+                    }
+                    None => serve(&mut &socket, &answer, &note),
+                });
+            }
+        });
+        server
+    }
+}
+
+trait Socket: Read + Write {}
+
+impl<T: Read + Write> Socket for T {}
+
+fn serve(socket: &mut dyn Socket, answer: &str, note: &dyn Fn(String)) -> io::Result<()> {
+    let mut socket = BufReader::new(socket);
+    // A method begins with a letter, and a handshake of TLS does not.
+    while socket.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
+        let mut head = String::new();
+        while socket.read_line(&mut head)? > 2 {}
+        let head = head.to_ascii_lowercase();
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        io::copy(&mut socket.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
+        note(head);
+        socket.get_mut().write_all(answer.as_bytes())?;
+        socket.get_mut().flush()?;
+        if answer.contains("connection: close") {
+            return Ok(());
+        }
+    }
+    socket.get_mut().write_all(self::answer(400, "", "").as_bytes())
+}
