@@ -5,7 +5,7 @@ use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, PlanContext, client_metrics, duplicates, group_settings};
 use crate::config::{
     self, BROKER, BrokerConfig, CLIENT_METRICS, ConfigMap, Definition, GROUP, Kind, Layers, TOPIC, Update,
-    list, validate_topic, validate_topic_tiering,
+    list, validate_topic,
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
@@ -156,19 +156,21 @@ impl Controller {
             ConfigResource::Topic(id) => {
                 super::schemas_topic::check_settings(*id, set, &after)?;
                 validate_topic(&layers, &after)
-                    .and_then(|()| validate_topic_tiering(&layers, set, &after))
                     .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+                self.check_tiering_of_topic(&layers, *id, &after)?;
             }
             ConfigResource::Group(_) => group_settings::validate(&layers, &after)
                 .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?,
             ConfigResource::ClientMetrics(_) => client_metrics::validate(&after)?,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
                 check_broker(&after, set, matches!(resource, ConfigResource::Broker(_)))?;
-                let after = match resource {
+                let changed = match resource {
                     ConfigResource::BrokerDefault => Layers { dynamic_default: &after, ..layers },
                     _ => Layers { dynamic: &after, ..layers },
                 };
-                BrokerConfig::validate(&after).map_err(|e| ApiError::new(ErrorCode::InvalidRequest, e.0))?;
+                BrokerConfig::validate(&changed)
+                    .map_err(|e| ApiError::new(ErrorCode::InvalidRequest, e.0))?;
+                self.check_tiering_of_brokers(&resource, &after, &layers, &changed)?;
             }
         }
         Ok(difference(&resource, set, &after))

@@ -24,6 +24,7 @@ mod reassignment;
 mod schemas_topic;
 mod sessions;
 mod store_mark;
+mod tiering_settings;
 mod tokens;
 mod topics;
 mod users;

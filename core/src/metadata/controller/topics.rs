@@ -1,9 +1,8 @@
 //! CreateTopics and DeleteTopics.
 
-use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic};
+use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic, tiering_settings};
 use crate::config::{
     BROKER, BrokerConfig, ConfigMap, ConfigSource, Definition, Layers, TOPIC, validate_topic,
-    validate_topic_tiering,
 };
 use crate::ids::{BrokerId, TopicId};
 use crate::metadata::placement::{Placement, USUAL_FACTOR, usual_factor};
@@ -193,6 +192,9 @@ impl Controller {
     ) -> Result<CreatableTopicResult, ApiError> {
         self.check_new_name(&topic.name, &planned.collisions)?;
         let configs = self.check_new_configs(context, topic, planned)?;
+        if topic_name::is_internal(&topic.name) {
+            tiering_settings::check_internal(&topic.name, &configs)?;
+        }
         let partitions = if topic.assignments.is_empty() {
             self.place_new_topic(context, topic, id, planned)?
         } else {
@@ -265,9 +267,8 @@ impl Controller {
         }
         super::configs::check_sizes(&configs)?;
         let layers = self.layers(context);
-        validate_topic(&layers, &configs)
-            .and_then(|()| validate_topic_tiering(&layers, &ConfigMap::new(), &configs))
-            .map_err(|error| invalid(error.to_string()))?;
+        validate_topic(&layers, &configs).map_err(|error| invalid(error.to_string()))?;
+        self.check_tiering_of_new_topic(&layers, &configs)?;
         planned.settings = Some((configs.clone(), described(&layers, &configs)));
         Ok(configs)
     }

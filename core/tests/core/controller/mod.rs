@@ -28,6 +28,8 @@ mod schemas_topic;
 #[cfg(not(sim))]
 mod settings;
 #[cfg(not(sim))]
+mod tiering_settings;
+#[cfg(not(sim))]
 mod topics;
 
 /// A controller whose appends are committed at once, with its node's settings.

@@ -1,0 +1,154 @@
+//! Checks of the settings of tiering that need the metadata. `config::validate_topic_tiering` has the others.
+
+use super::{ApiError, Controller};
+use crate::config::{
+    BROKER, BrokerConfig, ConfigMap, Layers, TopicConfig, parse_boolean, validate_topic_tiering,
+};
+use crate::ids::{TopicId, TopicPartition};
+use crate::metadata::features::{FORMAT_FEATURE, FORMAT_TIERING};
+use crate::metadata::image::Topic;
+use crate::metadata::records::ConfigResource;
+use crate::tier::{Pointer, PointerKind};
+use highwater_protocol::ErrorCode;
+
+const ENABLE: &str = "remote.storage.enable";
+const URL: &str = "highwater.tiering.url";
+
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, message)
+}
+
+/// Whether releases before tiering refuse this setting of a topic or a broker.
+fn is_new(name: &str, value: &str) -> bool {
+    let name = BROKER.definition(name).map_or(name, |definition| definition.name);
+    match name {
+        ENABLE | "remote.log.copy.disable" | "remote.log.delete.on.disable" => {
+            parse_boolean(value.trim()) == Some(true)
+        }
+        _ => ["highwater.tiering.", "remote.copy.lag.", "log.remote.copy.lag."]
+            .iter()
+            .any(|start| name.starts_with(start)),
+    }
+}
+
+impl Controller {
+    pub(super) fn check_tiering_of_new_topic(
+        &self,
+        layers: &Layers<'_>,
+        settings: &ConfigMap,
+    ) -> Result<(), ApiError> {
+        validate_topic_tiering(layers, &ConfigMap::new(), settings)
+            .map_err(|error| invalid(error.to_string()))?;
+        self.check_tiering_level(settings)
+    }
+
+    pub(super) fn check_tiering_of_topic(
+        &self,
+        layers: &Layers<'_>,
+        id: TopicId,
+        after: &ConfigMap,
+    ) -> Result<(), ApiError> {
+        let topic = self.latest.topic_by_id(id).expect("the request's topic was looked up");
+        if topic.is_internal() {
+            check_internal(&topic.name, after)?;
+        }
+        let before = self.latest.config(&ConfigResource::Topic(id));
+        validate_topic_tiering(layers, before, after).map_err(|error| invalid(error.to_string()))?;
+        self.check_tiering_level(after)?;
+        if self.is_in_store(topic) && !is_compacted(layers, before) && is_compacted(layers, after) {
+            return Err(invalid(format!(
+                "The topic {} cannot be compacted while it is tiered: compaction needs all records on the disk. Copy \
+                 it to a new topic. Or set {ENABLE}=false and remote.log.delete.on.disable=true first, which \
+                 deletes the records that only the object store has.",
+                topic.name
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks a change of the brokers' settings. `settings` are the resource's own after it.
+    pub(super) fn check_tiering_of_brokers(
+        &self,
+        resource: &ConfigResource,
+        settings: &ConfigMap,
+        before: &Layers<'_>,
+        after: &Layers<'_>,
+    ) -> Result<(), ApiError> {
+        let refused = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        self.check_tiering_level(settings)?;
+        if matches!(resource, ConfigResource::Broker(_)) && settings.contains_key(URL) {
+            return refused(format!("All nodes have one object store: set {URL} for all brokers at once."));
+        }
+        let has_store = |layers| BrokerConfig::resolve(layers).tiering.store.is_some();
+        let removes_store = has_store(before) && !has_store(after);
+        if removes_store
+            && let Some(topic) = self.latest.topics().find(|topic| self.needs_store(before, topic))
+        {
+            return refused(format!(
+                "The topic {} needs the object store. Delete it, or turn its {ENABLE} off, before you remove {URL}.",
+                topic.name
+            ));
+        }
+        let nothing = ConfigMap::new();
+        if is_compacted(before, &nothing) || !is_compacted(after, &nothing) {
+            return Ok(());
+        }
+        let inherits = |topic: &Topic| {
+            !self.latest.config(&ConfigResource::Topic(topic.id)).contains_key("cleanup.policy")
+        };
+        match self.latest.topics().find(|topic| inherits(topic) && self.is_in_store(topic)) {
+            Some(topic) => refused(format!(
+                "This log.cleanup.policy would compact the tiered topic {}. Give it cleanup.policy=delete first.",
+                topic.name
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// An older node would refuse every later change of a resource that has one of the new settings.
+    fn check_tiering_level(&self, settings: &ConfigMap) -> Result<(), ApiError> {
+        if self.latest.takes_pointers() {
+            return Ok(());
+        }
+        let Some((name, _)) = settings.iter().find(|(name, value)| is_new(name, value)) else {
+            return Ok(());
+        };
+        Err(invalid(format!(
+            "{name} needs level {FORMAT_TIERING} of {FORMAT_FEATURE}, and this cluster has level {}. Once all nodes \
+             run this release, raise it with `highwater cluster features upgrade`.",
+            self.latest.level(FORMAT_FEATURE)
+        )))
+    }
+
+    /// Whether replicas of the topic may lack records because the store has them.
+    fn is_in_store(&self, topic: &Topic) -> bool {
+        self.pointers_of(topic).any(Pointer::is_tiered)
+    }
+
+    fn needs_store(&self, layers: &Layers<'_>, topic: &Topic) -> bool {
+        let settings = self.latest.config(&ConfigResource::Topic(topic.id));
+        let is_enabled =
+            settings.contains_key(ENABLE) && TopicConfig::resolve(layers, settings).tiering.is_enabled;
+        is_enabled || self.pointers_of(topic).any(|pointer| pointer.kind != PointerKind::Saved)
+    }
+
+    fn pointers_of<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Pointer> {
+        topic.partitions.iter().filter_map(|(index, _)| {
+            self.latest.pointer(TopicPartition { topic_id: topic.id, partition: *index })
+        })
+    }
+}
+
+fn is_compacted(layers: &Layers<'_>, settings: &ConfigMap) -> bool {
+    TopicConfig::resolve(layers, settings).cleanup_policy.compact
+}
+
+pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), ApiError> {
+    if settings.get(ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true)) {
+        return Err(invalid(format!(
+            "The internal topic {name} cannot be tiered. It stays whole on the disks, and is saved in the object \
+             store without {ENABLE}."
+        )));
+    }
+    Ok(())
+}
