@@ -9,6 +9,7 @@
 //! | [`names`], [`sealed`] | where objects lie, and the checksum around what describes records |
 //! | [`piece`], [`list`] | a run of batches, and the list of a partition's pieces |
 //! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
+//! | [`probe`] | trying a store before a cluster relies on it |
 //! | [`claim`], [`backup`], [`sweep`] | whose the store is, backups of the metadata, and deleting what no backup needs |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -23,6 +24,7 @@ pub mod list;
 pub mod memory;
 pub mod names;
 pub mod piece;
+pub mod probe;
 pub mod sealed;
 pub mod store;
 pub mod sweep;

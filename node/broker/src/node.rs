@@ -79,6 +79,8 @@ pub struct Node {
     security: Arc<NodeSecurity>,
     schemas: Arc<Schemas>,
     counters: Arc<Counters>,
+    /// For tasks of handlers: a forwarded request may be served on a thread that has no runtime.
+    runtime: tokio::runtime::Handle,
     random: AtomicU64,
     workers: Mutex<Vec<Running>>,
     /// Why the node must end, once something says so.
@@ -215,6 +217,7 @@ impl Node {
                 ),
                 fetches: FetchHub::new(sessions, seed),
                 presence: Presence::default(),
+                runtime: tokio::runtime::Handle::current(),
                 scratches: Scratches::default(),
                 throttles: Arc::new(Throttles::new(clock, &broker_config, &image)),
                 security,
@@ -381,6 +384,11 @@ impl Node {
     /// Jobs that may block.
     pub fn jobs(&self) -> &Jobs {
         &self.shell.jobs
+    }
+
+    /// Runs a task on the node's runtime, from any thread.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
     }
 
     /// What cells use.

@@ -7,13 +7,19 @@ use crate::keys::{Certified, TlsListen};
 use crate::{SendfileListen, Visitors};
 use highwater_broker::broker::Broker;
 use highwater_broker::node::{NodeSetup, Platform, StartError};
+use highwater_broker::runtime::Runtime;
+use highwater_broker::tiering::OpenStore;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::TcpListen;
 use std::sync::Arc;
 
 /// Starts a broker that has no listener for clients yet.
-pub fn start_broker(setup: NodeSetup, platform: Platform) -> Result<Broker, StartError> {
-    Broker::start::<SendfileListen>(setup, platform, Vec::new())
+pub fn start_broker(
+    setup: NodeSetup,
+    platform: Platform,
+    open_store: OpenStore,
+) -> Result<Broker, StartError> {
+    Broker::start_with_store::<SendfileListen>(Runtime::real(), setup, platform, Some(open_store), Vec::new())
 }
 
 /// Lets clients in on a listener: with TLS if it has a certificate, and otherwise with `sendfile`.

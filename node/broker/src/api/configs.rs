@@ -1,14 +1,17 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44), ListConfigResources (74).
 
 use super::Call;
+use super::store_settings::{decides_store, refusal_of_topic, try_stores_then_plan};
 use crate::api::doors::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
 use crate::api::doors::{Access, lacks};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{
-    ConfigResource, MetadataImage, answer_config_resources, answer_configs, resource_type,
+    ConfigResource, Controller, MetadataImage, PlanContext, answer_config_resources, answer_configs,
+    resource_type,
 };
 use highwater_core::security::{Resource, decides_logins};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, DescribeConfigsRequest, DescribeConfigsResult,
     IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
@@ -23,8 +26,28 @@ const fn protected(resource_type: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// Checks the rights for a change of these settings.
+/// Checks the rights for a change of these settings, and whether the object store takes a topic that is to be tiered.
 fn check_change<'a>(
+    call: &Call<'_>,
+    resource_type: i8,
+    name: &'a str,
+    settings: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
+) -> Result<(), AlterConfigsResourceResponse> {
+    check_rights(call.broker, resource_type, name, settings.clone())?;
+    if resource_type == resource_type::TOPIC
+        && let Some(why) = refusal_of_topic(call, name, settings)
+    {
+        return Err(AlterConfigsResourceResponse {
+            error_code: ErrorCode::InvalidConfig,
+            error_message: Some(why),
+            resource_type,
+            resource_name: name.to_owned(),
+        });
+    }
+    Ok(())
+}
+
+fn check_rights<'a>(
     broker: &Access,
     resource_type: i8,
     name: &'a str,
@@ -52,6 +75,11 @@ fn check_change<'a>(
                 Resource::CLUSTER,
                 " A setting of TLS or SASL needs it, since it decides who can log in.",
             )?;
+        }
+        // Backups of the metadata have every user's credentials.
+        if resource_type == resource_type::BROKER && decides_store(setting) {
+            let reason = " The settings of the object store need it, since they decide who gets the cluster's secrets.";
+            check(Alter, Resource::CLUSTER, reason)?;
         }
     }
     Ok(())
@@ -98,15 +126,24 @@ pub(super) fn alter(call: Call<'_>, mut request: AlterConfigsRequest) {
         let present = present_settings(&image, resource.resource_type, &resource.resource_name);
         let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
         let settings = settings.chain(present.into_iter().map(|name| (name, None)));
-        check_change(call.broker, resource.resource_type, &resource.resource_name, settings)
+        check_change(&call, resource.resource_type, &resource.resource_name, settings)
             .map_err(|refusal| denied.push(refusal))
             .is_ok()
     });
-    call.metadata().plan(call.responder, |controller, context| {
+    let resources = request.resources.iter().filter(|it| it.resource_type == resource_type::BROKER);
+    let of_brokers = AlterConfigsRequest { resources: resources.cloned().collect(), validate_only: false };
+    let preview = |controller: &Controller, context: PlanContext<'_>| {
+        controller.plan_alter_configs(context, &of_brokers).records
+    };
+    let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_alter_configs(context, &request);
         plan.response.responses.extend(denied);
         plan
-    });
+    };
+    if of_brokers.resources.is_empty() {
+        return call.metadata().plan(call.responder, plan);
+    }
+    try_stores_then_plan(call, &preview, plan);
 }
 
 /// Serves IncrementalAlterConfigs: changes single settings (KIP-339).
@@ -114,15 +151,25 @@ pub(super) fn alter_incrementally(call: Call<'_>, mut request: IncrementalAlterC
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
         let settings = resource.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
-        check_change(call.broker, resource.resource_type, &resource.resource_name, settings)
+        check_change(&call, resource.resource_type, &resource.resource_name, settings)
             .map_err(|refusal| denied.push(refusal))
             .is_ok()
     });
-    call.metadata().plan(call.responder, |controller, context| {
+    let resources = request.resources.iter().filter(|it| it.resource_type == resource_type::BROKER);
+    let of_brokers =
+        IncrementalAlterConfigsRequest { resources: resources.cloned().collect(), validate_only: false };
+    let preview = |controller: &Controller, context: PlanContext<'_>| {
+        controller.plan_incremental_alter_configs(context, &of_brokers).records
+    };
+    let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_incremental_alter_configs(context, &request);
         plan.response.responses.extend(denied);
         plan
-    });
+    };
+    if of_brokers.resources.is_empty() {
+        return call.metadata().plan(call.responder, plan);
+    }
+    try_stores_then_plan(call, &preview, plan);
 }
 
 /// Serves ListConfigResources (KIP-1142).

@@ -23,6 +23,7 @@ use crate::security::Rights;
 use crate::share::Shares;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
+use crate::tiering::Bucket;
 use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
 use highwater_core::coordinator::group::assigned::Environment;
@@ -202,6 +203,10 @@ impl Access {
         self.node.jobs()
     }
 
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.node.spawn(task);
+    }
+
     pub(super) fn patterns(&self) -> &Turns {
         &self.node.shell().patterns
     }
@@ -379,6 +384,15 @@ impl<'a> Metadata<'a> {
 
     pub(super) fn asker(self, listener: &'a str) -> Asker<'a> {
         self.0.asker(listener)
+    }
+
+    pub(super) fn plan_context(self) -> PlanContext<'a> {
+        self.0.plan_context()
+    }
+
+    /// The object store, to try settings on.
+    pub(super) fn bucket(self) -> &'a Bucket {
+        &self.0.shell().bucket
     }
 
     /// How old the image may be.

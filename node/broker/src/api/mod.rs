@@ -26,6 +26,7 @@ mod schemas;
 mod security;
 mod share;
 mod starting;
+mod store_settings;
 mod topics;
 mod transactions;
 

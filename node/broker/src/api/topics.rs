@@ -20,7 +20,7 @@ const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 /// Serves CreateTopics.
 pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
     let creator = call.broker.widened(Create);
-    let denied =
+    let mut denied =
         Vec::from_iter(request.topics.extract_if(.., |topic| creator.denies(Create, &topic.name)).map(
             |topic| CreatableTopicResult {
                 name: topic.name,
@@ -29,6 +29,19 @@ pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
                 ..Default::default()
             },
         ));
+    request.topics.retain(|topic| {
+        let settings = topic.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
+        let Some(why) = super::store_settings::refusal_of_topic(&call, &topic.name, settings) else {
+            return true;
+        };
+        denied.push(CreatableTopicResult {
+            name: topic.name.clone(),
+            error_code: ErrorCode::InvalidConfig,
+            error_message: Some(why),
+            ..Default::default()
+        });
+        false
+    });
     let partitions: i32 = request
         .topics
         .iter()

@@ -11,6 +11,7 @@ mod orphans;
 mod panics;
 mod ports;
 mod ready;
+mod store;
 mod systemd;
 
 pub use log_output::LogOutput;
@@ -36,10 +37,10 @@ use log_output::start_log;
 use ports::{AdminPort, ClientPorts, PeerPort, SchemasPort};
 pub(super) use ports::{PAGE_PORTS_BEHIND, usual_port};
 use ready::Addresses;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use store::StoreCheck;
 use systemd::Systemd;
 use tokio::runtime::Handle;
 
@@ -208,6 +209,7 @@ async fn serve(
     control.spawn(systemd.clone().ask_for_patience());
     tokio::spawn(orphans::bury());
     let keys = Arc::new(Keys::load(config, &args.initial_controllers).map_err(CliError::usage)?);
+    let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
     let door = Door::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
@@ -234,7 +236,7 @@ async fn serve(
         }),
         control: control.clone(),
     };
-    let started = start_broker(setup, platform);
+    let started = start_broker(setup, platform, store::opener());
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
     keys.clone()
         .follow(broker.node())
@@ -259,16 +261,19 @@ async fn serve(
     admin.pages.running(broker.node(), broker.server(), door.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;
+        if let Err(refusal) = store_check.confirm(broker.node()).await {
+            return refusal;
+        }
         admin.pages.ready();
         systemd.ready();
         ready::say(broker.node(), &addresses);
-        std::future::pending::<Infallible>().await
+        std::future::pending().await
     };
     let ended = tokio::select! {
         biased;
         why = broker.node().halted() => Err(CliError::new(why)),
         why = ends.next() => Ok(why),
-        never = serving => match never {},
+        refusal = serving => return Err(store::give_up(broker, refusal).await),
     };
     admin.pages.stopping();
     systemd.stopping();

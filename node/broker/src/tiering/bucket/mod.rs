@@ -3,6 +3,7 @@
 //! [`Bucket`] opens the store that the settings name, and opens it anew when they change. `metered` puts a time limit, counters and
 //! the alarm around each request. `claiming` follows the store's newest claim ([`highwater_tier::claim`]).
 
+mod checks;
 mod claiming;
 mod metered;
 
