@@ -11,6 +11,7 @@
 //! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
 //! | [`probe`] | trying a store before a cluster relies on it |
 //! | [`claim`], [`backup`], [`sweep`] | whose the store is, backups of the metadata, and deleting what no backup needs |
+//! | [`cold`] | reads of records that only the store has |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -20,6 +21,7 @@
 
 pub mod backup;
 pub mod claim;
+pub mod cold;
 pub mod list;
 pub mod memory;
 pub mod names;

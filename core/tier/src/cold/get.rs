@@ -1,0 +1,137 @@
+//! One request to the store, and the check of its answer, which needs no lock.
+
+use super::block::{CheckedBlock, Lease};
+use super::cache::Key;
+use crate::list::{Entry, List, Page};
+use crate::names::{ObjectKind, ObjectName};
+use crate::piece::{Block, Footer};
+use crate::sealed::FormatError;
+use crate::store::{StoreError, StoreErrorKind};
+use bytes::Bytes;
+use highwater_core::replica::Aborted;
+use highwater_core::tier::{ObjectId, Pointer};
+use std::ops::Range;
+
+/// Nothing tells the size of a list or a page before it is read. Most are smaller than this.
+const LIST_BYTES_GUESS: usize = 16 << 10;
+
+/// What is to be read, with all that its check needs.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    List(ObjectId, Pointer),
+    Page(Entry),
+    Footer(Entry),
+    /// A block of this piece, and the aborted transactions that touch it.
+    Block(ObjectId, Block, Vec<Aborted>),
+}
+
+impl Source {
+    pub(super) const fn id(&self) -> ObjectId {
+        match self {
+            Self::List(id, _) | Self::Block(id, ..) => *id,
+            Self::Page(entry) | Self::Footer(entry) => entry.id,
+        }
+    }
+
+    /// The memory to set aside for it, of a limit of `memory_bytes`.
+    pub(super) fn bytes(&self, memory_bytes: usize) -> usize {
+        match self {
+            Self::List(..) | Self::Page(_) => LIST_BYTES_GUESS.min(memory_bytes / 8),
+            Self::Footer(entry) => {
+                usize::try_from(entry.footer_bytes).unwrap_or(usize::MAX).min(memory_bytes)
+            }
+            Self::Block(_, block, aborted) => block.bytes as usize + size_of_val(&aborted[..]),
+        }
+    }
+}
+
+/// What the cache keeps of an answer.
+#[derive(Debug)]
+pub(super) enum Content {
+    /// Of a list or a page.
+    Entries(Vec<Entry>),
+    /// Of this piece.
+    Footer(ObjectId, Footer),
+    Block(CheckedBlock),
+}
+
+impl Content {
+    /// Its size, unless that is what was set aside for it.
+    pub(super) fn bytes(&self) -> Option<usize> {
+        match self {
+            Self::Entries(entries) => Some(size_of_val(&entries[..])),
+            Self::Footer(_, footer) => {
+                Some(size_of::<Footer>() + size_of_val(&footer.blocks[..]) + size_of_val(&footer.aborted[..]))
+            }
+            Self::Block(_) => None,
+        }
+    }
+}
+
+/// Why an answer is of no use.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Unavailable,
+    Missing,
+    Damaged(FormatError),
+}
+
+/// A request to the store.
+#[derive(Debug)]
+pub struct Get {
+    pub(super) key: Key,
+    pub(super) source: Source,
+    pub(super) lease: Lease,
+}
+
+/// The checked answer to a request, for [`ColdReads::loaded`](super::ColdReads::loaded).
+#[derive(Debug)]
+pub struct Loaded {
+    pub(super) key: Key,
+    pub(super) object: ObjectName,
+    pub(super) lease: Lease,
+    pub(super) read_bytes: usize,
+    pub(super) content: Result<Content, Failure>,
+}
+
+impl Get {
+    /// The object to read.
+    pub const fn object(&self) -> ObjectName {
+        let kind = match self.source {
+            Source::List(..) => ObjectKind::List,
+            Source::Page(_) => ObjectKind::Page,
+            Source::Footer(_) | Source::Block(..) => ObjectKind::Piece,
+        };
+        ObjectName { partition: self.key.partition, id: self.source.id(), kind }
+    }
+
+    /// The part of it; `None` for all.
+    pub const fn range(&self) -> Option<Range<u64>> {
+        match &self.source {
+            Source::List(..) | Source::Page(_) => None,
+            Source::Footer(entry) => Some(entry.footer_range()),
+            Source::Block(_, block, _) => Some(block.range()),
+        }
+    }
+
+    /// Checks and decodes the store's answer. That takes time for every byte.
+    pub fn check(self, answer: Result<Bytes, StoreError>) -> Loaded {
+        let object = self.object();
+        let read_bytes = answer.as_ref().map_or(0, Bytes::len);
+        let content = match answer {
+            Ok(bytes) => decode(self.source, bytes).map_err(Failure::Damaged),
+            Err(error) if error.kind == StoreErrorKind::NotFound => Err(Failure::Missing),
+            Err(_) => Err(Failure::Unavailable),
+        };
+        Loaded { key: self.key, object, lease: self.lease, read_bytes, content }
+    }
+}
+
+fn decode(source: Source, bytes: Bytes) -> Result<Content, FormatError> {
+    Ok(match source {
+        Source::List(_, pointer) => Content::Entries(List::decode(&bytes, &pointer)?.entries),
+        Source::Page(entry) => Content::Entries(Page::decode(&bytes, &entry)?.entries),
+        Source::Footer(entry) => Content::Footer(entry.id, Footer::decode(&bytes, &entry)?),
+        Source::Block(_, block, aborted) => Content::Block(CheckedBlock::new(bytes, &block, aborted)?),
+    })
+}
