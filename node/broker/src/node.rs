@@ -34,7 +34,7 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
-use crate::tiering::{Bucket, Duties, OpenStore, UploadTurns, Uploads};
+use crate::tiering::{Bucket, ColdReader, Duties, OpenStore, UploadTurns, Uploads, run_cold_reads};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::housekeeping::{House, Housekeeper};
 use crate::upkeep::scrubbing::Scrubber;
@@ -165,6 +165,7 @@ impl Node {
             reads: Turns::new(&clock.steady(), READERS, Bounds::READS),
             grown: Grown::new(view.broker_config().upkeep.grown_bytes, rolled.bell().clone()),
             rolled,
+            cold: ColdReader::new(clock.clone(), &view.broker_config().tiering),
             bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
             upload_turns: UploadTurns::default(),
             integrity: Integrity::default(),
@@ -314,6 +315,7 @@ impl Node {
         let tasks = [
             tokio::spawn(async move { timers.run().await }),
             control.spawn(async move { control_timers.run().await }),
+            tokio::spawn(run_cold_reads(shell.clone(), self.view.clone())),
         ];
         self.timers_tasks.lock().extend(tasks);
     }

@@ -1,34 +1,51 @@
 //! ListOffsets (2) and OffsetForLeaderEpoch (23): where times and epochs are in a log.
+//!
+//! A search by time may need the object store. The request starts all such searches, and then gives its worker back until the
+//! store has answered or its time is over (KIP-1075).
 
 use super::{Call, Responder};
 use crate::api::doors::Access;
 use crate::api::doors::Operation::{ClusterAction, Describe};
+use crate::partition::{Partition, Unlisted, Waiter, Woken};
 use crate::requests::left::{BATCHES_ASKED_MAX, left};
+use crate::runtime::timers::Timed;
 use crate::runtime::turns::{Steps, Unfinished};
 use crate::share::told_figures;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
 use highwater_core::security::Resource;
 use highwater_core::share::Undone;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    EpochEndOffset, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopicResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    EpochEndOffset, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult, SharePartitionFigures,
 };
 use highwater_protocol::topics::TopicRef;
+use highwater_tier::cold::{Goal, TimeSearch};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The special timestamp that asks for the record with the largest one (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 
+/// The age of a cold record is not worth a longer wait: somebody looks at a screen.
+const AGE_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Answers ListOffsets. A request that needs more than the ends of logs is answered by a worker, which may wait for a disk.
 pub(super) fn list(call: Call<'_>, request: ListOffsetsRequest) {
-    let reads = |asked: &ListOffsetsPartition| {
-        asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP || asked.age_at >= 0
+    let asked = || request.topics.iter().flat_map(|topic| &topic.partitions);
+    let searches = asked().any(|asked| asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP);
+    let needs_disk = searches || asked().any(|asked| asked.age_at >= 0);
+    let deadline = match (searches, request.timeout_ms) {
+        (false, _) => call.received_at + AGE_WAIT_MAX,
+        (true, timeout_ms @ 1..) => call.deadline(timeout_ms),
+        (true, _) => call.received_at + call.broker.broker_config().tiering.list_offsets_timeout,
     };
-    let needs_disk = request.topics.iter().flat_map(|topic| &topic.partitions).any(reads);
-    let mut listing = Listing::new(call.broker.clone(), request, call.responder);
+    let mut listing = Listing::new(call.broker.clone(), request, call.responder, deadline);
     if needs_disk {
         return call.broker.reads().submit(listing);
     }
@@ -47,12 +64,174 @@ struct Listing {
     doubled: SortedSet<i32>,
     /// What is left of [`BATCHES_ASKED_MAX`].
     batches: usize,
+    /// Until then it waits for the object store.
+    deadline: Instant,
+    /// The partitions that wait for the object store, by the index of their watch. Their answers so far are those for a timeout.
+    waiting: SortedMap<usize, (Place, TimeSearch)>,
+    watch_last: usize,
+    /// Present once a partition has had to wait.
+    wakes: Option<Arc<Wakes>>,
+}
+
+/// Where a partition stands in request and answer.
+#[derive(Clone, Copy)]
+struct Place {
+    topic: usize,
+    partition: usize,
+}
+
+/// A partition, and the read of the object store that its answer waits for.
+type Awaiting = (Arc<Partition>, Goal);
+
+/// Hears of the object store's answers and of the deadline.
+#[derive(Default)]
+struct Wakes(Mutex<WakesInner>);
+
+#[derive(Default)]
+struct WakesInner {
+    /// The watches that have fired.
+    fired: Vec<usize>,
+    /// The request, while no worker has it. It and this keep each other alive until the next wake or the deadline.
+    parked: Option<Listing>,
+    is_late: bool,
+    is_timer_armed: bool,
+}
+
+impl Woken for Wakes {
+    fn wake(&self, index: usize) {
+        let mut inner = self.0.lock();
+        inner.fired.push(index);
+        let parked = inner.parked.take();
+        drop(inner);
+        if let Some(listing) = parked {
+            listing.resume();
+        }
+    }
+}
+
+impl Timed for Wakes {
+    fn due(&self, _at: Instant) {
+        let mut inner = self.0.lock();
+        inner.is_late = true;
+        let parked = inner.parked.take();
+        drop(inner);
+        if let Some(listing) = parked {
+            listing.send();
+        }
+    }
 }
 
 impl Listing {
-    fn new(broker: Access, request: ListOffsetsRequest, responder: Responder) -> Self {
-        let topics = Vec::with_capacity(request.topics.len());
-        Self { broker, responder, request, topics, doubled: SortedSet::new(), batches: BATCHES_ASKED_MAX }
+    fn new(broker: Access, request: ListOffsetsRequest, responder: Responder, deadline: Instant) -> Self {
+        Self {
+            topics: Vec::with_capacity(request.topics.len()),
+            broker,
+            responder,
+            request,
+            doubled: SortedSet::new(),
+            batches: BATCHES_ASKED_MAX,
+            deadline,
+            waiting: SortedMap::new(),
+            watch_last: 0,
+            wakes: None,
+        }
+    }
+
+    /// The answer for one partition. If that has to wait for the object store, it is the one for a timeout.
+    fn list(&mut self, place: Place, mut search: TimeSearch) -> ListOffsetsPartitionResponse {
+        let index = self.request.topics[place.topic].partitions[place.partition].partition_index;
+        let (answer, awaiting) =
+            self.list_one(place, &mut search).unwrap_or_else(|code| (refusal(index, code), None));
+        let Some((partition, goal)) = awaiting else { return answer };
+        self.watch_last += 1;
+        let wakes = self.wakes.get_or_insert_default().clone();
+        // The watch needs no removal: the store's answer or failure ends it.
+        if let Err(code) = partition.watch_store(goal, Waiter::Fetch(wakes, self.watch_last)) {
+            return refusal(index, code);
+        }
+        self.waiting.insert(self.watch_last, (place, search));
+        answer
+    }
+
+    fn list_one(
+        &mut self,
+        place: Place,
+        search: &mut TimeSearch,
+    ) -> Result<(ListOffsetsPartitionResponse, Option<Awaiting>), ErrorCode> {
+        let Self { broker, request, batches, .. } = self;
+        let topic = &request.topics[place.topic];
+        let asked = &topic.partitions[place.partition];
+        let isolation = match request.isolation_level {
+            1 => Isolation::ReadCommitted,
+            _ => Isolation::ReadUncommitted,
+        };
+        let partition = broker.partition(Describe, TopicRef::Name(&topic.name), asked.partition_index)?;
+        let current = (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
+        let listed = match partition.list_offset(asked.timestamp, isolation, current, search) {
+            Ok(listed) => listed,
+            Err(Unlisted::Failed(code)) => return Err(code),
+            Err(Unlisted::Later(goal)) => {
+                return Ok((
+                    refusal(asked.partition_index, ErrorCode::RequestTimedOut),
+                    Some((partition, goal)),
+                ));
+            }
+        };
+        let from = Some(asked.age_at).filter(|at| *at >= 0);
+        let (left, goal) =
+            from.map(|at| left(&partition, &Undone::from(Offset(at)), batches)).transpose()?.unzip();
+        let written = left.and_then(|left| left.written);
+        let answer = ListOffsetsPartitionResponse {
+            partition_index: asked.partition_index,
+            timestamp: listed.timestamp.0,
+            offset: listed.offset.0,
+            leader_epoch: listed.leader_epoch.0,
+            age_ms: written.map_or(-1, |written| (broker.clock().timestamp().0 - written.0).max(0)),
+            left: left.map_or(-1, |left| left.records),
+            share: share_figures(broker, &request.share_group, partition.id()).into_iter().collect(),
+            ..Default::default()
+        };
+        Ok((answer, goal.flatten().map(|goal| (partition, goal))))
+    }
+
+    /// Lists a partition again whose watch has fired. Returns whether there was one.
+    fn list_woken(&mut self) -> bool {
+        let Some(wakes) = &self.wakes else { return false };
+        let mut inner = wakes.0.lock();
+        let fired = if inner.is_late { None } else { inner.fired.pop() };
+        drop(inner);
+        let Some(index) = fired else { return false };
+        if let Some((place, search)) = self.waiting.remove(&index) {
+            self.topics[place.topic].partitions[place.partition] = self.list(place, search);
+        }
+        true
+    }
+
+    /// Waits without a worker.
+    fn park(self, wakes: &Arc<Wakes>) {
+        let mut inner = wakes.0.lock();
+        if !std::mem::replace(&mut inner.is_timer_armed, true) {
+            let timed: Weak<dyn Timed> = Arc::downgrade(&(wakes.clone() as Arc<dyn Timed>));
+            self.broker.timers().arm(self.deadline, timed);
+        }
+        if inner.is_late {
+            drop(inner);
+            self.send();
+        } else if inner.fired.is_empty() {
+            inner.parked = Some(self);
+        } else {
+            drop(inner);
+            self.resume();
+        }
+    }
+
+    fn resume(self) {
+        let broker = self.broker.clone();
+        broker.reads().submit(self);
+    }
+
+    fn send(self) {
+        self.responder.send(&ListOffsetsResponse { topics: self.topics, ..Default::default() });
     }
 
     /// Begins the answer for the next topic. Returns whether there is one.
@@ -69,24 +248,19 @@ impl Listing {
 
 impl Steps for Listing {
     fn step(&mut self) -> bool {
-        let Some(place) = self.topics.len().checked_sub(1) else { return self.next_topic() };
-        let (topic, answers) = (&self.request.topics[place], &mut self.topics[place].partitions);
-        let Some(asked) = topic.partitions.get(answers.len()) else { return self.next_topic() };
-        let listed = if self.doubled.contains(&asked.partition_index) {
-            Err(ErrorCode::InvalidRequest)
-        } else if !is_served(asked.timestamp, self.responder.version()) {
-            Err(ErrorCode::UnsupportedVersion)
-        } else {
-            list_one(&self.broker, &self.request, &topic.name, asked, &mut self.batches)
+        let Some(topic) = self.topics.len().checked_sub(1) else { return self.next_topic() };
+        let place = Place { topic, partition: self.topics[topic].partitions.len() };
+        let Some(asked) = self.request.topics[topic].partitions.get(place.partition) else {
+            return self.next_topic() || self.list_woken();
         };
-        answers.push(listed.unwrap_or_else(|error_code| ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
-            error_code,
-            timestamp: -1,
-            offset: -1,
-            leader_epoch: -1,
-            ..Default::default()
-        }));
+        let answer = if self.doubled.contains(&asked.partition_index) {
+            refusal(asked.partition_index, ErrorCode::InvalidRequest)
+        } else if !is_served(asked.timestamp, self.responder.version()) {
+            refusal(asked.partition_index, ErrorCode::UnsupportedVersion)
+        } else {
+            self.list(place, TimeSearch::default())
+        };
+        self.topics[topic].partitions.push(answer);
         true
     }
 
@@ -96,37 +270,22 @@ impl Steps for Listing {
 
     fn finish(self, outcome: Result<(), Unfinished>) {
         assert_eq!(outcome, Ok(()), "reads have no bounds");
-        self.responder.send(&ListOffsetsResponse { topics: self.topics, ..Default::default() });
+        match self.wakes.clone() {
+            Some(wakes) if !self.waiting.is_empty() => self.park(&wakes),
+            _ => self.send(),
+        }
     }
 }
 
-fn list_one(
-    broker: &Access,
-    request: &ListOffsetsRequest,
-    topic: &str,
-    asked: &ListOffsetsPartition,
-    batches: &mut usize,
-) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
-    let isolation = match request.isolation_level {
-        1 => Isolation::ReadCommitted,
-        _ => Isolation::ReadUncommitted,
-    };
-    let partition = broker.partition(Describe, TopicRef::Name(topic), asked.partition_index)?;
-    let current = (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-    let listed = partition.list_offset(asked.timestamp, isolation, current)?;
-    let from = Some(asked.age_at).filter(|at| *at >= 0);
-    let left = from.map(|at| left(&partition, &Undone::from(Offset(at)), batches)).transpose()?;
-    let written = left.and_then(|left| left.written);
-    Ok(ListOffsetsPartitionResponse {
-        partition_index: asked.partition_index,
-        timestamp: listed.timestamp.0,
-        offset: listed.offset.0,
-        leader_epoch: listed.leader_epoch.0,
-        age_ms: written.map_or(-1, |written| (broker.clock().timestamp().0 - written.0).max(0)),
-        left: left.map_or(-1, |left| left.records),
-        share: share_figures(broker, &request.share_group, partition.id()).into_iter().collect(),
+fn refusal(partition_index: i32, error_code: ErrorCode) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse {
+        partition_index,
+        error_code,
+        timestamp: -1,
+        offset: -1,
+        leader_epoch: -1,
         ..Default::default()
-    })
+    }
 }
 
 /// What a share group does with a partition; `None` if nobody wants to know, or none of its members reads here.

@@ -97,10 +97,11 @@ impl Partition {
         }
     }
 
-    /// The next offset that can be read, if the records at this one are lost.
+    /// The next offset that can be read, if the records at this one are lost, or damaged in the object store.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
         let lost = self.with_machines(|replica, _| replica.lost().range_with(offset)).ok()?;
-        lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next))
+        let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
+        on_disk.or_else(|| self.shell.cold.with(|reads, _| reads.readable_from(self.id, offset)))
     }
 
     /// Why the log was given up.

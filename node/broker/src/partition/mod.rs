@@ -22,6 +22,7 @@ pub(crate) use grown::Growth;
 pub use highwater_core::cell::{FollowChange, IsrProposal};
 pub(crate) use open::{OpenError, Opened, Opening};
 pub use open::{Snapshot, Tail};
+pub(crate) use read::Unlisted;
 pub use read::{Fetched, Listed};
 pub use replicate::LeaderView;
 pub use rolled::Rolled;
@@ -112,6 +113,8 @@ pub struct Shell {
     pub bucket: Arc<crate::tiering::Bucket>,
     /// Partitions whose uploader wants a turn.
     pub upload_turns: UploadTurns,
+    /// Reads what only the object store has.
+    pub cold: Arc<crate::tiering::ColdReader>,
     /// What is known of damage.
     pub integrity: Integrity,
     /// What the operator was told lately of what clients ask for in vain.
@@ -473,6 +476,7 @@ impl Partition {
             state.cell.resign(now);
             state.cell.input(now, Input::Delete);
         });
+        self.forget_cold();
     }
 
     /// Asks a coordinator that lives here; `then` gets the answer, now or later, exactly once.

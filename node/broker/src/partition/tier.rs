@@ -106,6 +106,9 @@ impl Partition {
     /// Takes the pointer that the metadata have.
     pub(crate) fn take_pointer(&self, pointer: Pointer) {
         self.hand_in(Input::Pointer(pointer));
+        if !pointer.is_tiered() || !pointer.has_records() {
+            self.forget_cold();
+        }
     }
 
     /// Hands an input to the replica, and lets the uploader see what comes of it.

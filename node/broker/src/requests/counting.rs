@@ -28,6 +28,11 @@ pub(super) struct Count {
 }
 
 impl Count {
+    /// A count that begins behind so many offsets which nobody looks at.
+    pub(super) fn with_unread(unread: i64) -> Self {
+        Self { unread, ..Self::default() }
+    }
+
     /// Counts from `first` to `last` in a partition that can be read up to `end`. `reads` says how often it may still read
     /// from the disk; one read covers the headers of 4 KiB of the log.
     pub(super) fn add(

@@ -15,6 +15,7 @@ use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::share::{Left, Undone};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
+use highwater_tier::cold::{Goal, Unread};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,30 +34,54 @@ const LEADERS_MAX: Duration = Duration::from_secs(2);
 /// What a partition has left of what somebody is not done with. Records that were deleted are left to nobody. May take as long as
 /// a disk takes. `batches` is what is left of [`BATCHES_ASKED_MAX`].
 ///
+/// The time of a cold record comes from the list of pieces. While that is being loaded, the time is unknown, and the goal of that
+/// read comes with the answer.
+///
 /// # Errors
 /// The partition cannot be read here.
-pub(crate) fn left(partition: &Partition, undone: &Undone, batches: &mut usize) -> Result<Left, ErrorCode> {
+pub(crate) fn left(
+    partition: &Partition,
+    undone: &Undone,
+    batches: &mut usize,
+) -> Result<(Left, Option<Goal>), ErrorCode> {
     let (end, log_start) = partition.watermarks()?;
     let Some((first, _)) = undone.within(log_start, end).next() else {
-        return Ok(Left { end, records: 0, written: None });
+        return Ok((Left { end, records: 0, written: None }, None));
     };
+    let Some(cold) = partition.cold_log()?.filter(|cold| first < cold.end) else {
+        return Ok((left_on_disk(partition, undone, (first, end), 0, batches), None));
+    };
+    let cold_offsets = undone.offsets(log_start, cold.end);
+    let left = left_on_disk(partition, undone, (cold.end, end), cold_offsets, batches);
+    Ok(match partition.cold_written_at(&cold, first) {
+        Ok(written) => (Left { written, ..left }, None),
+        Err(Unread::Later(goal)) => (Left { written: None, ..left }, Some(goal)),
+        Err(_) => (Left { written: None, ..left }, None),
+    })
+}
+
+/// What is left from `first` on. Nobody reads the `cold_offsets` before it: they are taken to be like those on the disk.
+fn left_on_disk(
+    partition: &Partition,
+    undone: &Undone,
+    (first, end): (Offset, Offset),
+    cold_offsets: i64,
+    batches: &mut usize,
+) -> Left {
     let first_batch = batch_from(partition, first);
     if !has_gaps(partition, first_batch.as_ref()) {
-        return Ok(Left {
-            end,
-            records: undone.offsets(log_start, end),
-            written: first_batch.map(written_at),
-        });
+        let records = cold_offsets + undone.offsets(first, end);
+        return Left { end, records, written: first_batch.map(written_at) };
     }
     let share = (*batches / READS_SHARE).max(READS_MIN);
-    let (mut count, mut reads) = (Count::default(), share);
-    for stretch in undone.within(log_start, end) {
+    let (mut count, mut reads) = (Count::with_unread(cold_offsets), share);
+    for stretch in undone.within(first, end) {
         count.add(partition, stretch, end, &mut reads);
     }
     *batches = batches.saturating_sub(share - reads);
     let records = count.records();
     let oldest = count.first.or(first_batch).filter(|_| records > 0);
-    Ok(Left { end, records, written: oldest.map(written_at) })
+    Left { end, records, written: oldest.map(written_at) }
 }
 
 /// Looks at what is left in partitions that this broker leads.
@@ -80,7 +105,7 @@ impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> LeftHere<F> {
         let (at, undone) = &self.asked[place];
         let leader = self.view.image().partition(*at)?.leader;
         let partition = self.view.registry().get(*at).filter(|_| leader == Some(self.view.id()))?;
-        left(&partition, undone, &mut self.batches).ok()
+        left(&partition, undone, &mut self.batches).ok().map(|(left, _)| left)
     }
 }
 

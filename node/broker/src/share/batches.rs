@@ -2,26 +2,46 @@
 
 use crate::partition::Fetched;
 use crate::storage::log::FileRegion;
-use highwater_core::batch::{BatchHeader, HEADER_BYTES};
+use bytes::Bytes;
+use highwater_core::batch::{BatchHeader, HEADER_BYTES, whole_batches};
 use highwater_core::ids::Offset;
-use highwater_core::replica::AbortedBatches;
+use highwater_core::replica::{Aborted, AbortedBatches};
 use highwater_core::share::Acquired;
+use highwater_tier::cold::Batches;
 use std::io;
 
 /// How much is read at a time to find the headers of small batches.
 const PEEK_BYTES: usize = 4096;
 
-/// A batch in a segment file.
+/// Where whole batches lie.
+#[derive(Clone, Debug)]
+pub(crate) enum Stored {
+    /// In a segment file.
+    File(FileRegion),
+    /// In a block from the object store.
+    Cold(Bytes),
+}
+
+impl Stored {
+    pub(crate) const fn size_bytes(&self) -> usize {
+        match self {
+            Self::File(region) => region.len,
+            Self::Cold(bytes) => bytes.len(),
+        }
+    }
+}
+
+/// A batch of the log.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
     /// Its first offset.
     pub(super) first: Offset,
     /// Its last.
     pub(super) last: Offset,
-    region: FileRegion,
+    stored: Stored,
 }
 
-/// What a plan has for a share group.
+/// What a read has for a share group.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// The batches with records.
@@ -32,47 +52,76 @@ pub(super) struct Found {
 
 /// The batches of a plan from `from` on, as many as it takes to have so many offsets. Reads nothing but headers.
 pub(super) fn batches_of(fetched: &Fetched, from: Offset, offsets_max: usize) -> io::Result<Found> {
-    let mut found = Found::default();
-    let mut offsets = 0;
-    let mut next = from;
-    let aborted = AbortedBatches::of(&fetched.aborted);
+    let mut sorting = Sorting::new(from, &fetched.aborted);
     for region in &fetched.plan.regions {
         let mut headers = Headers::of(region);
         while let Some((header, batch)) = headers.next()? {
-            let (first, last) = (header.base_offset, header.next_offset().plus(-1));
-            if offsets >= offsets_max {
-                return Ok(found);
+            if sorting.offsets >= offsets_max {
+                return Ok(sorting.found);
             }
-            if next < first {
-                found.missing.push((next, first.plus(-1)));
-            }
-            if header.attributes.is_control() || aborted.contains(&header) {
-                found.missing.push((first, last));
-            } else if last >= from {
-                offsets += usize::try_from(last.0 - first.max(from).0 + 1).unwrap_or(0);
-                found.batches.push(Batch { first, last, region: batch });
-            }
-            next = next.max(last.plus(1));
+            sorting.take(&header, Stored::File(batch));
         }
     }
-    Ok(found)
+    Ok(sorting.found)
+}
+
+/// The same of batches from the object store.
+pub(super) fn cold_batches_of(batches: &Batches, from: Offset) -> Found {
+    let mut sorting = Sorting::new(from, &batches.aborted);
+    for (header, batch) in whole_batches(batches.bytes.clone()) {
+        sorting.take(&header, Stored::Cold(batch));
+    }
+    sorting.found
+}
+
+/// Tells the batches with records from the offsets that have none.
+struct Sorting {
+    from: Offset,
+    aborted: AbortedBatches,
+    /// The offset behind the batches so far.
+    next: Offset,
+    /// How many offsets the batches with records have.
+    offsets: usize,
+    found: Found,
+}
+
+impl Sorting {
+    fn new(from: Offset, aborted: &[Aborted]) -> Self {
+        Self { from, aborted: AbortedBatches::of(aborted), next: from, offsets: 0, found: Found::default() }
+    }
+
+    fn take(&mut self, header: &BatchHeader, stored: Stored) {
+        let (first, last) = (header.base_offset, header.next_offset().plus(-1));
+        if self.next < first {
+            self.found.missing.push((self.next, first.plus(-1)));
+        }
+        if header.attributes.is_control() || self.aborted.contains(header) {
+            self.found.missing.push((first, last));
+        } else if last >= self.from {
+            self.offsets += usize::try_from(last.0 - first.max(self.from).0 + 1).unwrap_or(0);
+            self.found.batches.push(Batch { first, last, stored });
+        }
+        self.next = self.next.max(last.plus(1));
+    }
 }
 
 /// What is to be sent of these batches for a member to have the records that it acquired.
-pub(super) fn regions_with(batches: &[Batch], acquired: &[Acquired]) -> Vec<FileRegion> {
-    let mut regions: Vec<FileRegion> = Vec::new();
+pub(super) fn stored_with(batches: &[Batch], acquired: &[Acquired]) -> Vec<Stored> {
+    let mut stored: Vec<Stored> = Vec::new();
     let mut acquired = acquired.iter().peekable();
     for batch in batches {
         while acquired.next_if(|run| run.last < batch.first).is_some() {}
         if acquired.peek().is_none_or(|run| run.first > batch.last) {
             continue;
         }
-        match regions.last_mut() {
-            Some(before) if before.ends_where(&batch.region) => before.len += batch.region.len,
-            _ => regions.push(batch.region.clone()),
+        match (stored.last_mut(), &batch.stored) {
+            (Some(Stored::File(before)), Stored::File(region)) if before.ends_where(region) => {
+                before.len += region.len;
+            }
+            _ => stored.push(batch.stored.clone()),
         }
     }
-    regions
+    stored
 }
 
 impl FileRegion {

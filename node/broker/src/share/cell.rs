@@ -4,25 +4,29 @@
 //! A fetch looks at what there is ([`ShareCell::look`]), and takes of it ([`ShareCell::acquire`]). One that finds nothing
 //! waits here ([`ShareCell::wait`]), and is called when records arrive, come back, or a lock runs out. Those who wait are
 //! called one after the other, as long as there is something left.
+//!
+//! Records in the object store that cannot be read now are never passed over: the group waits for them.
 
-use super::batches::{Batch, Found, batches_of, regions_with};
+use super::batches::{Batch, Found, Stored, batches_of, cold_batches_of, stored_with};
 use super::letters::{self, Source, Unwritten, Written};
 use super::{ShareStates, Shares};
-use crate::partition::{Partition, Shell, Waiter, Woken};
+use crate::partition::{Partition, Shell, Unlisted, Waiter, Woken};
 use crate::runtime::cell::{CellBroken, CellLock};
 use crate::runtime::timers::Timed;
-use crate::storage::log::FileRegion;
 use highwater_core::cell::{self, Claimed, ShareTask, ShareView, share_begins_at, share_isolation};
 use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::{Kept, ShareKey, ShareStateReply};
+use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::FetchFrom;
 use highwater_core::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, Acquired, Bury, Holder, Input, Revision,
     ShareFigures,
 };
-use highwater_core::time::{Instant, Now};
+use highwater_core::sync::Mutex;
+use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
+use highwater_tier::cold::{ColdLog, Goal, TimeSearch, Unread, Wanted};
 use std::sync::{Arc, Weak};
 
 /// Hears what became of an acknowledgement.
@@ -44,6 +48,8 @@ pub(crate) struct ShareCell {
     states: Arc<ShareStates>,
     shell: Arc<Shell>,
     cell: CellLock<State>,
+    /// When the search for the group's first offset began, and how far it has come, while it waits for the object store.
+    beginning: Mutex<Option<(Timestamp, TimeSearch)>>,
 }
 
 /// What a fetch sees.
@@ -55,6 +61,8 @@ pub(crate) struct Look {
     batches: Vec<Batch>,
     /// How many bytes there are.
     pub(crate) bytes: usize,
+    /// The read of the object store that has answered "later".
+    later: Option<Goal>,
 }
 
 impl std::fmt::Debug for ShareCell {
@@ -85,6 +93,7 @@ impl ShareCell {
             states: shares.states.clone(),
             shell: shares.shell.clone(),
             cell: CellLock::spare(state),
+            beginning: Mutex::default(),
         })
     }
 
@@ -148,10 +157,20 @@ impl ShareCell {
 
     fn begin(&self) -> Result<Offset, ErrorCode> {
         let config = self.config();
-        share_begins_at(&config, self.shell.clock.now().wall, |timestamp| {
+        let under_way = self.beginning.lock().take();
+        let (now, search) = under_way.unwrap_or_else(|| (self.shell.clock.now().wall, TimeSearch::default()));
+        share_begins_at(&config, now, |timestamp| {
             let isolation = share_isolation(&config);
-            let listed = self.partition.list_offset(timestamp, isolation, Some(self.leader_epoch));
-            listed.map(|listed| listed.offset)
+            let mut search = search;
+            match self.partition.list_offset(timestamp, isolation, Some(self.leader_epoch), &mut search) {
+                Ok(listed) => Ok(listed.offset),
+                Err(Unlisted::Failed(code)) => Err(code),
+                Err(Unlisted::Later(_)) => {
+                    // The next claim asks for the same time, and so finds the store's answer.
+                    *self.beginning.lock() = Some((now, search));
+                    Err(ErrorCode::OffsetNotAvailable)
+                }
+            }
         })
     }
 
@@ -173,7 +192,7 @@ impl ShareCell {
         is_first_whole: bool,
     ) -> Result<Look, ErrorCode> {
         let now = self.shell.clock.now();
-        let nothing = Look { at: None, end: Offset::ZERO, batches: Vec::new(), bytes: 0 };
+        let nothing = Look { at: None, end: Offset::ZERO, batches: Vec::new(), bytes: 0, later: None };
         let (at, isolation) = match self.cell.lock()?.view(now) {
             ShareView::Serving(Some(at), isolation) => (at, isolation),
             ShareView::Serving(None, _) | ShareView::Claiming => return Ok(nothing),
@@ -198,30 +217,75 @@ impl ShareCell {
                 return Err(code);
             }
         };
-        let Found { batches, missing } = batches_of(&fetched, at, records_max).map_err(|error| {
+        let seen = Look { at: Some(at), end: fetched.bounds.news_beyond(isolation), ..nothing };
+        if let Some(log) = &fetched.cold {
+            let limit = ReadLimit { bytes_max, at_least_one_batch: is_first_whole };
+            let wanted =
+                Wanted { offset: at, until: fetched.bounds.end, offsets_max: records_max, isolation, limit };
+            return Ok(self.look_cold(log, &wanted, seen));
+        }
+        let found = batches_of(&fetched, at, records_max).map_err(|error| {
             tracing::error!(topic = %self.partition.topic(), partition = self.key.partition.partition.0, %error, "reading for a share group failed");
             ErrorCode::KafkaStorageError
         })?;
+        Ok(self.look_at(found, fetched.plan.bytes_there, seen))
+    }
+
+    fn look_cold(&self, log: &ColdLog, wanted: &Wanted, nothing: Look) -> Look {
+        let at = wanted.offset;
+        match self.partition.read_cold(log, wanted) {
+            Ok(batches) => {
+                // The answer ends with its block, so waiting would not make it longer.
+                let bytes_there = batches.bytes.len().max(wanted.limit.bytes_max);
+                return self.look_at(cold_batches_of(&batches, at), bytes_there, nothing);
+            }
+            Err(Unread::Later(goal)) => return Look { later: Some(goal), ..nothing },
+            Err(Unread::Unavailable) => {} // the store has its own alarm
+            Err(Unread::Lost { next }) => self.pass(at, next),
+            Err(Unread::Damaged { next }) => self.tell_blocked(at, next),
+        }
+        nothing
+    }
+
+    /// An object may be put back, and with a wrong bucket all are missing. So only an operator gives such records up.
+    fn tell_blocked(&self, at: Offset, next: Offset) {
+        let (group, topic, partition) =
+            (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
+        if let Some(suppressed) = self.shell.notice_is_due(format!("damaged object before {group}")) {
+            tracing::error!(
+                group, %topic, partition, suppressed,
+                "a share group waits at offset {at}, whose object in the store is damaged or missing: put the object back, or \
+                 reset the group's offset to {next}"
+            );
+        }
+    }
+
+    /// What a fetch sees of the batches that were found. The machine learns which offsets have no records.
+    fn look_at(&self, Found { batches, missing }: Found, bytes_there: usize, nothing: Look) -> Look {
         if !missing.is_empty() {
             self.step(|state, now| {
                 missing.into_iter().for_each(|(first, last)| state.input(now, Input::Missing(first, last)));
             });
         }
-        let bytes = if batches.is_empty() { 0 } else { fetched.plan.bytes_there };
-        Ok(Look { at: Some(at), end: fetched.bounds.news_beyond(isolation), batches, bytes })
+        let bytes = if batches.is_empty() { 0 } else { bytes_there };
+        Look { batches, bytes, ..nothing }
     }
 
     /// The records at `at` are lost. The group goes on behind them, as behind those that compaction has taken.
     fn pass_lost(&self, at: Offset) -> bool {
         let Some(next) = self.partition.readable_from(at).filter(|next| *next > at) else { return false };
+        self.pass(at, next);
+        true
+    }
+
+    fn pass(&self, at: Offset, next: Offset) {
         let last = next.plus(-1);
         let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
         tracing::error!(
             %topic, partition, group = %self.key.group_id, first = at.0, last = last.0,
-            "a share group does not get records that are damaged on this disk"
+            "a share group does not get records that a disk has damaged"
         );
         self.step(|state, now| state.input(now, Input::Missing(at, last)));
-        true
     }
 
     /// The log begins behind what the group wants to read, or ends before it.
@@ -239,14 +303,14 @@ impl ShareCell {
         by: Holder,
         look: &Look,
         limits: AcquireLimits,
-    ) -> (Vec<Acquired>, Vec<FileRegion>) {
+    ) -> (Vec<Acquired>, Vec<Stored>) {
         if look.batches.is_empty() {
             return (Vec::new(), Vec::new());
         }
         let batches = look.batches.iter().map(|batch| (batch.first, batch.last)).collect();
         let acquired = self.step(|state, now| state.acquire(now, by, batches, limits)).unwrap_or_default();
-        let regions = regions_with(&look.batches, &acquired);
-        (acquired, regions)
+        let stored = stored_with(&look.batches, &acquired);
+        (acquired, stored)
     }
 
     /// Has `fetch` called when there is more than it saw. `false` if that is so already.
@@ -259,8 +323,22 @@ impl ShareCell {
         });
         if waits {
             self.watch();
+            if let Some(goal) = look.later {
+                self.watch_store(goal);
+            }
         }
         waits
+    }
+
+    /// Has the partition tell when the read with this goal no longer waits for the object store.
+    fn watch_store(&self, goal: Goal) {
+        if !self.cell.lock().is_ok_and(|mut state| state.watch_store()) {
+            return self.partition.wake_if_answered(goal);
+        }
+        let watcher = Arc::new(StoreWatcher(self.me.clone()));
+        if let Err(code) = self.partition.watch_store(goal, Waiter::Fetch(watcher, 0)) {
+            self.end(code);
+        }
     }
 
     /// Has the partition tell of new records, if somebody waits for them.
@@ -439,8 +517,10 @@ impl ShareCell {
         let source = Source { key: &self.key, partition: &self.partition, leader_epoch: self.leader_epoch };
         letters::write(&shares, &source, &self.config(), &letters, move |outcome| {
             let Some(me) = me.upgrade() else { return };
-            if let Err(Unwritten::Deposed) = outcome {
-                return me.end(ErrorCode::NotLeaderOrFollower);
+            match outcome {
+                Err(Unwritten::Deposed) => return me.end(ErrorCode::NotLeaderOrFollower),
+                Err(Unwritten::Later(goal)) => return me.bury_when_loaded(goal, asked),
+                _ => {}
             }
             let Written { letters, count, stayed, result, left } = outcome.unwrap_or_else(|why| Written {
                 letters: asked,
@@ -465,6 +545,14 @@ impl ShareCell {
                 me.bury(left);
             }
         });
+    }
+
+    /// The records of these letters are on their way from the object store.
+    fn bury_when_loaded(&self, goal: Goal, letters: Vec<Bury>) {
+        let watcher = Arc::new(LettersWatcher { cell: self.me.clone(), letters });
+        if let Err(code) = self.partition.watch_store(goal, Waiter::Fetch(watcher, 0)) {
+            self.end(code);
+        }
     }
 
     fn tell_unwritten(&self, why: &Unwritten) {
@@ -522,6 +610,33 @@ impl Woken for Watcher {
             state.watch_fired(self.number);
         }
         cell.call_waiting();
+    }
+}
+
+/// Hears that the object store has answered the reads of fetches.
+struct StoreWatcher(Weak<ShareCell>);
+
+impl Woken for StoreWatcher {
+    fn wake(&self, _index: usize) {
+        let Some(cell) = self.0.upgrade() else { return };
+        if let Ok(mut state) = cell.cell.lock() {
+            state.store_watch_fired();
+        }
+        cell.call_waiting();
+    }
+}
+
+/// Hears that it has answered the read for these dead letters.
+struct LettersWatcher {
+    cell: Weak<ShareCell>,
+    letters: Vec<Bury>,
+}
+
+impl Woken for LettersWatcher {
+    fn wake(&self, _index: usize) {
+        if let Some(cell) = self.cell.upgrade() {
+            cell.bury(self.letters.clone());
+        }
     }
 }
 

@@ -16,12 +16,14 @@ use highwater_core::batch::{self, Builder, Codec, Record, validate};
 use highwater_core::config::ShareGroupConfig;
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::coordinator::share_state::peer::{ShareAnswer, ShareQuestion};
+use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::Topic;
 use highwater_core::replica::{Acks, FetchFrom, Isolation};
 use highwater_core::share::{Bury, GivenUp, letter_headers};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
+use highwater_tier::cold::{Goal, Unread, Wanted};
 use std::fmt;
 
 /// How much of a log is read at a time; one batch comes whole whatever its size.
@@ -47,6 +49,8 @@ pub(super) enum Unwritten {
     NotAllowed(String),
     /// The partition's new leader does not know yet that the records are committed.
     Uncommitted,
+    /// The records are on their way from the object store.
+    Later(Goal),
     /// Nobody leads the letters' partition.
     NoLeader(String),
     /// This topic is compacted, and the letters have no keys: their records have none, or are not copied.
@@ -80,6 +84,7 @@ impl fmt::Display for Unwritten {
                 write!(f, "topic {topic} needs errors.deadletterqueue.group.enable=true")
             }
             Self::Uncommitted => f.write_str("their records are not known to be committed yet"),
+            Self::Later(_) => f.write_str("their records are on their way from the object store"),
             Self::NoLeader(topic) => write!(f, "their partition of topic {topic} has no leader"),
             Self::NoKey { topic, copies_record } => {
                 let why = if *copies_record {
@@ -218,7 +223,13 @@ fn prepare(
     for letter in letters {
         let stopped_at = if left.is_empty() {
             let take = |record: &Record, codec: Codec| batch.add(letter, (record, codec));
-            read(source, letter.first, letter.last, take)?
+            match read(source, letter.first, letter.last, take) {
+                // The letters so far leave now, so that their block is not needed again.
+                Err(Unwritten::Later(Goal::Offset(next))) if next > letter.first || !taken.is_empty() => {
+                    Some(next)
+                }
+                stopped_at => stopped_at?,
+            }
         } else {
             Some(letter.first)
         };
@@ -342,7 +353,30 @@ fn read(
             }
             Err(code) => return Err(failed(&code.name())),
         };
-        let bytes = fetched.plan.read().map_err(|error| failed(&error))?;
+        let bytes = match &fetched.cold {
+            None => fetched.plan.read().map_err(|error| failed(&error))?,
+            Some(log) => {
+                let wanted = Wanted {
+                    offset: next,
+                    until: fetched.bounds.end.min(last.plus(1)),
+                    offsets_max: usize::MAX,
+                    isolation: from.isolation,
+                    limit: ReadLimit { bytes_max: READ_BYTES, at_least_one_batch: true },
+                };
+                match source.partition.read_cold(log, &wanted) {
+                    Ok(batches) => batches.bytes,
+                    Err(Unread::Later(goal)) => return Err(Unwritten::Later(goal)),
+                    Err(Unread::Unavailable) => return Err(failed(&"the object store fails")),
+                    Err(Unread::Damaged { .. }) => {
+                        return Err(failed(&"their object in the store is damaged or missing"));
+                    }
+                    Err(Unread::Lost { next: readable }) => {
+                        next = readable;
+                        continue;
+                    }
+                }
+            }
+        };
         let before = next;
         for (header, batch) in
             batch::whole_batches(bytes).take_while(|(header, _)| header.base_offset <= last)

@@ -10,7 +10,7 @@ mod figures;
 mod letters;
 mod states;
 
-pub(crate) use batches::Headers as RegionHeaders;
+pub(crate) use batches::{Headers as RegionHeaders, Stored};
 pub(crate) use cell::{Look, ShareCell};
 pub use figures::heard as heard_figures;
 pub(crate) use figures::told as told_figures;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod bucket;
+mod cold;
 mod duties;
 mod sweeps;
 mod turns;
@@ -9,6 +10,8 @@ mod uploads;
 
 pub use backups::BackupStatus;
 pub use bucket::{Bucket, OpenStore, Operation, StoreCounters};
+pub use cold::ColdReader;
+pub(crate) use cold::run as run_cold_reads;
 pub(crate) use duties::Duties;
 pub use turns::Turns as UploadTurns;
 pub(crate) use uploads::Uploads;

@@ -3,7 +3,7 @@
 //! The [cell](highwater_core::cell::FetchCell) decides what is read and how long the fetch waits.
 //!
 //! Records never pass through here: a partition answers with stretches of its segment files, which the connection
-//! sends when the peer can take them.
+//! sends when the peer can take them. Cold records are slices of the blocks in the node's cache.
 
 mod pace;
 mod pending;
@@ -101,8 +101,9 @@ fn shape_of_first_topic(broker: &Access, request: &FetchView) -> Option<TopicSha
     const PARTITIONS_MAX: i32 = 64;
     let first = request.partitions().next()?;
     let partition = broker.partition(Read, first.topic, first.partition.partition).ok()?;
-    let (high_watermark, log_start) = partition.watermarks().ok()?;
-    let records = Some(high_watermark.0 - log_start.0).filter(|records| *records > 0)?;
+    // The size of the log is that of the disk, so the records in the object store do not count.
+    let on_disk = partition.inspect(|replica, _| replica.high_watermark().0 - replica.local_start().0);
+    let records = on_disk.ok().filter(|records| *records > 0)?;
     let image = broker.metadata().image();
     let leader_of =
         |index| image.partition(TopicPartition { partition: PartitionIndex(index), ..partition.id() });

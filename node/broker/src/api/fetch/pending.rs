@@ -11,16 +11,20 @@ use crate::requests::fetches::{Session, WaitingFetch, Watch, unwatch};
 use crate::runtime::timers::Timed;
 
 use highwater_core::cell::{
-    Awaited, FetchCell, FetchHome, FetchReply, FetchStep, FetchWanted, PartitionRead, Readable, SessionLock,
-    ToWatch,
+    FetchCell, FetchHome, FetchReply, FetchStep, FetchWanted, PartitionRead, Readable, SessionLock, ToWatch,
 };
 use highwater_core::fetch::{FetchPartition, ReadLimit, Slot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::replica::FetchFrom;
+use highwater_core::replica::{FetchBounds, FetchFrom};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
+use highwater_tier::cold::ColdLog;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+
+/// One answer holds about one in so many bytes of the memory for cold reads at most. Its client may never take it.
+const COLD_MEMORY_SHARE: usize = 4;
 
 /// A fetch that is not answered yet. Its connection keeps it alive; watches and timers hold it weakly.
 #[derive(Debug)]
@@ -32,6 +36,8 @@ pub(crate) struct Pending {
     caller: Caller,
     session: Option<Session>,
     me: Weak<Pending>,
+    /// The size of the blocks from the object store that its answer holds.
+    cold_bytes: AtomicUsize,
     inner: Mutex<Inner>,
 }
 
@@ -67,7 +73,16 @@ impl Pending {
     ) -> Arc<Self> {
         let session = home.session().cloned();
         let inner = Mutex::new(Inner { cell: FetchCell::new(home, wanted), responder: Some(responder) });
-        Arc::new_cyclic(|me| Self { broker, wanted, rack, caller, session, me: me.clone(), inner })
+        Arc::new_cyclic(|me| Self {
+            broker,
+            wanted,
+            rack,
+            caller,
+            session,
+            me: me.clone(),
+            cold_bytes: AtomicUsize::new(0),
+            inner,
+        })
     }
 
     /// Reads what has news and answers if that is enough.
@@ -97,13 +112,12 @@ impl Pending {
 
     /// Sets a watch. No lock is held: it may fire at once.
     fn watch(&self, ToWatch { partition, awaited, place }: ToWatch<Arc<Partition>>) {
-        let (Awaited::Records(beyond) | Awaited::Store(beyond)) = awaited;
         let waker = Arc::new(match &self.session {
             Some(session) => Waker::Session(session.clone(), place),
             None => Waker::Fetch(self.me.clone(), place),
         });
         // A partition that has just gone offline answers the next read with its error.
-        let Ok(token) = partition.watch(beyond, self.wanted.isolation, Waiter::Fetch(waker.clone(), 0))
+        let Ok(token) = partition.watch_for(awaited, self.wanted.isolation, Waiter::Fetch(waker.clone(), 0))
         else {
             return waker.wake(0);
         };
@@ -146,6 +160,24 @@ impl Pending {
             response::send(broker, responder, reply, isolation, throttle);
         }
         if is_full { Progress::Full { bytes } } else { Progress::Over }
+    }
+
+    fn read_cold(
+        &self,
+        partition: &Partition,
+        log: &ColdLog,
+        asked: (FetchFrom, FetchBounds),
+        mut limit: ReadLimit,
+    ) -> Result<PartitionRead<Records>, ErrorCode> {
+        if self.cold_bytes.load(Relaxed)
+            > self.broker.broker_config().tiering.read_memory_bytes / COLD_MEMORY_SHARE
+        {
+            // The read begins all the same, and comes first in the next fetch.
+            limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };
+        }
+        let read = partition.fetch_cold(log, asked, limit)?;
+        self.cold_bytes.fetch_add(read.records.block_bytes, Relaxed);
+        Ok(response::cold_read(read))
     }
 
     /// Whether the answer has left, or nobody waits for it.
@@ -199,6 +231,11 @@ impl Readable for &Pending {
         limit: ReadLimit,
     ) -> Result<PartitionRead<Records>, ErrorCode> {
         let fetched = partition.fetch_unchecked(from, limit.bytes_max, limit.at_least_one_batch)?;
+        if let Some(log) = &fetched.cold
+            && self.preferred(partition, from.offset).is_none()
+        {
+            return self.read_cold(partition, log, (from, fetched.bounds), limit);
+        }
         let unchecked = (!fetched.plan.is_checked())
             .then(|| Box::new(Unchecked { partition: partition.clone(), from, limit }));
         Ok(response::partition_read(fetched, unchecked))

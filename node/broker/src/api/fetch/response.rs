@@ -18,6 +18,7 @@ use highwater_protocol::fetch::{FetchResponseWriter, Piece};
 use highwater_protocol::messages::{AbortedTransaction, FetchResponseEpochEndOffset, PartitionData};
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{EncodeError, ErrorCode, Uuid};
+use highwater_tier::cold::Batches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(super) regions: Vec<FileRegion>,
+    /// Batches from the object store, in the place of regions.
+    pub(super) cold: Bytes,
     pub(super) aborted: Vec<Aborted>,
     /// Present until the batches are checked.
     pub(super) unchecked: Option<Box<Unchecked>>,
@@ -32,8 +35,8 @@ pub(crate) struct Records {
 
 /// What a partition has given, in the shape of the fetch's cell.
 pub(super) fn partition_read(fetched: Fetched, unchecked: Option<Box<Unchecked>>) -> PartitionRead<Records> {
-    let Fetched { bounds, plan, aborted, preferred } = fetched;
-    let records = Records { regions: plan.regions, aborted, unchecked };
+    let Fetched { bounds, plan, aborted, preferred, .. } = fetched;
+    let records = Records { regions: plan.regions, cold: Bytes::new(), aborted, unchecked };
     PartitionRead {
         bounds,
         records,
@@ -44,12 +47,19 @@ pub(super) fn partition_read(fetched: Fetched, unchecked: Option<Box<Unchecked>>
     }
 }
 
+/// The same for what the object store has given.
+pub(super) fn cold_read(read: PartitionRead<Batches>) -> PartitionRead<Records> {
+    let PartitionRead { bounds, records: batches, bytes, bytes_there, preferred, origin } = read;
+    let records = Records { cold: batches.bytes, aborted: batches.aborted, ..Records::default() };
+    PartitionRead { bounds, records, bytes, bytes_there, preferred, origin }
+}
+
 /// What became of one partition.
 type PartitionAnswer = (FetchPartition, Result<PartitionRead<Records>, ErrorCode>);
 
 /// A piece of a response.
 pub(in crate::api) enum FetchPiece {
-    /// Bytes that were encoded.
+    /// Bytes that were encoded, or records from the object store.
     Bytes(Bytes),
     /// Records where they lie.
     Region(FileRegion),
@@ -100,8 +110,11 @@ pub(super) fn send(
     for (topic, count) in topics {
         writer.topic(topic_ref(&topic), count);
         for answer in rest.by_ref().take(count) {
-            let (data, regions) = partition(answer, readable_from, is_committed_only);
-            writer.partition(&data, regions.into_iter().map(FetchPiece::Region));
+            let (data, Records { regions, cold, .. }) = partition(answer, readable_from, is_committed_only);
+            writer.partition(
+                &data,
+                regions.into_iter().map(FetchPiece::Region).chain([FetchPiece::Bytes(cold)]),
+            );
         }
     }
     finish(responder, writer, throttle);
@@ -130,7 +143,7 @@ fn partition(
     (wanted, outcome): PartitionAnswer,
     readable_from: impl Fn(&FetchPartition) -> Option<Offset>,
     is_committed_only: bool,
-) -> (PartitionData, Vec<FileRegion>) {
+) -> (PartitionData, Records) {
     let mut data = PartitionData {
         partition_index: wanted.partition.0,
         high_watermark: -1,
@@ -145,7 +158,7 @@ fn partition(
             data.error_code = code;
             let next = if code == ErrorCode::CorruptMessage { readable_from(&wanted) } else { None };
             data.readable_from = next.map_or(-1, |offset| offset.0);
-            (data, Vec::new())
+            (data, Records::default())
         }
         Ok(fetched) => {
             assert!(fetched.records.unchecked.is_none(), "no batch is served unchecked");
@@ -165,7 +178,7 @@ fn partition(
                     first_offset: aborted.first_offset.0,
                 }));
             }
-            (data, fetched.records.regions)
+            (data, fetched.records)
         }
     }
 }

@@ -7,8 +7,7 @@ use crate::api::{Call, Responder};
 use crate::partition::Woken;
 use crate::requests::caller::Caller;
 use crate::runtime::timers::Timed;
-use crate::share::{Look, ShareCell};
-use crate::storage::log::FileRegion;
+use crate::share::{Look, ShareCell, Stored};
 use highwater_core::cell::{ShareFetchCell, ShareLeader, ShareWanted};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
@@ -74,7 +73,7 @@ impl Pending {
     /// Reads, and answers if that is enough.
     fn advance(&self) {
         let Some((responder, mut answers)) = self.wanted.advance(&mut &*self) else { return };
-        let bytes = answers.values().flat_map(|answer| &answer.records).map(|region| region.len).sum();
+        let bytes = answers.values().flat_map(|answer| &answer.records).map(Stored::size_bytes).sum();
         let cut = || self.wanted.give_back(&mut &*self, &mut answers);
         let throttle =
             self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), cut);
@@ -110,7 +109,7 @@ impl Pending {
 impl ShareLeader for &Pending {
     type Asker = Responder;
     type Look = (Arc<ShareCell>, Look);
-    type Records = Vec<FileRegion>;
+    type Records = Vec<Stored>;
 
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Responder>) -> T) -> T {
         step(&mut self.cell.lock())
@@ -138,7 +137,7 @@ impl ShareLeader for &Pending {
         (cell, look): &Self::Look,
         by: Holder,
         limits: AcquireLimits,
-    ) -> (Vec<Acquired>, Vec<FileRegion>) {
+    ) -> (Vec<Acquired>, Vec<Stored>) {
         cell.acquire(by, look, limits)
     }
 

@@ -2,7 +2,7 @@
 
 use crate::api::Responder;
 use crate::api::fetch::{FetchPiece, send_pieces};
-use crate::storage::log::FileRegion;
+use crate::share::Stored;
 use highwater_core::cell::ShareAnswers;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -60,7 +60,7 @@ pub(super) fn send(
     image: &MetadataImage,
     listener: &str,
     lock_duration: Duration,
-    got: ShareAnswers<Vec<FileRegion>>,
+    got: ShareAnswers<Vec<Stored>>,
     throttle: Duration,
 ) {
     let mut responses: Vec<ShareFetchableTopicResponse> = Vec::new();
@@ -83,7 +83,7 @@ pub(super) fn send(
             acquired_records: acquired.collect(),
             ..Default::default()
         };
-        records.push(got.records.into_iter().map(FetchPiece::Region).collect::<Vec<_>>());
+        records.push(got.records.into_iter().map(piece).collect::<Vec<_>>());
         let topic_id = Uuid(at.topic_id.0);
         match responses.last_mut().filter(|topic| topic.topic_id == topic_id) {
             Some(topic) => topic.partitions.push(partition),
@@ -99,4 +99,11 @@ pub(super) fn send(
     };
     let frame = share_fetch_frame(responder.header(), &response, records);
     send_pieces(responder, frame, throttle);
+}
+
+fn piece(stored: Stored) -> FetchPiece {
+    match stored {
+        Stored::File(region) => FetchPiece::Region(region),
+        Stored::Cold(bytes) => FetchPiece::Bytes(bytes),
+    }
 }

@@ -1,0 +1,129 @@
+//! The shell around the node's [cold reads](highwater_tier::cold): their lock, their requests to the store, and their timer.
+//!
+//! Readers call the machine with a fetch's lock held, and a wake needs that lock. So they only ring, and one task carries out
+//! all effects.
+
+use crate::partition::Shell;
+use crate::runtime::clock::Clock;
+use crate::view::View;
+use highwater_core::config::TieringConfig;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use highwater_tier::cold::{ColdFigures, ColdReads, ColdSettings, Damage, Effect, Get};
+use highwater_tier::store::{Store, StoreError, StoreErrorKind};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// Reads records that only the object store has, for all partitions of a node.
+#[derive(Debug)]
+pub struct ColdReader {
+    clock: Clock,
+    inner: Mutex<Inner>,
+    /// The task has something to do.
+    news: Notify,
+}
+
+#[derive(Debug)]
+struct Inner {
+    reads: ColdReads,
+    /// When the task wakes by itself.
+    wakes_at: Option<Instant>,
+}
+
+impl ColdReader {
+    /// Nothing is loaded until [`run`] runs.
+    pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
+        let inner = Mutex::new(Inner { reads: ColdReads::new(ColdSettings::of(config)), wakes_at: None });
+        Arc::new(Self { clock, inner, news: Notify::new() })
+    }
+
+    /// What an operator sees of cold reads.
+    pub fn figures(&self) -> ColdFigures {
+        self.inner.lock().reads.figures()
+    }
+
+    /// Takes a step under the machine's lock. No other lock is taken under it.
+    pub(crate) fn with<T>(&self, step: impl FnOnce(&mut ColdReads, Instant) -> T) -> T {
+        let mut inner = self.inner.lock();
+        let result = step(&mut inner.reads, self.clock.mono());
+        let is_earlier =
+            inner.reads.next_timeout().is_some_and(|at| inner.wakes_at.is_none_or(|armed| at < armed));
+        let has_news = is_earlier || inner.reads.has_effects();
+        drop(inner);
+        if has_news {
+            self.news.notify_one();
+        }
+        result
+    }
+
+    /// Lets time pass. The effects since the last turn, and when the next turn is due.
+    fn turn(&self, settings: ColdSettings) -> (Vec<Effect>, Option<Instant>) {
+        let mut inner = self.inner.lock();
+        let now = self.clock.mono();
+        inner.reads.configure(now, settings);
+        inner.reads.handle_timeout(now);
+        #[cfg(sim)]
+        inner.reads.assert_invariants();
+        inner.wakes_at = inner.reads.next_timeout();
+        (inner.reads.take_effects(), inner.wakes_at)
+    }
+
+    async fn get(self: Arc<Self>, store: Option<Arc<dyn Store>>, get: Get) {
+        let answer = match store {
+            Some(store) => store.get(&get.object().to_string(), get.range()).await,
+            None => Err(StoreError::new(StoreErrorKind::Unavailable, "no object store is set")),
+        };
+        let loaded = get.check(answer);
+        self.with(|reads, now| reads.loaded(now, loaded));
+    }
+}
+
+/// Carries out the effects of cold reads until the task is dropped.
+pub(crate) async fn run(shell: Arc<Shell>, view: Arc<View>) {
+    let cold = &shell.cold;
+    loop {
+        let (effects, next) = cold.turn(ColdSettings::of(&view.broker_config().tiering));
+        for effect in effects {
+            match effect {
+                Effect::Get(get) => {
+                    let store = shell.bucket.store();
+                    if store.is_none() {
+                        tell_no_store(&shell);
+                    }
+                    tokio::spawn(cold.clone().get(store, get));
+                }
+                Effect::Answered(partition) => {
+                    if let Some(partition) = view.registry().get(partition) {
+                        partition.store_answered();
+                    }
+                }
+                Effect::Damaged(damage) => {
+                    shell.bucket.count_damage();
+                    tell_damage(&view, &damage);
+                }
+            }
+        }
+        cold.clock.before(next, cold.news.notified()).await;
+    }
+}
+
+/// A store that fails raises its own alarm. One that is not there cannot.
+fn tell_no_store(shell: &Shell) {
+    if let Some(suppressed) = shell.notice_is_due("cold reads without a store".to_owned()) {
+        tracing::error!(
+            suppressed,
+            "clients ask for records that lie only in the object store, but this broker has none: check highwater.tiering.url"
+        );
+    }
+}
+
+fn tell_damage(view: &View, Damage { object, first, next, cause }: &Damage) {
+    let image = view.image();
+    let Some(topic) = image.topic_by_id(object.partition.topic_id) else { return };
+    let (first, last) = (first.0, next.0 - 1);
+    tracing::error!(
+        topic = %topic.name, partition = object.partition.partition.0, %object, first, last, %cause,
+        "an object in the store is damaged or missing: offsets {first} to {last} cannot be read until it is put back. \
+         Reading can go on at offset {next}"
+    );
+}
