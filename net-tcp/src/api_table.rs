@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::API_TABLE;
-use highwater_protocol::messages::SchemaRegistryRequest;
+use highwater_protocol::messages::{RestoreRequest, SchemaRegistryRequest};
 
 /// One API with the versions that are served and advertised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,9 +73,9 @@ impl ApiTable {
     /// The answer to an ApiVersions request in a version not served: version 0 with the full list, so that
     /// the client can choose again (KIP-511).
     pub(crate) fn unsupported_version_answer(&self, correlation_id: i32) -> Bytes {
-        // Only our own clients are told of our own request.
-        let listed =
-            Vec::from_iter(self.ranges.iter().filter(|range| range.api_key != SchemaRegistryRequest::KEY));
+        // Only our own clients are told of our own requests.
+        let own = [SchemaRegistryRequest::KEY, RestoreRequest::KEY];
+        let listed = Vec::from_iter(self.ranges.iter().filter(|range| !own.contains(&range.api_key)));
         let mut answer = BytesMut::with_capacity(10 + 6 * listed.len());
         answer.put_i32(correlation_id);
         answer.put_i16(UNSUPPORTED_VERSION);

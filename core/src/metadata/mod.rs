@@ -20,6 +20,7 @@ mod image;
 pub mod peer;
 mod placement;
 mod records;
+pub mod restoration;
 pub(crate) mod topic_name;
 
 pub use answer::{

@@ -49,6 +49,23 @@ pub struct Window {
     pub runs: Vec<StoredRun>,
 }
 
+impl Window {
+    /// The same window without the records from `end` on.
+    pub(crate) fn before(&self, end: Offset) -> Self {
+        let first = self.index.saturating_mul(WINDOW).saturating_add(i64::from(self.skipped));
+        let mut room = u16::try_from(end.0.saturating_sub(first).clamp(0, WINDOW)).expect("at most a window");
+        let mut runs = Vec::new();
+        for run in &self.runs {
+            let records = run.records.min(room);
+            if records > 0 {
+                runs.push(StoredRun { records, ..*run });
+            }
+            room -= records;
+        }
+        Self { runs, ..*self }
+    }
+}
+
 /// One write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {

@@ -9,7 +9,9 @@ use crate::frames::Frames;
 use crate::stream::Stream;
 use bytes::Bytes;
 use highwater_core::sync::{Mutex, MutexGuard};
-use highwater_protocol::messages::{ApiVersionsRequest, SchemaRegistryRequest, SchemaRegistryResponse};
+use highwater_protocol::messages::{
+    ApiVersionsRequest, RestoreRequest, RestoreResponse, SchemaRegistryRequest, SchemaRegistryResponse,
+};
 use highwater_protocol::{ApiKey, EncodeError, ErrorCode, Message, Request, decode_response, request_frame};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -240,6 +242,20 @@ impl Connection {
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.begin_frame(None, SchemaRegistryRequest::VERSION, frame).await?;
         Ok(SchemaRegistryResponse::from_frame(&pending.frame().await?)?)
+    }
+
+    /// One step of `highwater restore`.
+    ///
+    /// Fails with `UNSUPPORTED_VERSION` if the broker cannot restore: it is Kafka, or an older Highwater.
+    #[doc(hidden)]
+    pub async fn restore(&self, request: &RestoreRequest) -> Result<RestoreResponse, ClientError> {
+        if !self.versions.contains_key(&RestoreRequest::KEY) {
+            let why = "this broker cannot restore a backup".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+        }
+        let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
+        let pending: Pending<()> = self.begin_frame(None, RestoreRequest::VERSION, frame).await?;
+        Ok(RestoreResponse::from_frame(&pending.frame().await?)?)
     }
 
     /// Sends the frame that `encode` makes from a correlation id and the client id.

@@ -18,6 +18,7 @@ mod offsets;
 pub mod questions;
 mod records;
 mod reply;
+mod restore;
 pub mod share;
 mod state;
 mod testing;
@@ -36,6 +37,7 @@ use share::ShareGroup;
 pub use config::GroupConfig;
 pub use offsets::pending::PendingOffsets;
 pub use questions::{GroupReply, GroupRequest};
+pub use restore::LoweredOffset;
 pub use state::{GroupDurable, TopicOffsets};
 
 /// Decides for the groups of one partition.

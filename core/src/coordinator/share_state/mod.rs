@@ -9,6 +9,7 @@
 pub mod peer;
 pub mod questions;
 mod records;
+mod restore;
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -211,7 +211,7 @@ impl Controller {
         id: BrokerId,
         epoch: BrokerEpoch,
     ) -> Plan<Result<ProducerIdBlock, BrokerRefusal>> {
-        let first = self.latest.next_producer_id();
+        let first = self.latest.next_producer_id().max(self.latest.producer_id_floor());
         match self.check_epoch(id, epoch) {
             Ok(()) if first.0 <= i64::MAX - PRODUCER_ID_BLOCK => {
                 let records = vec![Record::ProducerIds { next: ProducerId(first.0 + PRODUCER_ID_BLOCK) }];

@@ -21,6 +21,7 @@ mod partitions;
 mod pointers;
 mod quotas;
 mod reassignment;
+mod restore;
 mod schemas_topic;
 mod sessions;
 mod store_mark;

@@ -36,7 +36,7 @@ use highwater_core::share::{Left, Undone};
 use highwater_protocol::messages::CreatableTopic;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use highwater_protocol::topics::TopicRef;
-use highwater_protocol::{ApiKey, ErrorCode, Features, Message};
+use highwater_protocol::{ErrorCode, Features, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,12 +46,13 @@ pub(crate) use highwater_core::security::Operation;
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     node: Arc<Node>,
-    request: ApiKey,
+    /// The request's name, for the log.
+    request: &'static str,
     rights: Option<Arc<Rights>>,
 }
 
 impl Access {
-    pub(super) const fn new(node: Arc<Node>, request: ApiKey, rights: Option<Arc<Rights>>) -> Self {
+    pub(super) const fn new(node: Arc<Node>, request: &'static str, rights: Option<Arc<Rights>>) -> Self {
         Self { node, request, rights }
     }
 
@@ -64,7 +65,7 @@ impl Access {
     /// did not name, such as the list of all topics.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.rights.as_ref().is_none_or(|rights| {
-            tracing::trace!("{} needs {}:{}", self.request.name(), resource.0.word(), operation.word());
+            tracing::trace!("{} needs {}:{}", self.request, resource.0.word(), operation.word());
             rights.allow(operation, resource)
         })
     }
@@ -74,7 +75,7 @@ impl Access {
         let Some(rights) = self.rights.as_ref().filter(|_| !self.allows(operation, resource)) else {
             return Ok(());
         };
-        rights.report(self.request.name(), operation, resource);
+        rights.report(self.request, operation, resource);
         Err(resource.0.refusal())
     }
 
@@ -495,6 +496,14 @@ impl<'a> Cluster<'a> {
 
     pub(super) fn controller(self) -> &'a ControllerCell {
         self.0.controller()
+    }
+
+    pub(super) fn plan_context(self) -> PlanContext<'a> {
+        self.0.plan_context()
+    }
+
+    pub(super) fn bucket(self) -> &'a Bucket {
+        &self.0.shell().bucket
     }
 
     /// `None` while the next block of ids is on its way from the controller.

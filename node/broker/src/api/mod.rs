@@ -22,6 +22,7 @@ mod produce;
 mod producers;
 mod quorum;
 mod quotas;
+mod restore;
 mod schemas;
 mod security;
 mod share;
@@ -49,7 +50,7 @@ use highwater_net_tcp::{
     ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, LoginPhase, ReplyQueue, Request, RequestHeader,
     Requests, Service, Sift,
 };
-use highwater_protocol::messages::{ApiVersionsRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::{ApiVersionsRequest, RestoreRequest, SchemaRegistryRequest};
 use highwater_protocol::{
     ApiKey, ErrorCode, Features, Reader, RequestBody, ResponseHeader, api_versions_response,
 };
@@ -189,11 +190,11 @@ impl NodeService {
     /// A service in front of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let kafkas = ApiTable::served();
-        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([schemas::RANGE]));
+        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([schemas::RANGE, restore::RANGE]));
         Self { node, table: Arc::new(table) }
     }
 
-    /// The one request that is not Kafka's.
+    /// The registry's request is not Kafka's, and no handler with doors serves it.
     fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: Request, replies: &ReplyQueue) {
         let received_at = request.received_at + self.node.clock().skipped();
         if let Some(session) = &mut conn.state.session
@@ -217,7 +218,7 @@ impl NodeService {
         let Request { slot, header, body, received_at, .. } = request;
         // The connection has stamped it by the machine's clock.
         let received_at = received_at + self.node.clock().skipped();
-        let key = ApiKey::from_code(header.api_key).expect("the table offers declared keys only");
+        let key = forward::key_of(header.api_key).expect("the table offers declared keys only");
         let shape =
             ResponseHeader { key, version: header.api_version, correlation_id: header.correlation_id };
         self.node.counters().count_request(key);
@@ -282,8 +283,13 @@ fn serve(
     responder: Responder,
 ) {
     let ResponseHeader { key, version, .. } = responder.header();
-    let broker = &Access::new(node.clone(), key, conn.state.rights.clone());
+    let is_restore = raw.header.api_key == RestoreRequest::KEY;
+    let name = if is_restore { "Restore" } else { key.name() };
+    let broker = &Access::new(node.clone(), name, conn.state.rights.clone());
     let mut call = Call { broker, conn, caller, received_at, responder, raw };
+    if is_restore {
+        return restore::handle(call);
+    }
     if security::tokens::is_forbidden(&call) {
         return call.refuse(ErrorCode::DelegationTokenRequestNotAllowed, "delegation tokens are for users");
     }
@@ -327,7 +333,7 @@ impl Service for NodeService {
     }
 
     fn holds_back(&self, api_key: i16) -> HoldsBack {
-        if api_key == SchemaRegistryRequest::KEY {
+        if [SchemaRegistryRequest::KEY, RestoreRequest::KEY].contains(&api_key) {
             return HoldsBack::Everybody;
         }
         ApiKey::from_code(api_key).map_or(HoldsBack::Nobody, holds_back)
@@ -498,7 +504,7 @@ fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
     }
     let mut answer = api_versions_response(version, &call.broker.features());
     if is_ours {
-        answer.api_keys.push(schemas::ADVERTISED);
+        answer.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED]);
     }
     call.responder.send(&answer);
 }

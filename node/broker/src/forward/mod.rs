@@ -30,6 +30,7 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::{Alarm, Instant};
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, OpenQuestions, PeerIdentity};
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
+use highwater_protocol::messages::RestoreRequest;
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -115,6 +116,14 @@ pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
             | ApiKey::RenewDelegationToken
             | ApiKey::ExpireDelegationToken
     )
+}
+
+/// The key under which a [`Responder`] keeps a request.
+///
+/// Restore is our own request and has no [`ApiKey`], so it borrows that of Envelope. No body is ever read or written under that key:
+/// the handler makes its own frames, and a refusal for lack of a controller closes the connection.
+pub(crate) fn key_of(api_key: i16) -> Option<ApiKey> {
+    if api_key == RestoreRequest::KEY { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
 }
 
 /// A request as it came.
@@ -378,7 +387,7 @@ impl Forwarder {
         if !self.controller.is_active() {
             return answer.not_controller();
         }
-        match ApiKey::from_code(request.api_key) {
+        match key_of(request.api_key) {
             Some(key) => {
                 let (version, correlation_id) = (request.api_version, request.client_correlation);
                 let header = ResponseHeader { key, version, correlation_id };

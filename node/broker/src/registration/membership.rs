@@ -164,6 +164,9 @@ impl Membership {
             },
             Input::Applied(offset),
         );
+        if self.producer_ids.discard_below(image.producer_id_floor()) {
+            self.refill_producer_ids();
+        }
         self.controller_changed();
     }
 

@@ -18,6 +18,8 @@ pub struct ProducerIds {
 struct Inner {
     /// Next id and end of each block.
     blocks: VecDeque<(i64, i64)>,
+    /// Blocks below this id are given up.
+    floor: i64,
     is_asked: bool,
 }
 
@@ -39,6 +41,15 @@ impl ProducerIds {
         Some(ProducerId(id))
     }
 
+    /// Gives up the blocks below `floor`, now and when they arrive. Says whether there were any.
+    pub(crate) fn discard_below(&self, floor: ProducerId) -> bool {
+        let mut inner = self.inner.lock();
+        let blocks = inner.blocks.len();
+        inner.floor = floor.0;
+        inner.blocks.retain(|(next, _)| *next >= floor.0);
+        inner.blocks.len() < blocks
+    }
+
     /// Whether a block is to be asked for now. Says so once per block.
     pub(crate) fn wants_block(&self) -> bool {
         let mut inner = self.inner.lock();
@@ -52,7 +63,7 @@ impl ProducerIds {
     pub fn fill(&self, block: Option<ProducerIdBlock>) {
         let mut inner = self.inner.lock();
         inner.is_asked = false;
-        if let Some(block) = block {
+        if let Some(block) = block.filter(|block| block.first.0 >= inner.floor) {
             inner.blocks.push_back((block.first.0, block.first.0 + block.len));
         }
     }
@@ -74,5 +85,18 @@ mod tests {
         assert!(ids.wants_block());
         ids.fill(None);
         assert!(ids.wants_block(), "a refusal is no answer");
+    }
+
+    #[test]
+    fn blocks_from_before_a_leap_are_given_up() {
+        let ids = ProducerIds::new();
+        let block = |first| Some(ProducerIdBlock { first: ProducerId(first), len: 1000 });
+        ids.fill(block(0));
+        assert!(ids.discard_below(ProducerId(5000)));
+        ids.fill(block(1000));
+        assert_eq!(ids.take(), None);
+        ids.fill(block(5000));
+        assert!(!ids.discard_below(ProducerId(5000)));
+        assert_eq!(ids.take(), Some(ProducerId(5000)));
     }
 }

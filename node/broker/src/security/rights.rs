@@ -63,6 +63,11 @@ impl Rights {
         allows
     }
 
+    /// Decides by rules that are not in force yet.
+    pub(crate) fn would_allow_on_cluster(&self, acls: &Acls, operation: Operation) -> bool {
+        self.authorizer.decide(acls, self.subject(), operation, Resource::CLUSTER).allows()
+    }
+
     pub(crate) fn allow_writing_somewhere(&self) -> bool {
         self.authorizer.allows_writing_somewhere(&self.security.view.image().security().acls, self.subject())
     }

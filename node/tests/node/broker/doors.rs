@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::harness::{PATIENCE, Serve};
 use bytes::{Buf, BufMut};
-use highwater_protocol::messages::MetadataRequest;
+use highwater_protocol::messages::{MetadataRequest, RestoreRequest};
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, ErrorCode, Uuid};
 use std::collections::BTreeSet;
@@ -203,24 +203,32 @@ async fn every_request_passes_the_doors_of_its_line() {
         ask(broker.address(), api, api.versions.min, topic_id)
             .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()));
     }
+    client.connection.restore(&RestoreRequest::default()).await.unwrap();
     let topic_id = create_topic(&client).await;
     let log = broker.stop_cleanly();
     let closed = serve.start();
 
     served.sort_by_key(|api| api.key.code());
-    let line = |api: &&Api| {
-        let passes = format!(" {} needs ", api.key.name());
+    let line = |request: &str, errors: BTreeSet<&str>| {
+        let passes = format!(" {request} needs ");
         let doors: BTreeSet<&str> =
             log.lines().filter_map(|line| Some(line.split_once(&passes)?.1)).collect();
+        let words = |words: BTreeSet<&str>| {
+            if words.is_empty() { "-".to_owned() } else { Vec::from_iter(words).join(" ") }
+        };
+        format!("{request:<30}{:<50} {}\n", words(doors), words(errors))
+    };
+    let mut found = String::new();
+    for api in &served {
         let errors = (api.versions.min..=api.versions.max).flat_map(|version| {
             ask(closed.address(), api, version, topic_id)
                 .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()))
         });
-        let words = |words: BTreeSet<&str>| {
-            if words.is_empty() { "-".to_owned() } else { Vec::from_iter(words).join(" ") }
-        };
-        format!("{:<30}{:<50} {}\n", api.key.name(), words(doors), words(errors.collect()))
-    };
-    let found: String = served.iter().map(line).collect();
+        found += &line(api.key.name(), errors.collect());
+    }
+    // Our own request is not in Kafka's table.
+    let stranger = Client::connect(closed.address()).await;
+    let refusal = stranger.connection.restore(&RestoreRequest::default()).await.unwrap();
+    found += &line("Restore", BTreeSet::from([refusal.error_code.name()]));
     assert!(found == include_str!("doors.txt"), "doors.txt differs from what requests pass:\n{found}");
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Source;
 use crate::coordinator::{Record, ReplayError};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Timestamp;
 
 /// Far from Kafka's types, which count up from 0.
 pub(in super::super) const TYPE: i16 = 10_000;
@@ -147,6 +148,18 @@ pub struct AssignedDurable {
     pub(super) topology: Option<Vec<u8>>,
     pub(super) profiles: SortedMap<String, Profile>,
     pub(super) current: SortedMap<String, CurrentAssignment>,
+}
+
+impl AssignedDurable {
+    /// The records that remove all members, and begin the epoch of an empty group at `now`.
+    pub(in super::super) fn remove_members(&self, group_id: &str, now: Timestamp) -> Vec<Record> {
+        let Some(header) = self.header.filter(|_| !self.profiles.is_empty()) else { return Vec::new() };
+        let header = Header { epoch: header.epoch.saturating_add(1), since_ms: now.0, ..header };
+        let assignments = self.current.keys().cloned().map(RecordKey::Assignment);
+        let profiles = self.profiles.keys().cloned().map(RecordKey::Profile);
+        let tombstones = assignments.chain(profiles).map(|key| key.tombstone(group_id));
+        tombstones.chain([RecordKey::Header.record(group_id, &header)]).collect()
+    }
 }
 
 pub(in super::super) fn replay(

@@ -1,0 +1,450 @@
+//! Restore: topics from a backup, and with a whole cluster its settings, quotas, users and ACLs.
+//!
+//! All of it is one batch. A cluster that had taken half of a backup would write backups without the other half, and the sweep would
+//! then delete that half from the store.
+//!
+//! Whatever the new cluster has set itself stays: a backup adds, and replaces only the internal topics that early clients caused.
+
+use super::{ApiError, Controller, Plan, PlanContext, configs, drained, resource_type};
+use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
+use crate::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use crate::ids::{PartitionIndex, TopicId};
+use crate::metadata::placement::Placement;
+use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
+use crate::metadata::restoration::{
+    PresentTopic, RESTORATION_BYTES_MAX, Restoration, RestoredTopic, Survey, is_restored,
+};
+use crate::metadata::topic_name::{self, METADATA_TOPIC};
+use crate::metadata::{FORMAT_FEATURE, FORMAT_TIERING};
+use crate::security::SecurityRecord;
+use crate::security::scram::{Hash, ITERATIONS, check_user_name};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::tier::PointerKind;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, CreateAclsRequest, EntityData,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestResource, OpData, RestoreResponse,
+};
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// How many names a message shows.
+const NAMES_MAX: usize = 10;
+
+/// The most notes of one answer.
+const NOTES_MAX: usize = 100;
+
+/// What a batch needs for a record besides its value, at most.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+
+/// Pointer versions, leader epochs and producer ids need room to grow.
+const VERSION_MAX: u64 = u64::MAX / 2;
+const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
+const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
+
+impl Controller {
+    /// What `highwater restore` needs to know of this cluster, as far as the metadata have it.
+    pub fn survey(&self, context: PlanContext<'_>) -> Survey {
+        let image = &self.latest;
+        let layers = self.layers(context);
+        let tiering = BrokerConfig::resolve(&layers).tiering;
+        let absent = image.brokers().filter(|(_, registration)| !registration.is_active());
+        let topics = image.topics().map(|topic| PresentTopic {
+            id: topic.id,
+            name: topic.name.to_string(),
+            is_internal: topic.is_internal(),
+        });
+        Survey {
+            cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
+            store_mark: image.store_mark(),
+            restored_generation: image.restored_generation(),
+            metadata_offset: image.offset(),
+            store_url: tiering.store.map(|store| store.url),
+            claim: None,
+            backup_interval_ms: u64::try_from(tiering.backup_interval.as_millis()).unwrap_or(u64::MAX),
+            delete_delay_ms: u64::try_from(tiering.delete_delay.as_millis()).unwrap_or(u64::MAX),
+            compacts_by_default: TopicConfig::resolve(&layers, &ConfigMap::new()).cleanup_policy.compact,
+            absent_nodes: absent.map(|(id, _)| id).collect(),
+            topics: topics.collect(),
+        }
+    }
+
+    /// Plans a restore: all of it, or nothing. One that is done already is no error, so a request can be sent again.
+    pub fn plan_restore(&self, context: PlanContext<'_>, restoration: &Restoration) -> Plan<RestoreResponse> {
+        let is_done = match restoration.generation {
+            Some(generation) => self.latest.restored_generation() >= generation,
+            None => restoration.topics.iter().all(|topic| self.has_restored(topic)),
+        };
+        if is_done {
+            return Plan { records: Vec::new(), response: RestoreResponse::default() };
+        }
+        let controller = Self::new(self.latest.clone());
+        let mut draft = Draft { controller, context, records: Vec::new(), notes: Vec::new() };
+        match draft.restore(restoration) {
+            Ok(()) => {
+                let Draft { records, mut notes, .. } = draft;
+                if notes.len() > NOTES_MAX {
+                    let more = notes.split_off(NOTES_MAX).len();
+                    notes.push(format!("There are {more} more such notes."));
+                }
+                Plan { records, response: RestoreResponse { notes, ..RestoreResponse::default() } }
+            }
+            Err(ApiError { code, message }) => {
+                Plan { records: Vec::new(), response: RestoreResponse::refused(code, message) }
+            }
+        }
+    }
+
+    /// Whether the cluster has this topic from a restore. One that was never deleted has the same id, but lower epochs.
+    fn has_restored(&self, wanted: &RestoredTopic) -> bool {
+        let Some(topic) = self.latest.topic(&wanted.name).filter(|topic| topic.id == wanted.id) else {
+            return false;
+        };
+        let first = topic.partitions.get(&PartitionIndex(0)).zip(wanted.partitions.first());
+        first.is_some_and(|(state, wanted)| state.leader_epoch >= wanted.leader_epoch)
+    }
+}
+
+/// A restore while it is planned.
+struct Draft<'a> {
+    /// A copy that has replayed `records`, so that each step is checked against the steps before it.
+    controller: Controller,
+    context: PlanContext<'a>,
+    records: Vec<Record>,
+    notes: Vec<String>,
+}
+
+impl Draft<'_> {
+    fn restore(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
+        self.check_request(restoration)?;
+        if restoration.generation.is_some() {
+            self.make_room(restoration)?;
+            // The defaults come first: the settings of topics are checked against them.
+            self.add_settings(&restoration.records)?;
+            self.add_quotas(&restoration.records);
+            self.add_users(&restoration.records)?;
+            self.add_acls(&restoration.records)?;
+            if restoration.next_producer_id > self.controller.latest.next_producer_id() {
+                self.add([Record::ProducerIds { next: restoration.next_producer_id }]);
+            }
+        }
+        self.add_topics(&restoration.topics)?;
+        self.add(restoration.generation.map(|generation| Record::Restored { generation }));
+
+        let bytes: usize =
+            self.records.iter().map(|record| record.encode().len() + RECORD_OVERHEAD_BYTES).sum();
+        if bytes > RESTORATION_BYTES_MAX {
+            let message = format!(
+                "The metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}."
+            );
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, records: impl IntoIterator<Item = Record>) {
+        for record in records {
+            self.controller.latest.replay(&record);
+            self.records.push(record);
+        }
+    }
+
+    fn check_request(&self, restoration: &Restoration) -> Result<(), ApiError> {
+        let level = self.controller.latest.level(FORMAT_FEATURE);
+        if level < FORMAT_TIERING {
+            let message = format!(
+                "A restore needs level {FORMAT_TIERING} of {FORMAT_FEATURE}, and this cluster has level {level}."
+            );
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+        }
+        if self.controller.broker_config(self.context).tiering.store.is_none() {
+            return Err(invalid(
+                "This cluster has no object store: set highwater.tiering.url on every node.",
+            ));
+        }
+        if !restoration.records.iter().all(is_restored) || restoration.next_producer_id.0 > PRODUCER_ID_MAX {
+            return Err(invalid("The request has metadata that no restore brings."));
+        }
+        let has_internal_topic = restoration.topics.iter().any(|topic| topic_name::is_internal(&topic.name));
+        if restoration.generation.is_none() && (has_internal_topic || !restoration.records.is_empty()) {
+            return Err(invalid("Internal topics, users and ACLs come back only with a whole cluster."));
+        }
+        Ok(())
+    }
+
+    /// Refuses a cluster that has data, and removes the internal topics that the backup has, too.
+    fn make_room(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
+        let image = self.controller.latest.clone();
+        let in_the_way =
+            Vec::from_iter(image.topics().filter(|topic| !topic.is_internal()).map(|topic| &*topic.name));
+        if !in_the_way.is_empty() {
+            let message = format!(
+                "Only a cluster without topics can take a whole backup, and this one has {}. Stop the clients and \
+                 delete these topics, or start the nodes with empty data directories.",
+                listed(&in_the_way)
+            );
+            return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
+        }
+        let replaced = SortedSet::from_iter(restoration.topics.iter().map(|topic| topic.name.as_str()));
+        for topic in image.topics().filter(|topic| replaced.contains(&*topic.name)) {
+            // The registry creates its topic for the first schema. The other internal topics only say things about users' topics.
+            if topic.id == SCHEMAS_TOPIC_ID {
+                let message = format!(
+                    "Somebody has registered schemas in this cluster ({SCHEMAS_TOPIC}), and the backup gives their ids \
+                     to other schemas. Stop the clients, and start the nodes with empty data directories."
+                );
+                return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
+            }
+            self.add([Record::RemoveTopic { id: topic.id }]);
+        }
+        Ok(())
+    }
+
+    /// Adds the settings of all brokers, of groups and of clients' metrics, with the checks of IncrementalAlterConfigs.
+    fn add_settings(&mut self, records: &[Record]) -> Result<(), ApiError> {
+        let mut wanted: SortedMap<&ConfigResource, Vec<_>> = SortedMap::new();
+        for record in records {
+            let Record::Config { resource, name, value } = record else { continue };
+            match self.controller.latest.config(resource).get(name) {
+                None => {
+                    wanted.entry(resource).or_default().push(IncrementalAlterConfigsRequestAlterableConfig {
+                        name: name.clone(),
+                        config_operation: 0,
+                        value: value.clone(),
+                    });
+                }
+                Some(own) if Some(own) == value.as_ref() => {}
+                Some(_) => {
+                    self.notes
+                        .push(format!("{name} of {} keeps the value of this cluster.", whose(resource)));
+                }
+            }
+        }
+        // The map has the brokers' defaults first, and they limit the settings of groups.
+        for (resource, configs) in wanted {
+            let (resource_type, resource_name) = match resource {
+                ConfigResource::Group(id) => (resource_type::GROUP, id.clone()),
+                ConfigResource::ClientMetrics(name) => (resource_type::CLIENT_METRICS, name.clone()),
+                _ => (resource_type::BROKER, String::new()),
+            };
+            let resources =
+                vec![IncrementalAlterConfigsRequestResource { resource_type, resource_name, configs }];
+            let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+            let plan = self.controller.plan_incremental_alter_configs(self.context, &request);
+            self.add(plan.records);
+            let Some(why) = plan.response.responses.into_iter().find_map(|answer| answer.error_message)
+            else {
+                continue;
+            };
+            let message = format!("The settings of {} cannot be restored: {why}", whose(resource));
+            // Without its old defaults, the cluster might delete records that the old one kept.
+            if *resource == ConfigResource::BrokerDefault {
+                return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+            }
+            self.notes.push(message);
+        }
+        Ok(())
+    }
+
+    fn add_quotas(&mut self, records: &[Record]) {
+        for record in records {
+            let Record::ClientQuota { entity, key, value: Some(value) } = record else { continue };
+            if self.controller.latest.quota(entity).is_some_and(|own| own.contains_key(key)) {
+                continue;
+            }
+            let part = |(kind, name): &(String, Option<String>)| EntityData {
+                entity_type: kind.clone(),
+                entity_name: name.clone(),
+            };
+            let entry = AlterClientQuotasRequestEntryData {
+                entity: entity.0.iter().map(part).collect(),
+                ops: vec![OpData { key: key.clone(), value: *value, remove: false }],
+            };
+            let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+            let plan = self.controller.plan_alter_client_quotas(&request);
+            self.add(plan.records);
+            let refusals = plan.response.entries.into_iter().filter_map(|answer| answer.error_message);
+            self.notes.extend(refusals.map(|why| format!("A quota cannot be restored: {why}")));
+        }
+    }
+
+    /// Adds the users that the cluster does not have. One that it has keeps its password, and does not get the old one beside it.
+    fn add_users(&mut self, records: &[Record]) -> Result<(), ApiError> {
+        let own = self.controller.latest.security().clone();
+        let mut kept = SortedSet::new();
+        for record in records {
+            match record {
+                Record::Security(SecurityRecord::Credential(user, _, Some(credential))) => {
+                    check_user_name(user).map_err(invalid)?;
+                    if !ITERATIONS.contains(&credential.iterations) {
+                        return Err(invalid(format!(
+                            "The password of {user} has a wrong number of iterations."
+                        )));
+                    }
+                    if Hash::ALL.iter().any(|hash| own.credentials.contains_key(&(*hash, user.clone()))) {
+                        kept.insert(user.as_str());
+                    } else {
+                        self.add([record.clone()]);
+                    }
+                }
+                Record::Security(SecurityRecord::DecoyKey(_)) if own.decoy_key.is_none() => {
+                    self.add([record.clone()]);
+                }
+                _ => {}
+            }
+        }
+        if !kept.is_empty() {
+            let users = listed(&Vec::from_iter(kept));
+            self.notes
+                .push(format!("These users keep the passwords that they have in this cluster: {users}."));
+        }
+        Ok(())
+    }
+
+    fn add_acls(&mut self, records: &[Record]) -> Result<(), ApiError> {
+        let creations = records.iter().filter_map(|record| match record {
+            Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl.creation()),
+            _ => None,
+        });
+        let plan = self.controller.plan_create_acls(CreateAclsRequest { creations: creations.collect() });
+        // A rule that is left out might be one that denies.
+        if let Some(why) = plan.response.results.into_iter().find_map(|result| result.error_message) {
+            return Err(invalid(format!("An ACL cannot be restored: {why}")));
+        }
+        self.add(plan.records);
+        Ok(())
+    }
+
+    fn add_topics(&mut self, topics: &[RestoredTopic]) -> Result<(), ApiError> {
+        let drained = drained(&self.controller.latest);
+        let brokers = self.controller.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
+        let factor_max = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
+        let mut fewer_replicas = Vec::new();
+        let mut fewer_in_sync = Vec::new();
+        for topic in topics {
+            let mut settings = topic.settings.clone();
+            let factor = topic.replication_factor.min(factor_max);
+            if factor < topic.replication_factor {
+                fewer_replicas.push(topic.name.as_str());
+                let in_sync =
+                    settings.get(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse::<i32>().ok());
+                if in_sync.is_some_and(|in_sync| in_sync > i32::from(factor)) {
+                    settings.insert(MIN_INSYNC_REPLICAS.to_owned(), factor.to_string());
+                    fewer_in_sync.push(topic.name.as_str());
+                }
+            }
+            self.add_topic(topic, factor, settings).map_err(|ApiError { code, message }| {
+                ApiError::new(code, format!("The topic {} cannot be restored. {message}", shown(&topic.name)))
+            })?;
+        }
+        if !fewer_replicas.is_empty() {
+            self.notes.push(format!(
+                "The replication factor is lowered to {factor_max}, as the cluster has no more brokers: {}.",
+                listed(&fewer_replicas)
+            ));
+        }
+        if !fewer_in_sync.is_empty() {
+            self.notes.push(format!(
+                "{MIN_INSYNC_REPLICAS} is lowered to {factor_max}: {}.",
+                listed(&fewer_in_sync)
+            ));
+        }
+        Ok(())
+    }
+
+    fn add_topic(&mut self, topic: &RestoredTopic, factor: i16, settings: ConfigMap) -> Result<(), ApiError> {
+        self.check_name_and_id(topic)?;
+        if topic.partitions.is_empty() || factor < 1 {
+            return Err(invalid("It has no partitions, or no replicas."));
+        }
+        configs::check_sizes(&settings)?;
+        let layers = self.controller.layers(self.context);
+        validate_topic(&layers, &settings)
+            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let is_compacted = TopicConfig::resolve(&layers, &settings).cleanup_policy.compact;
+
+        let mut records = vec![Record::Topic { id: topic.id, name: topic.name.clone() }];
+        records.extend(settings.into_iter().map(|(name, value)| Record::Config {
+            resource: ConfigResource::Topic(topic.id),
+            name,
+            value: Some(value),
+        }));
+        let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
+        let placement = Placement::new(&self.controller.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        for (index, restored) in (0..).zip(&topic.partitions) {
+            let (partition, leader_epoch) = (at(topic.id, index), restored.leader_epoch);
+            if !(0..=LEADER_EPOCH_MAX).contains(&leader_epoch.0) {
+                return Err(invalid(format!("Partition {index} has the leader epoch {leader_epoch}.")));
+            }
+            let placed = self.controller.place_partition(&placement, index, factor)?;
+            records.push(Record::Partition { partition, state: PartitionState { leader_epoch, ..placed } });
+
+            let Some(pointer) = restored.pointer else { continue };
+            let is_in_order = pointer.is_consistent()
+                && pointer.last_epoch <= leader_epoch
+                && pointer.version <= VERSION_MAX;
+            let kind_fits = match pointer.kind {
+                PointerKind::Tiered => !is_compacted,
+                PointerKind::Restoring => true,
+                // The empty log on the disk would win over the store.
+                PointerKind::Saved => false,
+            };
+            if !is_in_order || !kind_fits {
+                return Err(invalid(format!(
+                    "The pointer of partition {index} does not fit it: {pointer:?}"
+                )));
+            }
+            records.push(Record::Pointer { partition, pointer });
+        }
+        self.add(records);
+        Ok(())
+    }
+
+    fn check_name_and_id(&self, RestoredTopic { id, name, .. }: &RestoredTopic) -> Result<(), ApiError> {
+        let image = &self.controller.latest;
+        let exists = |message: String| Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
+        topic_name::validate(name)
+            .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+        let has_id_of_registry = *id == SCHEMAS_TOPIC_ID && name != SCHEMAS_TOPIC;
+        if name == METADATA_TOPIC || *id == TopicId::ZERO || has_id_of_registry {
+            return Err(invalid("Its name or its id is reserved."));
+        }
+        if image.topic(name).is_some() {
+            return exists("A topic of this name exists.".to_owned());
+        }
+        if let Some(other) = image.topic_by_id(*id) {
+            return exists(format!("The cluster has it already, under the name {}.", other.name));
+        }
+        match image.colliding_topic(name) {
+            Some(other) => exists(format!("It cannot exist beside {other}: metrics show '.' and '_' alike.")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
+}
+
+fn whose(resource: &ConfigResource) -> String {
+    match resource {
+        ConfigResource::Group(id) => format!("the group {}", shown(id)),
+        ConfigResource::ClientMetrics(name) => format!("the metrics subscription {}", shown(name)),
+        _ => "all brokers".to_owned(),
+    }
+}
+
+/// A name, cut so that a message with it fits into a response.
+fn shown(name: &str) -> &str {
+    &name[..name.floor_char_boundary(topic_name::TOPIC_NAME_BYTES_MAX)]
+}
+
+/// The first few names, and how many more there are.
+fn listed(names: &[&str]) -> String {
+    let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(|name| shown(name))).join(", ");
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

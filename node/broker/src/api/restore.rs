@@ -1,0 +1,133 @@
+//! Restore: the request of `highwater restore`, on the active controller.
+//!
+//! It brings users, ACLs, quotas and settings, so it needs the rights `alter` and `alter-configs` on the cluster. Whoever has the
+//! first can grant themselves every other right.
+
+use super::doors::Operation::{Alter, AlterConfigs};
+use super::doors::{Cluster, lacks};
+use super::{Call, Responder};
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::Plan;
+use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Restoration};
+use highwater_net_tcp::ApiRange;
+use highwater_protocol::messages::{ApiVersion, RestoreRequest, RestoreResponse};
+use highwater_protocol::{ErrorCode, Message};
+use std::time::Duration;
+
+const KEY: i16 = RestoreRequest::KEY;
+const VERSION: i16 = RestoreRequest::VERSION;
+
+/// What connections let through.
+pub(super) const RANGE: ApiRange = ApiRange {
+    api_key: KEY,
+    version_min: VERSION,
+    version_max: VERSION,
+    advertised_min: VERSION,
+    flexible_min: i16::MAX,
+};
+
+/// What ApiVersions tells our own clients.
+pub(super) const ADVERTISED: ApiVersion =
+    ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
+
+/// A voter that has not fetched for so long does not run.
+const VOTER_SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// Serves Restore.
+pub(super) fn handle(call: Call<'_>) {
+    let Some(call) = call.unless_active() else { return };
+    let door = |operation| {
+        let refusal = |code| RestoreResponse::refused(code, lacks(operation, "the cluster"));
+        call.broker.cluster(operation).map_err(refusal)
+    };
+    let cluster = match door(AlterConfigs).and(door(Alter)) {
+        Ok(cluster) => cluster,
+        Err(refusal) => return answer(call.responder, &refusal),
+    };
+    let request = match RestoreRequest::from_bytes(&call.raw.body, VERSION) {
+        Ok(request) => request,
+        Err(error) => return call.responder.refuse(format!("Restore: {error}")),
+    };
+    if request.restoration.is_empty() {
+        return survey(cluster, call.responder);
+    }
+    let restoration = match read(&call, &request) {
+        Ok(restoration) => restoration,
+        Err(refusal) => return answer(call.responder, &refusal),
+    };
+    let responder = call.responder;
+    cluster.controller().submit(
+        |controller| {
+            let mut plan = controller.plan_restore(cluster.plan_context(), &restoration);
+            if request.validate_only {
+                plan.records.clear();
+            }
+            plan
+        },
+        move |planned| match planned {
+            Ok(response) => answer(responder, &response),
+            Err(_) => responder.not_controller(),
+        },
+    );
+}
+
+/// The restoration of a request, unless it would lock its sender out.
+fn read(call: &Call<'_>, request: &RestoreRequest) -> Result<Restoration, RestoreResponse> {
+    let bytes = request.restoration.len();
+    if bytes > RESTORATION_BYTES_MAX {
+        let why = format!(
+            "The metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}."
+        );
+        return Err(RestoreResponse::refused(ErrorCode::PolicyViolation, why));
+    }
+    let Some(restoration) = Restoration::decode(&request.restoration) else {
+        let why = "The request cannot be read: run the command of the same release as the nodes.";
+        return Err(RestoreResponse::refused(ErrorCode::InvalidRequest, why.to_owned()));
+    };
+    if let Some(rights) = &call.conn.state.rights {
+        let acls = restoration.acls_beside(&call.metadata().image().security().acls);
+        if ![Alter, AlterConfigs].into_iter().all(|operation| rights.would_allow_on_cluster(&acls, operation))
+        {
+            let why = "The ACLs of the backup would take this user's rights on the cluster away. Restore as a user of \
+                       super.users, or first allow this user alter and alter-configs on the cluster.";
+            return Err(RestoreResponse::refused(ErrorCode::PolicyViolation, why.to_owned()));
+        }
+    }
+    Ok(restoration)
+}
+
+fn survey(cluster: Cluster<'_>, responder: Responder) {
+    // The command may just have claimed the store. It asks again until this node has seen that.
+    cluster.bucket().look_again();
+    let claim = cluster
+        .bucket()
+        .standing()
+        .and_then(|standing| standing.claim().map(|claim| (claim.generation, claim.owner.mark)));
+    let silent = silent_voters(cluster);
+    cluster.controller().submit(
+        |controller| Plan { records: Vec::new(), response: controller.survey(cluster.plan_context()) },
+        move |surveyed| {
+            let Ok(mut survey) = surveyed else { return responder.not_controller() };
+            survey.claim = claim;
+            survey.absent_nodes.extend(silent);
+            survey.absent_nodes.sort_unstable();
+            survey.absent_nodes.dedup();
+            answer(responder, &RestoreResponse { survey: survey.encode(), ..RestoreResponse::default() });
+        },
+    );
+}
+
+/// The voters that do not run. One that has never started is not among the registered brokers, but may be meant as one.
+fn silent_voters(cluster: Cluster<'_>) -> Vec<BrokerId> {
+    let voters = cluster.controller().status().map(|status| status.voters).unwrap_or_default();
+    // The leader of the quorum reports the present time for itself.
+    let Some(now) = voters.iter().filter_map(|voter| voter.fetched_at).max() else { return Vec::new() };
+    let silent =
+        voters.iter().filter(|voter| voter.fetched_at.is_none_or(|at| now.since(at) > VOTER_SILENCE_MAX));
+    silent.map(|voter| voter.replica.id).collect()
+}
+
+fn answer(responder: Responder, response: &RestoreResponse) {
+    let frame = response.frame(responder.header().correlation_id);
+    responder.send_frame(frame, Duration::ZERO);
+}
