@@ -12,6 +12,7 @@
 //! | [`probe`] | trying a store before a cluster relies on it |
 //! | [`claim`], [`backup`], [`sweep`] | whose the store is, backups of the metadata, and deleting what no backup needs |
 //! | [`cold`] | reads of records that only the store has |
+//! | [`restore`] | the plan by which a cluster or a deleted topic comes back |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -27,6 +28,7 @@ pub mod memory;
 pub mod names;
 pub mod piece;
 pub mod probe;
+pub mod restore;
 pub mod sealed;
 pub mod store;
 pub mod sweep;

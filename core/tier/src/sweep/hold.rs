@@ -45,7 +45,7 @@ impl Hold {
     }
 
     /// The holds of a topic.
-    pub(super) async fn list(store: &dyn Store, topic_id: TopicId) -> Result<Vec<Self>, StoreError> {
+    pub async fn list(store: &dyn Store, topic_id: TopicId) -> Result<Vec<Self>, StoreError> {
         let prefix = topic_prefix(topic_id);
         let mut after = format!("{prefix}{STEM}");
         let mut holds = Vec::new();

@@ -1,0 +1,75 @@
+//! Which backup a restore takes.
+
+use super::reader::ATTEMPTS;
+use crate::backup::{self, Backup, BackupError, BackupName};
+use crate::store::{Store, StoreError, StoreErrorKind};
+use highwater_core::ids::TopicId;
+use highwater_core::time::Timestamp;
+
+/// A backup that can be read.
+#[derive(Debug)]
+pub struct Chosen {
+    /// The backup.
+    pub backup: Backup,
+    /// The newer ones that cannot be read, each with its name and the reason.
+    pub unreadable: Vec<String>,
+}
+
+/// The newest readable one of these backups, at or before a time. `names` come from [`backup::list`].
+pub async fn newest_backup(
+    store: &dyn Store,
+    names: &[BackupName],
+    at: Option<Timestamp>,
+) -> Result<Option<Chosen>, StoreError> {
+    newest_that(store, names, at, &|_| true).await
+}
+
+/// The same among the backups that have a topic of this name whose id `is_wanted`, with that id.
+///
+/// Clients often create a deleted topic again at once, so the newest backups may have another topic under its name.
+pub async fn deleted_topic(
+    store: &dyn Store,
+    names: &[BackupName],
+    at: Option<Timestamp>,
+    name: &str,
+    is_wanted: &(dyn Fn(TopicId) -> bool + Sync),
+) -> Result<Option<(Chosen, TopicId)>, StoreError> {
+    let id_in = |backup: &Backup| backup.image.topic(name).map(|topic| topic.id).filter(|id| is_wanted(*id));
+    let chosen = newest_that(store, names, at, &|backup| id_in(backup).is_some()).await?;
+    Ok(chosen.and_then(|chosen| id_in(&chosen.backup).map(|id| (chosen, id))))
+}
+
+async fn newest_that(
+    store: &dyn Store,
+    names: &[BackupName],
+    at: Option<Timestamp>,
+    fits: &(dyn Fn(&Backup) -> bool + Sync),
+) -> Result<Option<Chosen>, StoreError> {
+    let mut unreadable = Vec::new();
+    for name in names.iter().rev() {
+        if at.is_some_and(|at| name.time > at) {
+            continue;
+        }
+        match load(store, *name).await? {
+            Ok(backup) if fits(&backup) => return Ok(Some(Chosen { backup, unreadable })),
+            Ok(_) => {}
+            Err(why) => unreadable.push(why),
+        }
+    }
+    Ok(None)
+}
+
+/// A backup, or why it is damaged or missing. A store that fails is no reason to take an older one.
+async fn load(store: &dyn Store, name: BackupName) -> Result<Result<Backup, String>, StoreError> {
+    let mut loaded = backup::load(store, name).await;
+    for _ in 1..ATTEMPTS {
+        if loaded.is_err() {
+            loaded = backup::load(store, name).await;
+        }
+    }
+    match loaded {
+        Ok(backup) => Ok(Ok(backup)),
+        Err(BackupError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => Err(error),
+        Err(error) => Ok(Err(error.to_string())),
+    }
+}

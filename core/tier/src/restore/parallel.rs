@@ -1,0 +1,36 @@
+//! Several requests to the store at a time, without a runtime.
+
+use crate::store::StoreError;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::task::Poll;
+
+/// How many run at a time. Each may hold a whole piece.
+const RUNNING_MAX: usize = 8;
+
+/// The results of all these futures in their order, or the first error.
+pub(super) async fn all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
+where
+    F: Future<Output = Result<T, StoreError>> + Unpin,
+{
+    let mut waiting = futures.enumerate();
+    let mut running: Vec<(usize, F)> = Vec::new();
+    let mut results: Vec<(usize, T)> = Vec::new();
+    poll_fn(|context| {
+        let mut at = 0;
+        loop {
+            running.extend(waiting.by_ref().take(RUNNING_MAX - running.len()));
+            let Some((_, future)) = running.get_mut(at) else {
+                return if running.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending };
+            };
+            match Pin::new(future).poll(context) {
+                Poll::Ready(Ok(result)) => results.push((running.remove(at).0, result)),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                Poll::Pending => at += 1,
+            }
+        }
+    })
+    .await?;
+    results.sort_by_key(|(number, _)| *number);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
+}

@@ -1,0 +1,321 @@
+//! Reads what the store has of one partition, and plans its repairs.
+
+use super::coordinators::Replay;
+use super::reader::{Damage, Reader};
+use super::torn::TransactionLog;
+use super::{LoweredOffset, Options, Progress};
+use crate::list::{Entry, List};
+use crate::names::ObjectName;
+use crate::piece::{Footer, Piece};
+use crate::store::{Store, StoreError};
+use bytes::{Bytes, BytesMut};
+use highwater_core::batch::{
+    Builder, Codec, Content, Marker, TransactionNumber, ValidBatch, stamp, whole_batches,
+};
+use highwater_core::coordinator::{Logged, Producer, Record};
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::replica::{Aborted, Producers};
+use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
+use highwater_core::time::Timestamp;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The shapes of what a repair writes. Readers take any, so these need not be the cluster's settings.
+const BATCH_BYTES: usize = 256 << 10;
+const BLOCK_BYTES: usize = 2 << 20;
+const PAGE_ENTRIES: usize = 128;
+
+/// One partition of a restore.
+pub(super) struct Job<'a> {
+    pub(super) image: &'a MetadataImage,
+    pub(super) topic: &'a Topic,
+    pub(super) partition: TopicPartition,
+    pub(super) options: Options,
+    /// The kind of its new pointer.
+    pub(super) kind: PointerKind,
+    /// The version of its new pointer.
+    pub(super) version: u64,
+    /// The epoch of the repairs. The first leader has the next one.
+    pub(super) repair_epoch: LeaderEpoch,
+}
+
+/// What was found out about a partition.
+#[derive(Default)]
+pub(super) struct Examined {
+    pub(super) pointer: Option<Pointer>,
+    pub(super) repairs: Vec<(ObjectName, Vec<Bytes>)>,
+    pub(super) damage: Vec<Damage>,
+    pub(super) lowered: Vec<LoweredOffset>,
+    /// The producers of committed transactions in whose middle the partition ends.
+    pub(super) cut_off: Vec<ProducerId>,
+    /// What a partition of `__transaction_state` says.
+    pub(super) transactions: TransactionLog,
+}
+
+/// A transaction that is open at some offset, and how it has ended later.
+#[derive(Clone, Copy)]
+struct Open {
+    producer: Producer,
+    first_offset: Offset,
+    marker: Marker,
+}
+
+impl Job<'_> {
+    pub(super) async fn examine(
+        &self,
+        store: &dyn Store,
+        progress: &Progress,
+    ) -> Result<Examined, StoreError> {
+        let mut examined = Examined::default();
+        if let Some(saved) = self.image.pointer(self.partition) {
+            let reader = Reader {
+                store,
+                progress,
+                topic: &self.topic.name,
+                partition: self.partition,
+                damage: Vec::new(),
+            };
+            let replay = Replay::of(self.topic);
+            examined =
+                Examination { job: self, saved, reader, replay, found: examined, ids: 0 }.run().await?;
+        }
+        progress.partitions_done.fetch_add(1, Relaxed);
+        Ok(examined)
+    }
+}
+
+struct Examination<'a> {
+    job: &'a Job<'a>,
+    /// The pointer in the backup.
+    saved: &'a Pointer,
+    reader: Reader<'a>,
+    replay: Replay,
+    found: Examined,
+    /// How many objects the repairs have.
+    ids: u64,
+}
+
+impl Examination<'_> {
+    async fn run(mut self) -> Result<Examined, StoreError> {
+        let Job { kind, version, .. } = *self.job;
+        let list = match self.saved.list {
+            Some(id) => self.reader.list(id, self.saved).await?,
+            None => None,
+        };
+        self.found.pointer = Some(match list {
+            Some(list) => self.repair(list).await?,
+            // The partition keeps its offsets, so that groups stay where they are.
+            None => Pointer::empty(version, kind, self.saved.end),
+        });
+        self.found.damage = self.reader.damage;
+        if let Replay::Transactions(log) = self.replay {
+            self.found.transactions = log;
+        }
+        Ok(self.found)
+    }
+
+    /// The new pointer of a partition with records.
+    async fn repair(&mut self, mut list: List) -> Result<Pointer, StoreError> {
+        let Job { kind, version, options, .. } = *self.job;
+        let has_open = list.border.producers.first_unstable_offset().is_some();
+        let last_footer = if kind == PointerKind::Restoring || options.checks_all {
+            self.read_all(&mut list).await?
+        } else if has_open {
+            self.reader.last_footer(*list.entries.last().expect("a list has entries")).await?
+        } else {
+            None
+        };
+        let open = open_at(&list.border.producers, last_footer.as_ref());
+        let committed = open.iter().filter(|open| open.marker == Marker::Commit);
+        self.found.cut_off = committed.map(|open| open.producer.id).collect();
+
+        let mut batches = self.markers(&open);
+        let (records, lowered) = self.replay.repairs(self.job.image, options.now);
+        self.found.lowered = lowered;
+        batches.extend(batches_of(&records, self.timestamp()));
+        if !batches.is_empty() {
+            let (start, epoch) = (self.saved.end, self.job.repair_epoch.max(list.border.last_epoch()));
+            let piece = piece_of(start, start, &batches, epoch, &open, &mut list.border);
+            let entry = self.add_piece(piece);
+            self.push(&mut list, entry);
+        }
+        if self.found.repairs.is_empty() {
+            return Ok(Pointer { version, kind, ..*self.saved });
+        }
+        let id = self.new_id();
+        self.found.repairs.push((ObjectName::list(self.job.partition, id), vec![list.encode()]));
+        Ok(list.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
+    }
+
+    /// Reads every page and piece, and gives the last footer.
+    ///
+    /// A broker would wait for ever to download a damaged piece, so the list of a partition that is downloaded gets a stand-in for
+    /// each. In a tiered partition they stay: readers get an error for their offsets alone, and the object may be put back.
+    async fn read_all(&mut self, list: &mut List) -> Result<Option<Footer>, StoreError> {
+        let is_downloaded = self.job.kind == PointerKind::Restoring;
+        let mut unread: Vec<Entry> = list.entries.iter().rev().copied().collect();
+        let mut pieces = Vec::new();
+        // What a broker knows that has downloaded `pieces`.
+        let mut border = Border::empty(list.entries[0].start);
+        let mut last_footer = None;
+        while let Some(entry) = unread.pop() {
+            if entry.end <= self.saved.start {
+                continue;
+            }
+            let piece = if entry.is_piece() {
+                self.reader.piece(&entry).await?
+            } else if let Some(page) = self.reader.page(&entry).await? {
+                unread.extend(page.entries.iter().rev());
+                continue;
+            } else {
+                None
+            };
+            match piece {
+                Some((batches, footer)) => {
+                    self.observe(&entry, &batches, &mut border);
+                    pieces.push(entry);
+                    last_footer = Some(footer);
+                }
+                None if is_downloaded => {
+                    pieces.push(self.stand_in(&entry, last_footer.take().as_ref(), &mut border));
+                }
+                None => last_footer = None,
+            }
+        }
+        if !self.found.repairs.is_empty() {
+            let border = std::mem::take(&mut list.border);
+            list.entries.clear();
+            for entry in pieces {
+                list.border.end = entry.end;
+                self.push(list, entry);
+            }
+            list.border = border;
+        }
+        Ok(last_footer)
+    }
+
+    fn observe(&mut self, entry: &Entry, batches: &Bytes, border: &mut Border) {
+        let mut in_order = true;
+        for (header, batch) in whole_batches(batches.clone()) {
+            in_order &= border.observe(&header, Content::of(&header, &batch));
+        }
+        let fault = match self.replay.batches(batches, self.job.image) {
+            Err(why) => why,
+            Ok(()) if !in_order => "its batches are out of order".to_owned(),
+            Ok(()) => return,
+        };
+        self.reader.note_damage(entry.name(self.job.partition), entry.start..entry.end, fault);
+    }
+
+    /// A piece in the place of a damaged one. It ends the transactions that are open before it, whose markers may be lost with it.
+    fn stand_in(&mut self, damaged: &Entry, before: Option<&Footer>, border: &mut Border) -> Entry {
+        let mut open = open_at(&border.producers, before);
+        // A piece cannot have had more markers than offsets.
+        open.truncate(usize::try_from(damaged.end.0 - damaged.start.0).unwrap_or(usize::MAX));
+        if open.is_empty() {
+            return self.add_piece(Piece::lost(damaged.start, damaged.end));
+        }
+        let markers = self.markers(&open);
+        let first = damaged.end.plus(-(markers.len() as i64));
+        let piece = piece_of(damaged.start, first, &markers, border.last_epoch(), &open, border);
+        self.add_piece(piece)
+    }
+
+    /// The markers that end these transactions. A coordinator of the partition hears of them.
+    fn markers(&mut self, open: &[Open]) -> Vec<ValidBatch> {
+        let number =
+            TransactionNumber { coordinator_epoch: LeaderEpoch(0), number: TransactionNumber::UNNUMBERED };
+        let mut batches = Vec::new();
+        for &Open { producer, marker, .. } in open {
+            self.replay.marker(&Logged::Marker(marker, producer));
+            batches.push(marker.batch((producer.id, producer.epoch), number, self.timestamp()));
+        }
+        batches
+    }
+
+    /// The time of what a repair writes. It is that of the newest record, so that the partition does not look newer than it is.
+    fn timestamp(&self) -> Timestamp {
+        if self.saved.max_timestamp.0 >= 0 { self.saved.max_timestamp } else { self.job.options.now }
+    }
+
+    fn add_piece(&mut self, piece: Piece) -> Entry {
+        let (entry, parts) = piece.seal(self.new_id(), self.job.options.now);
+        self.found.repairs.push((entry.name(self.job.partition), parts));
+        entry
+    }
+
+    fn push(&mut self, list: &mut List, piece: Entry) {
+        for (page, bytes) in list.push(piece, PAGE_ENTRIES, || self.new_id()) {
+            self.found.repairs.push((page.name(self.job.partition), vec![bytes]));
+        }
+    }
+
+    fn new_id(&mut self) -> ObjectId {
+        let Options { generation, metadata_offset, random, .. } = self.job.options;
+        self.ids += 1;
+        let (version, leader_epoch) = (self.job.version, self.job.repair_epoch);
+        ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(self.ids) }
+    }
+}
+
+/// The transactions that are open behind a piece. Without its footer nobody knows how they ended, and they are aborted.
+fn open_at(producers: &Producers, footer: Option<&Footer>) -> Vec<Open> {
+    let mut open = Vec::new();
+    for (id, producer) in producers.iter() {
+        let Some(first_offset) = producer.open_transaction else { continue };
+        let is_committed = footer.is_some_and(|footer| {
+            let is_aborted =
+                footer.aborted.iter().any(|range| range.producer_id == id && range.last_offset >= footer.end);
+            !is_aborted && !footer.is_lost()
+        });
+        let marker = if is_committed { Marker::Commit } else { Marker::Abort };
+        open.push(Open { producer: Producer { id, epoch: producer.epoch }, first_offset, marker });
+    }
+    open
+}
+
+/// A piece from `start` on whose batches begin at `first`, with the markers of `open` in front. The border moves behind it.
+fn piece_of(
+    start: Offset,
+    first: Offset,
+    batches: &[ValidBatch],
+    epoch: LeaderEpoch,
+    open: &[Open],
+    border: &mut Border,
+) -> Piece {
+    let mut bytes = BytesMut::new();
+    let mut next = first;
+    for batch in batches {
+        let stamped = stamp(batch, next, epoch, None);
+        bytes.extend_from_slice(stamped.head());
+        bytes.extend_from_slice(stamped.rest());
+        next = stamped.header.next_offset();
+        // A border refuses a batch only behind damage, which is noted already.
+        if !border.observe(&stamped.header, stamped.content) {
+            border.end = next;
+        }
+    }
+    let mut piece = Piece::of(start, &bytes.freeze(), BLOCK_BYTES, |_, _| {}).expect("there is a batch");
+    let markers = (first.0..).map(Offset).zip(open);
+    let aborted =
+        markers.filter(|(_, open)| open.marker == Marker::Abort).map(|(last_offset, open)| Aborted {
+            producer_id: open.producer.id,
+            first_offset: open.first_offset,
+            last_offset,
+            stable_offset: open.first_offset,
+        });
+    piece.set_aborted(&Vec::from_iter(aborted));
+    piece
+}
+
+fn batches_of(records: &[Record], timestamp: Timestamp) -> Vec<ValidBatch> {
+    let mut builders: Vec<Builder> = Vec::new();
+    for record in records {
+        if builders.last().is_none_or(|builder| builder.size_bytes() >= BATCH_BYTES) {
+            builders.push(Builder::new(Codec::None));
+        }
+        let builder = builders.last_mut().expect("one was just added");
+        builder.push(timestamp, Some(&record.key), record.value.as_deref(), &[]);
+    }
+    builders.into_iter().map(Builder::build).collect()
+}

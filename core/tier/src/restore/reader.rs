@@ -1,0 +1,130 @@
+//! Reads and checks the objects of one partition.
+
+use super::Progress;
+use crate::list::{Entry, List, Page};
+use crate::names::ObjectName;
+use crate::piece::Footer;
+use crate::sealed::FormatError;
+use crate::store::{Store, StoreError, StoreErrorKind};
+use bytes::Bytes;
+use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
+use highwater_core::tier::{ObjectId, Pointer};
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// How often an object is read before it counts as damaged. Bytes can also go wrong on their way.
+pub(super) const ATTEMPTS: usize = 3;
+
+/// An object of a backup that is missing or cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// Its topic.
+    pub topic: String,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// The offsets that cannot be read without it.
+    pub offsets: Range<Offset>,
+    /// The object.
+    pub object: ObjectName,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, partition, offsets, object, why } = self;
+        write!(
+            f,
+            "{topic}-{partition}, offsets {} to {}: {object}: {why}",
+            offsets.start,
+            offsets.end.plus(-1)
+        )
+    }
+}
+
+/// Each method gives `None` for an object that is damaged or missing, and notes that.
+pub(super) struct Reader<'a> {
+    pub(super) store: &'a dyn Store,
+    pub(super) progress: &'a Progress,
+    pub(super) topic: &'a str,
+    pub(super) partition: TopicPartition,
+    pub(super) damage: Vec<Damage>,
+}
+
+impl Reader<'_> {
+    pub(super) async fn list(&mut self, id: ObjectId, pointer: &Pointer) -> Result<Option<List>, StoreError> {
+        let name = ObjectName::list(self.partition, id);
+        self.read(name, None, pointer.start..pointer.end, &|bytes| List::decode(bytes, pointer)).await
+    }
+
+    pub(super) async fn page(&mut self, entry: &Entry) -> Result<Option<Page>, StoreError> {
+        self.read(entry.name(self.partition), None, entry.start..entry.end, &|bytes| {
+            Page::decode(bytes, entry)
+        })
+        .await
+    }
+
+    /// The batches of a piece, and its footer.
+    pub(super) async fn piece(&mut self, entry: &Entry) -> Result<Option<(Bytes, Footer)>, StoreError> {
+        let decode = |object: &Bytes| {
+            let batch_bytes = usize::try_from(entry.bytes).unwrap_or(usize::MAX);
+            let (batches, footer) = object.split_at_checked(batch_bytes).ok_or(FormatError::Checksum)?;
+            let footer = Footer::decode(footer, entry)?;
+            for block in &footer.blocks {
+                // The footer has checked that its blocks add up to the entry's size.
+                block.check(&batches[block.position as usize..][..block.bytes as usize])?;
+            }
+            Ok((object.slice(..batch_bytes), footer))
+        };
+        // One byte more shows an object that is too long, without reading all of it.
+        let range = 0..entry.footer_range().end.saturating_add(1);
+        self.read(entry.name(self.partition), Some(range), entry.start..entry.end, &decode).await
+    }
+
+    /// The footer of the last piece below an entry.
+    pub(super) async fn last_footer(&mut self, mut entry: Entry) -> Result<Option<Footer>, StoreError> {
+        while !entry.is_piece() {
+            let Some(page) = self.page(&entry).await? else { return Ok(None) };
+            entry = *page.entries.last().expect("a page has entries");
+        }
+        let (name, offsets) = (entry.name(self.partition), entry.start..entry.end);
+        // A range is never empty.
+        let range = entry.bytes..entry.footer_range().end.saturating_add(1);
+        self.read(name, Some(range), offsets, &|bytes| Footer::decode(bytes, &entry)).await
+    }
+
+    pub(super) fn note_damage(&mut self, object: ObjectName, offsets: Range<Offset>, why: String) {
+        let (topic, partition) = (self.topic.to_owned(), self.partition.partition);
+        self.damage.push(Damage { topic, partition, offsets, object, why });
+    }
+
+    async fn read<T>(
+        &mut self,
+        name: ObjectName,
+        range: Option<Range<u64>>,
+        offsets: Range<Offset>,
+        decode: &(dyn Fn(&Bytes) -> Result<T, FormatError> + Sync),
+    ) -> Result<Option<T>, StoreError> {
+        let mut attempts_left = ATTEMPTS;
+        let why = loop {
+            attempts_left -= 1;
+            match self.store.get(&name.to_string(), range.clone()).await {
+                Ok(bytes) => match decode(&bytes) {
+                    Ok(value) => {
+                        self.progress.objects.fetch_add(1, Relaxed);
+                        self.progress.bytes.fetch_add(bytes.len() as u64, Relaxed);
+                        return Ok(Some(value));
+                    }
+                    Err(FormatError::Checksum) if attempts_left > 0 => {}
+                    Err(error) => break error.to_string(),
+                },
+                Err(error) if error.kind == StoreErrorKind::NotFound => break "it is missing".to_owned(),
+                Err(error) if error.kind == StoreErrorKind::Unavailable && attempts_left > 0 => {}
+                Err(error) => return Err(error),
+            }
+        };
+        self.note_damage(name, offsets, why);
+        Ok(None)
+    }
+}

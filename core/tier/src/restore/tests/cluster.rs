@@ -1,0 +1,252 @@
+//! What the controller of the new cluster makes of a plan.
+
+use super::*;
+use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use highwater_core::ids::BrokerEpoch;
+use highwater_core::metadata::{
+    BrokerRegistration, BrokerState, Controller, FORMAT_FEATURE, FORMAT_NEWEST, PlanContext, QuotaEntity,
+};
+use highwater_core::security::scram::{Credential, Hash};
+use highwater_core::security::{Acl, Operation, Pattern, Permission, ResourceType, SecurityRecord};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::RestoreResponse;
+
+/// An empty cluster with a store.
+struct New {
+    image: MetadataImage,
+}
+
+impl New {
+    fn of(brokers: i32) -> Self {
+        let mut image = MetadataImage::default();
+        image.replay(&Record::Cluster { id: "new".to_owned() });
+        image.replay(&Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_NEWEST });
+        for id in (1..=brokers).map(BrokerId) {
+            let registration = BrokerRegistration {
+                incarnation: [1; 16],
+                epoch: BrokerEpoch(1),
+                endpoints: Vec::new(),
+                rack: None,
+                state: BrokerState::Active,
+                directory_id: [1; 16],
+                features: Vec::new(),
+            };
+            image.replay(&Record::RegisterBroker { id, registration });
+        }
+        Self { image }
+    }
+
+    fn topic(&mut self, name: &str, id: TopicId) {
+        let partition = TopicPartition { topic_id: id, partition: PartitionIndex(0) };
+        self.image.replay(&Record::Topic { id, name: name.to_owned() });
+        self.image.replay(&Record::Partition {
+            partition,
+            state: PartitionState::new(vec![BrokerId(1)], vec![BrokerId(1)]),
+        });
+    }
+
+    fn restore(&mut self, restoration: &Restoration) -> RestoreResponse {
+        let fixed = ConfigMap::from([("highwater.tiering.url".to_owned(), "file:///store".to_owned())]);
+        let restoration = Restoration::decode(&restoration.encode()).unwrap();
+        let plan = Controller::new(self.image.clone())
+            .plan_restore(PlanContext { node: BrokerId(1), fixed: &fixed }, &restoration);
+        assert!(
+            plan.records.is_empty() || plan.response.error_code == ErrorCode::None,
+            "a refusal changes nothing"
+        );
+        self.image = self.image.replayed(&plan.records);
+        self.image.assert_invariants();
+        plan.response
+    }
+
+    fn setting(&self, resource: &ConfigResource, name: &str) -> Option<&str> {
+        self.image.config(resource).get(name).map(String::as_str)
+    }
+}
+
+fn user(name: &str, hash: Hash, salt: u8) -> Record {
+    let credential = Credential::new(hash, vec![salt], 4096, b"salted");
+    Record::Security(SecurityRecord::Credential(name.to_owned(), hash, Some(credential)))
+}
+
+fn acl(principal: &str) -> Record {
+    let acl = Acl {
+        resource_type: ResourceType::Topic,
+        pattern: Pattern::Literal,
+        name: "orders".to_owned(),
+        principal: principal.to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    };
+    Record::Security(SecurityRecord::Acl(acl, true))
+}
+
+#[test]
+fn a_smaller_cluster_takes_topics_with_their_ids_and_leaps_ahead() {
+    let mut lost = Lost::default();
+    let settings = [("min.insync.replicas", "3"), ("leader.replication.throttled.replicas", "0:7")];
+    let orders = lost.topic("orders", 2, &settings);
+    lost.save(orders[0], &plain(3), 3);
+    lost.add(&Record::ProducerIds { next: ProducerId(3000) });
+    let plan = lost.plan(OPTIONS);
+    let mut new = New::of(2);
+
+    let notes = new.restore(&plan.restoration).notes;
+    assert!(
+        notes[0].contains("factor is lowered to 2") && notes[1].contains("replicas is lowered to 2"),
+        "{notes:?}"
+    );
+    let state = new.image.partition(orders[0]).unwrap();
+    assert!(state.replicas.len() == 2 && state.replicas.iter().all(|id| id.0 <= 2), "{state:?}");
+    assert!(state.leader_epoch.0 > 4 + LEADER_EPOCH_LEAP);
+    assert_eq!(new.image.pointer(orders[0]).map(|pointer| pointer.end), Some(Offset(3)));
+    let own = Vec::from_iter(
+        new.image.config(&ConfigResource::Topic(orders[0].topic_id)).iter().map(|(k, v)| format!("{k}={v}")),
+    );
+    assert_eq!(own, ["min.insync.replicas=2", "remote.storage.enable=true"]);
+    assert!(new.image.producer_id_floor().0 > 3000, "brokers give up the blocks that they had");
+
+    let before = new.image.clone();
+    assert_eq!(new.restore(&plan.restoration), RestoreResponse::default(), "the request may come again");
+    assert_eq!(new.image, before);
+
+    // That cluster is lost before its first backup, and the next one must be ahead of it, too.
+    let again = lost.plan(Options { generation: 2, ..OPTIONS }).restoration;
+    assert!(again.topics[0].partitions[0].leader_epoch.0 >= state_epoch(&new, orders[0]) + LEADER_EPOCH_LEAP);
+    assert!(again.next_producer_id.0 >= new.image.next_producer_id().0 + PRODUCER_ID_LEAP);
+}
+
+fn state_epoch(new: &New, partition: TopicPartition) -> i32 {
+    new.image.partition(partition).unwrap().leader_epoch.0
+}
+
+#[test]
+fn what_the_new_cluster_has_set_stays() {
+    let (all, group) = (ConfigResource::BrokerDefault, ConfigResource::Group("billing".to_owned()));
+    let entity = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
+    let mut lost = Lost::default();
+    for record in [
+        user("admin", Hash::Sha256, 1),
+        user("admin", Hash::Sha512, 1),
+        user("ada", Hash::Sha512, 1),
+        acl("User:ada"),
+    ] {
+        lost.add(&record);
+    }
+    lost.add(&Record::ClientQuota {
+        entity: entity.clone(),
+        key: "producer_byte_rate".to_owned(),
+        value: Some(1e6),
+    });
+    lost.set(all.clone(), "log.retention.ms", "-1");
+    lost.set(all.clone(), "message.max.bytes", "2000000");
+    lost.set(all.clone(), "highwater.tiering.secret.access.key", "old key");
+    lost.set(ConfigResource::Broker(BrokerId(1)), "highwater.broker.drained", "true");
+    lost.set(group.clone(), "share.auto.offset.reset", "earliest");
+    let mut new = New::of(1);
+    let own = Record::Config {
+        resource: all.clone(),
+        name: "message.max.bytes".to_owned(),
+        value: Some("3000000".to_owned()),
+    };
+    new.image = new.image.replayed(&[user("admin", Hash::Sha512, 2), acl("User:admin"), own]);
+    let admin = new.image.security().credentials.get(&(Hash::Sha512, "admin".to_owned())).cloned();
+
+    assert_eq!(new.restore(&lost.plan(OPTIONS).restoration).notes.len(), 2);
+    let security = new.image.security();
+    let users = Vec::from_iter(security.credentials.iter().map(|((hash, user), _)| (*hash, user.as_str())));
+    assert_eq!(users, [(Hash::Sha512, "ada"), (Hash::Sha512, "admin")]);
+    assert_eq!(security.credentials.get(&(Hash::Sha512, "admin".to_owned())).cloned(), admin);
+    assert_eq!(security.acls.iter().count(), 2);
+    assert!(new.image.quota(&entity).is_some());
+    assert_eq!(new.setting(&all, "log.retention.ms"), Some("-1"));
+    assert_eq!(new.setting(&all, "message.max.bytes"), Some("3000000"));
+    assert_eq!(new.setting(&all, "highwater.tiering.secret.access.key"), None);
+    assert_eq!(new.setting(&ConfigResource::Broker(BrokerId(1)), "highwater.broker.drained"), None);
+    assert_eq!(new.setting(&group, "share.auto.offset.reset"), Some("earliest"));
+}
+
+#[test]
+fn topics_and_schemas_are_in_the_way_and_other_internal_topics_are_not() {
+    let mut lost = Lost::default();
+    let offsets = lost.topic(OFFSETS_TOPIC, 3, &[("cleanup.policy", "compact")]);
+    let mut restoration = lost.plan(OPTIONS).restoration;
+    let schemas = RestoredTopic {
+        id: SCHEMAS_TOPIC_ID,
+        name: SCHEMAS_TOPIC.to_owned(),
+        ..restoration.topics[0].clone()
+    };
+    restoration.topics.push(schemas);
+
+    for (name, id) in [("early", TopicId([70; 16])), (SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID)] {
+        let mut new = New::of(1);
+        new.topic(name, id);
+        let refusal = new.restore(&restoration);
+        assert_eq!(refusal.error_code, ErrorCode::TopicAlreadyExists);
+        assert!(refusal.error_message.unwrap().contains(name));
+    }
+    let mut new = New::of(1);
+    new.topic(OFFSETS_TOPIC, TopicId([70; 16]));
+    new.topic(TRANSACTIONS_TOPIC, TopicId([71; 16]));
+    assert_eq!(new.restore(&restoration).error_code, ErrorCode::None);
+    assert_eq!(new.image.topic(OFFSETS_TOPIC).unwrap().id, offsets[0].topic_id);
+}
+
+#[test]
+fn a_deleted_topic_overwrites_nothing() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 1, &[])[0];
+    lost.topic("other", 1, &[]);
+    lost.add(&acl("User:ada"));
+    let under = |name| {
+        lost.plan_of(Scope::Topic(orders.topic_id, name), Options { generation: 0, ..OPTIONS }).restoration
+    };
+    let mut new = New::of(3);
+    new.topic("orders", TopicId([70; 16]));
+
+    assert_eq!(new.restore(&under("orders")).error_code, ErrorCode::TopicAlreadyExists);
+    for _ in 0..2 {
+        assert_eq!(new.restore(&under("orders-old")).error_code, ErrorCode::None);
+    }
+    assert_eq!(new.restore(&under("orders-older")).error_code, ErrorCode::TopicAlreadyExists);
+    assert_eq!((new.image.topic_count(), new.image.security().acls.iter().count()), (2, 0));
+    assert!(state_epoch(&new, orders) > LEADER_EPOCH_LEAP);
+}
+
+#[test]
+fn a_wrong_request_is_refused_and_never_reaches_the_log() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 1, &[])[0];
+    lost.save(orders, &plain(1), 1);
+    let right = lost.plan(OPTIONS).restoration;
+    let mistakes: [fn(&mut Restoration); 11] = [
+        |it| it.topics.push(it.topics[0].clone()),
+        |it| it.topics.push(RestoredTopic { name: "same-id".to_owned(), ..it.topics[0].clone() }),
+        |it| it.topics[0].name = "../orders".to_owned(),
+        |it| it.topics[0].id = SCHEMAS_TOPIC_ID,
+        |it| it.topics[0].partitions.clear(),
+        |it| it.topics[0].replication_factor = 0,
+        |it| it.topics[0].partitions[0].leader_epoch = LeaderEpoch(i32::MAX),
+        |it| it.topics[0].partitions[0].pointer.as_mut().unwrap().list = None,
+        |it| it.topics[0].settings.extend([("retention.ms".to_owned(), "long".to_owned())]),
+        |it| it.records.push(Record::Cluster { id: "old".to_owned() }),
+        |it| (it.generation, it.records) = (None, vec![acl("User:ada")]),
+    ];
+    for (number, mistake) in mistakes.into_iter().enumerate() {
+        let mut wrong = right.clone();
+        mistake(&mut wrong);
+        assert!(New::of(1).restore(&wrong).error_code.is_error(), "mistake {number}");
+    }
+}
+
+#[test]
+fn ten_thousand_partitions_fit_into_one_batch() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 1, &[])[0];
+    lost.save(orders, &plain(1), 1);
+    let mut restoration = lost.plan(OPTIONS).restoration;
+    let partitions = &mut restoration.topics[0].partitions;
+    *partitions = vec![partitions[0].clone(); 10_000];
+    assert_eq!(New::of(3).restore(&restoration).error_code, ErrorCode::None);
+}

@@ -1,0 +1,153 @@
+//! Which transactions a restore may have in some partitions and not in others.
+//!
+//! There are two witnesses. A list names the transactions in whose middle its partition ends. `__transaction_state` has the
+//! partitions and the times of each transaction, which are compared with the times at which those partitions end. Neither knows a
+//! transaction that began behind the saved end of `__transaction_state` and lies whole in one partition and not at all in another.
+
+use highwater_core::batch::Marker;
+use highwater_core::coordinator::transaction::Status;
+use highwater_core::coordinator::{Record, ReplayError};
+use highwater_core::ids::{PartitionIndex, ProducerId, TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
+use highwater_protocol::Message;
+use highwater_protocol::messages::{TransactionLogKey, TransactionLogValue};
+
+/// The transactions of one producer that may be torn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TornTransaction {
+    /// Its transactional id, if the backup has that.
+    pub transactional_id: Option<String>,
+    /// Its producer id.
+    pub producer_id: ProducerId,
+    /// How many transactions are known to be at risk. Later ones of the producer may be, too.
+    pub transactions: u64,
+    /// When the first of them began, if the backup has that.
+    pub since: Option<Timestamp>,
+    /// The topics and partitions that may lack records of them.
+    pub partitions: SortedSet<(String, PartitionIndex)>,
+}
+
+impl TornTransaction {
+    fn of(producer_id: ProducerId) -> Self {
+        Self {
+            transactional_id: None,
+            producer_id,
+            transactions: 0,
+            since: None,
+            partitions: SortedSet::new(),
+        }
+    }
+}
+
+/// What a partition of `__transaction_state` says, as far as it was read.
+#[derive(Default)]
+pub(super) struct TransactionLog {
+    ids: SortedMap<ProducerId, String>,
+    /// The transactions that are not decided yet.
+    ongoing: SortedMap<ProducerId, AtRisk>,
+    torn: SortedMap<ProducerId, TornTransaction>,
+}
+
+/// One transaction that may be torn.
+struct AtRisk {
+    started: Timestamp,
+    may_lack: Vec<(String, PartitionIndex)>,
+}
+
+impl TransactionLog {
+    pub(super) fn replay(&mut self, record: &Record, image: &MetadataImage) -> Result<(), ReplayError> {
+        const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are no state of a transaction");
+        let Some(value) = &record.value else { return Ok(()) };
+        let (key, _) = TransactionLogKey::from_versioned_bytes(&record.key).map_err(|_| MALFORMED)?;
+        let (state, _) = TransactionLogValue::from_versioned_bytes(value).map_err(|_| MALFORMED)?;
+        let producer_id = ProducerId(state.producer_id);
+        self.ids.insert(producer_id, key.transactional_id);
+        self.ongoing.remove(&producer_id);
+        match usize::try_from(state.transaction_status).ok().and_then(|number| Status::ALL.get(number)) {
+            Some(Status::Ongoing) => {
+                if let Some(risk) = at_risk(&state, Timestamp(i64::MAX), image) {
+                    self.ongoing.insert(producer_id, risk);
+                }
+            }
+            Some(Status::Prepare(Marker::Commit)) => {
+                if let Some(risk) =
+                    at_risk(&state, Timestamp(state.transaction_last_update_timestamp_ms), image)
+                {
+                    count(&mut self.torn, producer_id, risk);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Whether one partition may have records of a transaction while another lacks some. Its markers were written after `decided`.
+fn at_risk(state: &TransactionLogValue, decided: Timestamp, image: &MetadataImage) -> Option<AtRisk> {
+    let started = Timestamp(state.transaction_start_timestamp_ms);
+    let mut may_have = Vec::new();
+    let mut may_lack = Vec::new();
+    for written in state.transaction_partitions.iter().flatten() {
+        let Some(topic) = image.topic_by_id(TopicId(written.topic_id.0)) else { continue };
+        for index in written.partition_ids.iter().copied().map(PartitionIndex) {
+            let pointer = image.pointer(TopicPartition { topic_id: topic.id, partition: index });
+            if pointer.is_some_and(|pointer| pointer.uploaded_at >= started) {
+                may_have.push((topic.name.to_string(), index));
+            }
+            // A marker has the broker's time, so a partition that has it has both times behind the decision.
+            if pointer.is_none_or(|pointer| pointer.uploaded_at.min(pointer.max_timestamp) < decided) {
+                may_lack.push((topic.name.to_string(), index));
+            }
+        }
+    }
+    let is_torn = may_have.iter().any(|having| may_lack.iter().any(|lacking| lacking != having));
+    is_torn.then_some(AtRisk { started, may_lack })
+}
+
+fn count(torn: &mut SortedMap<ProducerId, TornTransaction>, producer_id: ProducerId, risk: AtRisk) {
+    let of_producer = torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
+    of_producer.transactions += 1;
+    of_producer.since.get_or_insert(risk.started);
+    of_producer.partitions.extend(risk.may_lack);
+}
+
+/// What all partitions say.
+#[derive(Default)]
+pub(super) struct Witnesses {
+    log: TransactionLog,
+    cut_off: Vec<(ProducerId, String, PartitionIndex)>,
+}
+
+impl Witnesses {
+    /// Takes what one partition says: as a part of `__transaction_state`, and by the transactions that its end cuts off.
+    pub(super) fn add(
+        &mut self,
+        log: TransactionLog,
+        cut_off: Vec<ProducerId>,
+        topic: &Topic,
+        index: PartitionIndex,
+    ) {
+        self.log.ids.extend(log.ids);
+        self.log.ongoing.extend(log.ongoing);
+        self.log.torn.extend(log.torn);
+        self.cut_off
+            .extend(cut_off.into_iter().map(|producer_id| (producer_id, topic.name.to_string(), index)));
+    }
+
+    pub(super) fn torn(self) -> Vec<TornTransaction> {
+        let TransactionLog { mut ids, ongoing, mut torn } = self.log;
+        for (producer_id, risk) in ongoing {
+            count(&mut torn, producer_id, risk);
+        }
+        for (producer_id, topic, index) in self.cut_off {
+            let of_producer = torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
+            of_producer.transactions = of_producer.transactions.max(1);
+            of_producer.partitions.insert((topic, index));
+        }
+        let named =
+            |(producer_id, torn)| TornTransaction { transactional_id: ids.remove(&producer_id), ..torn };
+        torn.into_iter().map(named).collect()
+    }
+}
