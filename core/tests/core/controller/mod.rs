@@ -24,6 +24,8 @@ mod features;
 #[cfg(not(sim))]
 mod lifecycle;
 #[cfg(not(sim))]
+mod pointers;
+#[cfg(not(sim))]
 mod schemas_topic;
 #[cfg(not(sim))]
 mod settings;

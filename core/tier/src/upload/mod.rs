@@ -187,3 +187,6 @@ pub fn first_pending(replica: &Replica) -> Offset {
         replica.local_start()
     }
 }
+
+#[cfg(test)]
+mod tests;
