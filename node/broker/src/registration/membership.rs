@@ -339,7 +339,14 @@ pub(crate) fn remember(data_dir: &DataDir, epoch: BrokerEpoch) {
 impl Membership {
     /// Asks the controller for another pointer into the object store. The proposal may get lost.
     pub(crate) fn propose_pointer(&self, proposal: PointerProposal) {
-        self.drive(|_| true, Input::ProposePointer(proposal));
+        // A broker that is alone sends the controller no requests, because it is the controller.
+        let is_alone = self.cell.lock().is_ok_and(|state| !state.is_driven);
+        let Some(epoch) = self.epoch().filter(|_| is_alone) else {
+            return self.drive(|_| true, Input::ProposePointer(proposal));
+        };
+        let context = self.view.plan_context();
+        self.controller
+            .submit(|controller| controller.plan_pointers(context, self.id, epoch, &[proposal]), |_| {});
     }
 }
 
