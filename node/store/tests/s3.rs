@@ -1,4 +1,6 @@
 //! The client against a real S3 server on loopback. `.ci/object-store` starts one and sets the variables.
+//!
+//! With `STORE_SCHEME=az` the contract runs against an emulator of Azure, whose account and key the same variables hold.
 
 #[path = "store/contract.rs"]
 mod contract;
@@ -11,8 +13,9 @@ fn settings() -> StoreSettings {
     let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
     let endpoint = variable("AWS_ENDPOINT_URL");
     assert!(endpoint.starts_with("http://127.0.0.1:"), "tests talk only to loopback");
+    let scheme = std::env::var("STORE_SCHEME").unwrap_or_else(|_| "s3".to_owned());
     StoreSettings {
-        url: format!("s3://{}/contract ü+{}", variable("S3_BUCKET"), std::process::id()),
+        url: format!("{scheme}://{}/contract ü+{}", variable("S3_BUCKET"), std::process::id()),
         endpoint: Some(endpoint),
         access_key_id: Some(variable("AWS_ACCESS_KEY_ID")),
         secret_access_key: Some(variable("AWS_SECRET_ACCESS_KEY")),

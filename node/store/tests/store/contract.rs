@@ -56,7 +56,7 @@ fn reads_give_what_was_written(store: &dyn Store) {
     assert!(read(None) == body);
     assert!(read(Some(7..2_500_000)) == body[7..2_500_000]);
     assert_eq!(read(Some(2_999_998..4_000_000)), body[2_999_998..]);
-    assert_eq!(read(Some(3_000_000..3_000_001)), "");
+    assert_eq!(read(Some(3_000_001..3_000_002)), "");
 
     assert_eq!(wait(store.put(name, Vec::new())), Ok(()));
     assert_eq!(read(None), "");

@@ -1,7 +1,7 @@
 use crate::contract::{kind, put, wait};
 use crate::server::{Server, answer};
 use highwater_core::config::StoreSettings;
-use highwater_tier::store::StoreErrorKind::{NotFound, Refused, Unavailable};
+use highwater_tier::store::StoreErrorKind::{Exists, NotFound, Refused, Unavailable};
 use highwater_tier::store::{Store, StoreError};
 use std::sync::Arc;
 
@@ -103,6 +103,23 @@ fn uploads_are_not_hashed_and_share_connections() {
     connections.sort();
     connections.dedup();
     assert!(connections.len() < requests.len(), "{connections:?}");
+}
+
+#[test]
+fn each_provider_is_asked_for_a_new_name_in_its_own_way() {
+    let google = r#"{"disable_oauth": true, "private_key": "", "private_key_id": "", "client_email": ""}"#;
+    for (url, status, code, condition) in [
+        ("s3://records", 412, "PreconditionFailed", "if-none-match: *"),
+        ("gs://records", 412, "PreconditionFailed", "x-goog-if-generation-match: 0"),
+        ("az://records", 409, "BlobAlreadyExists", "if-none-match: *"),
+    ] {
+        let server = Server::answering(answer(status, "", &error_xml(code)));
+        let settings =
+            StoreSettings { url: url.into(), google_credentials: Some(google.into()), ..settings(&server) };
+        assert_eq!(kind(wait(open(&settings).put_new("claims/0", "ours".into()))), Some(Exists), "{url}");
+        let (_, head) = &server.requests.lock()[0];
+        assert!(head.starts_with("put /records/claims") && head.contains(condition), "{head}");
+    }
 }
 
 #[test]
