@@ -1,6 +1,8 @@
 //! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
 //! each up to a limit, so that a page does not grow with them.
 
+mod store;
+
 use crate::label::LabelValue;
 use crate::lag::GroupLags;
 use crate::process::Process;
@@ -72,6 +74,7 @@ impl Collector for Metrics {
             page.transactions(node)?;
             page.schemas(node)?;
             page.disk(node)?;
+            page.store(node)?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ pub mod random;
 pub mod record;
 pub mod sought;
 pub mod start;
+pub mod tiers;
 pub mod transactions;
 pub mod words;
 

@@ -9,6 +9,7 @@ use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::{BrokerState, MetadataImage};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
+use highwater_report::tiers::Tiers;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -45,6 +46,8 @@ pub(super) struct Activity {
     pub(super) disk_available_bytes: Option<i64>,
     pub(super) produced_bytes_per_second: f64,
     pub(super) fetched_bytes_per_second: f64,
+    /// Why it cannot use the object store.
+    pub(super) store_trouble: Option<String>,
 }
 
 /// What goes through a topic.
@@ -55,6 +58,8 @@ pub(super) struct Flow {
     pub(super) bytes: i64,
     /// High watermark and size, by partition.
     pub(super) partitions: Vec<(i64, i64)>,
+    /// Of the partitions that use the object store, and whose leaders have just answered.
+    pub(super) tiers: SortedMap<i32, Tiers>,
 }
 
 /// One point of the charts.
@@ -157,6 +162,7 @@ impl Snapshot {
                     connections: activity.map(|activity| activity.connections),
                     disk_total_bytes: known(answer.total_bytes),
                     disk_available_bytes: known(answer.usable_bytes),
+                    store_trouble: activity.map(|a| a.store_trouble.clone()).filter(|why| !why.is_empty()),
                     ..Activity::default()
                 },
             );
@@ -169,6 +175,9 @@ impl Snapshot {
                     let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
                     if let Some(known) = flow.partitions.get_mut(index) {
                         *known = (partition.high_watermark, partition.partition_size);
+                    }
+                    if let Some(tiers) = Tiers::of(&partition.tiers) {
+                        flow.tiers.insert(partition.partition_index, tiers);
                     }
                 }
             }

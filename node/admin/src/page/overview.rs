@@ -62,6 +62,9 @@ struct NodeLook {
     replicas: usize,
     /// Its replicas that are not in sync.
     behind: Option<usize>,
+    /// Why it cannot use the object store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store_trouble: Option<String>,
 }
 
 impl Overview {
@@ -140,6 +143,7 @@ fn node_look(id: BrokerId, image: &MetadataImage, cluster: &Snapshot) -> NodeLoo
         connections: activity.and_then(|activity| activity.connections),
         produced_bytes_per_second: activity.map_or(0.0, |activity| activity.produced_bytes_per_second),
         fetched_bytes_per_second: activity.map_or(0.0, |activity| activity.fetched_bytes_per_second),
+        store_trouble: activity.and_then(|activity| activity.store_trouble.clone()),
         ..NodeLook::default()
     }
 }

@@ -5,11 +5,12 @@ use super::groups::Groups;
 use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
-use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::groups::lag::Lag;
 use highwater_report::sought::Sought;
+use highwater_report::tiers::{StoreUse, Tiers};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -199,6 +200,8 @@ pub(super) struct PartitionsLook {
     nodes: Vec<i32>,
     records_per_second: f64,
     bytes: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_store: Option<Stored>,
     settings: SortedMap<String, String>,
     groups: Vec<ReadingGroup>,
     total: usize,
@@ -215,6 +218,35 @@ struct PartitionRow {
     isr: Vec<i32>,
     high_watermark: i64,
     bytes: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_store: Option<Tiers>,
+}
+
+/// What the object store has of a whole topic.
+#[derive(Serialize)]
+struct Stored {
+    #[serde(rename = "use")]
+    store_use: StoreUse,
+    store_bytes: u64,
+    /// `null` unless every leader has answered, like the seconds.
+    upload_lag_bytes: Option<u64>,
+    upload_lag_seconds: Option<f64>,
+}
+
+impl Stored {
+    fn of(image: &MetadataImage, topic: &Topic, flow: &Flow) -> Option<Self> {
+        let store_use = flow.tiers.values().next()?.store_use;
+        let at = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
+        let pointers = topic.partitions.iter().filter_map(|(index, _)| image.pointer(at(index)));
+        let told = || topic.partitions.iter().map(|(index, _)| flow.tiers.get(&index.0));
+        Some(Self {
+            store_use,
+            store_bytes: pointers.map(|pointer| pointer.bytes).sum(),
+            upload_lag_bytes: told().map(|tiers| Some(tiers?.upload_lag_bytes)).sum(),
+            upload_lag_seconds: told()
+                .try_fold(0.0, |longest, tiers| Some(tiers?.upload_lag_seconds?.max(longest))),
+        })
+    }
 }
 
 impl Partitions {
@@ -244,6 +276,7 @@ impl View for Partitions {
             nodes: nodes.into_iter().map(|id| id.0).collect(),
             records_per_second: flow.records_per_second,
             bytes: flow.bytes,
+            object_store: Stored::of(image, topic, flow),
             settings: settings(image, topic),
             groups: readers.get(&*self.topic).cloned().unwrap_or_default(),
             total: topic.partitions.len(),
@@ -265,5 +298,6 @@ fn partition_row((index, state): (&PartitionIndex, &PartitionState), flow: &Flow
         isr: ids(&state.isr),
         high_watermark,
         bytes,
+        object_store: flow.tiers.get(&index.0).copied(),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::node::Node;
 use crate::partition::Partition;
+use crate::tiering::tiers_of;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -26,17 +27,19 @@ pub fn log_dir(
             .filter_map(|(topic, index)| node.registry().find(topic, index).ok())
             .collect(),
     };
+    let (image, config) = (node.image(), node.broker_config());
     let mut topics: SortedMap<Arc<str>, Vec<DescribeLogDirsPartition>> = SortedMap::new();
     for partition in partitions {
         let Ok(size) = partition.size_bytes() else { continue };
         let high_watermark = if include_activity { led_to(&partition) } else { None };
+        let tiers = high_watermark.and_then(|_| tiers_of(&partition, &image, &config.tiering));
         topics.entry(partition.topic().clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: partition.id().partition.0,
             partition_size: i64::try_from(size).unwrap_or(i64::MAX),
             offset_lag: 0,
             is_future_key: false,
             high_watermark: high_watermark.unwrap_or(-1),
-            tiers: Vec::new(),
+            tiers: Vec::from_iter(tiers),
         });
     }
     let as_bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -71,6 +74,6 @@ fn activity(node: &Node) -> BrokerActivity {
         connections: read(&counters.connections),
         produced_bytes: read(&counters.bytes_in),
         fetched_bytes: read(&counters.bytes_out),
-        store_trouble: String::new(),
+        store_trouble: node.shell().bucket.trouble().unwrap_or_default(),
     }
 }

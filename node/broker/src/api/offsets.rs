@@ -11,6 +11,7 @@ use crate::requests::left::{BATCHES_ASKED_MAX, left};
 use crate::runtime::timers::Timed;
 use crate::runtime::turns::{Steps, Unfinished};
 use crate::share::told_figures;
+use crate::tiering::tiers_of;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
 use highwater_core::security::Resource;
@@ -181,6 +182,9 @@ impl Listing {
         let (left, goal) =
             from.map(|at| left(&partition, &Undone::from(Offset(at)), batches)).transpose()?.unzip();
         let written = left.and_then(|left| left.written);
+        let tiers = request
+            .include_tiers
+            .then(|| tiers_of(&partition, &broker.metadata().image(), &broker.broker_config().tiering));
         let answer = ListOffsetsPartitionResponse {
             partition_index: asked.partition_index,
             timestamp: listed.timestamp.0,
@@ -189,6 +193,7 @@ impl Listing {
             age_ms: written.map_or(-1, |written| (broker.clock().timestamp().0 - written.0).max(0)),
             left: left.map_or(-1, |left| left.records),
             share: share_figures(broker, &request.share_group, partition.id()).into_iter().collect(),
+            tiers: Vec::from_iter(tiers.flatten()),
             ..Default::default()
         };
         Ok((answer, goal.flatten().map(|goal| (partition, goal))))

@@ -5,6 +5,7 @@ mod bucket;
 mod cold;
 mod duties;
 mod sweeps;
+mod tiers;
 mod turns;
 mod uploads;
 
@@ -13,5 +14,6 @@ pub use bucket::{Bucket, OpenStore, Operation, StoreCounters};
 pub use cold::ColdReader;
 pub(crate) use cold::run as run_cold_reads;
 pub(crate) use duties::Duties;
+pub use tiers::{is_uploaded, tiers_of};
 pub use turns::Turns as UploadTurns;
 pub(crate) use uploads::Uploads;

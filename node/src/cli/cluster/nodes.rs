@@ -6,7 +6,8 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, table, text};
-use highwater_report::CliError;
+use highwater_report::words::plain;
+use highwater_report::{CliError, tiers};
 use serde::Serialize;
 
 /// Flags of `highwater cluster nodes`.
@@ -44,6 +45,9 @@ struct Node {
     replicas: usize,
     /// Its replicas that are not in sync; `null` if that is unknown.
     behind: Option<usize>,
+    /// Why it cannot use the object store, if it says so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store_trouble: Option<String>,
 }
 
 /// Shows the nodes.
@@ -54,7 +58,8 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let (partitions, stale) = (&seen.partitions, seen.stale);
         let active = brokers.brokers.iter().filter(|broker| !broker.is_fenced);
         let active: Vec<_> = active.map(|broker| broker.broker_id).collect();
-        let drained = state::drained(&client, &active).await;
+        let (drained, troubles) =
+            tokio::join!(state::drained(&client, &active), tiers::troubles(&client, &active));
         // An older cluster need not have a quorum to tell of.
         let quorum = match stale {
             None => quorum::ask_soon(&client).await.ok(),
@@ -78,6 +83,7 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
                 leads: stale.is_none().then(|| count(&|p| p.leader == Some(id))),
                 replicas: count(&|p| p.replicas.contains(&id)),
                 behind: stale.is_none().then(|| count(&|p| p.missing().contains(&id))),
+                store_trouble: troubles.get(&id).cloned(),
             }
         };
         let nodes = brokers.brokers.iter().map(node).collect();
@@ -117,7 +123,13 @@ fn human(nodes: &Nodes) -> String {
         None => "none".to_owned(),
     };
     let controller = nodes.controller.map_or_else(none, |id| format!("node {id}"));
-    format!("cluster {}, active controller: {controller}\n{}", nodes.cluster_id, text(&table))
+    let mut out = format!("cluster {}, active controller: {controller}\n{}", nodes.cluster_id, text(&table));
+    for node in &nodes.nodes {
+        if let Some(trouble) = &node.store_trouble {
+            out.push_str(&format!("node {}: {}\n", node.id, plain(trouble)));
+        }
+    }
+    out
 }
 
 fn figure(known: Option<usize>) -> String {

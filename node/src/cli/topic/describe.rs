@@ -3,7 +3,7 @@
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_cli_common::output::{align_right, bytes, count, note, table, text};
 use highwater_cli_common::topic_configs::{self, Setting};
 use highwater_cli_common::waiting::{Outlook, stale};
 use highwater_client::offsets;
@@ -14,6 +14,8 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{MetadataResponsePartition, MetadataResponseTopic};
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::groups::lag::duration;
+use highwater_report::tiers::{self, StoreUse, Tiers};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -65,6 +67,9 @@ struct DescribedPartition {
     isr: Vec<i32>,
     log_start_offset: Option<i64>,
     high_watermark: Option<i64>,
+    /// Only if it uses the object store, and its leader answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_store: Option<Tiers>,
 }
 
 /// Describes topics in the order named.
@@ -148,13 +153,14 @@ async fn describe(
     let topic = answer.topics.into_iter().next().unwrap_or_default();
     let starts = told(cluster, name, &topic.partitions, offsets::EARLIEST);
     let ends = told(cluster, name, &topic.partitions, offsets::LATEST);
-    let (starts, ends) = tokio::join!(starts, ends);
+    let (starts, ends, tiers) = tokio::join!(starts, ends, tiers::of_topic(cluster, name, &topic.partitions));
     let mut configs = topic_configs::describe(cluster, name).await?;
     configs.retain(|setting| all_configs || setting.is_of_topic());
     let mut partitions: Vec<_> = (topic.partitions.iter())
         .map(|partition| DescribedPartition {
             log_start_offset: starts.get(&partition.partition_index).copied(),
             high_watermark: ends.get(&partition.partition_index).copied(),
+            object_store: tiers.get(&partition.partition_index).copied(),
             ..DescribedPartition::new(partition)
         })
         .collect();
@@ -180,6 +186,7 @@ impl DescribedPartition {
             isr: partition.isr_nodes.clone(),
             log_start_offset: None,
             high_watermark: None,
+            object_store: None,
         }
     }
 }
@@ -209,12 +216,52 @@ fn human(topic: &DescribedTopic) -> String {
         ]);
     }
     out.push_str(&text(&table));
+    out.push_str(&where_records_lie(&topic.partitions));
     for setting in &topic.configs {
         let value = setting.value.as_deref().unwrap_or("");
         let source = if setting.is_of_topic() { String::new() } else { format!("  ({})", setting.source) };
         out.push_str(&format!("{}={value}{source}\n", setting.name));
     }
     out
+}
+
+/// What lies on the leaders' disks and what in the object store; nothing for a topic that does not use one.
+fn where_records_lie(partitions: &[DescribedPartition]) -> String {
+    let Some(first) = partitions.iter().find_map(|partition| partition.object_store) else {
+        return String::new();
+    };
+    let heading = match first.store_use {
+        StoreUse::Tiering => "old records move to the object store",
+        StoreUse::Backup => "the object store holds a backup, and the disks keep all records",
+        StoreUse::Restoring => "the replicas download a backup from the object store",
+    };
+    let mut table = table(["PARTITION", "ON DISK", "SIZE", "IN THE STORE", "SIZE", "TO UPLOAD", "BEHIND"]);
+    align_right(&mut table, &[0, 1, 2, 3, 4, 5, 6]);
+    for partition in partitions {
+        let index = partition.partition.to_string();
+        let Some(tiers) = partition.object_store else {
+            table.add_row([index, "unknown".to_owned(), String::new(), "unknown".to_owned()]);
+            continue;
+        };
+        let in_store = tiers.store_start_offset.zip(tiers.store_end_offset);
+        table.add_row([
+            index,
+            partition
+                .high_watermark
+                .map_or_else(|| "unknown".to_owned(), |end| span(tiers.local_start_offset, end)),
+            bytes(tiers.local_bytes),
+            in_store.map_or_else(|| "none".to_owned(), |(start, end)| span(start, end)),
+            bytes(tiers.store_bytes),
+            bytes(tiers.upload_lag_bytes),
+            tiers.upload_lag_seconds.map_or_else(|| "unknown".to_owned(), |seconds| duration(Some(seconds))),
+        ]);
+    }
+    format!("{heading}:\n{}", text(&table))
+}
+
+/// The offsets from `start` up to `end`, as the first and the last of them.
+fn span(start: i64, end: i64) -> String {
+    if start < end { format!("{start}-{}", end - 1) } else { "none".to_owned() }
 }
 
 fn ids(ids: &[i32]) -> String {

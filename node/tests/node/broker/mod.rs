@@ -43,6 +43,7 @@ mod serving;
 mod share_consumer;
 mod sharing;
 mod starting;
+mod store_upkeep;
 mod transactions;
 mod waiting;
 mod working;

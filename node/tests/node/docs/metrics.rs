@@ -20,6 +20,7 @@ const SUBJECTS: Subjects = &[
         "Partitions and disk",
         "highwater_partitions highwater_log_bytes highwater_log_damages highwater_lost highwater_scrub highwater_disk",
     ),
+    ("Object store", "highwater_store"),
     ("Replication", "highwater_leader_ highwater_under highwater_replication highwater_follow highwater_isr"),
     (
         "Cluster",
@@ -36,7 +37,7 @@ const SUBJECTS: Subjects = &[
 ];
 
 /// Labels with more values than a table has room for.
-const OPEN_LABELS: [&str; 5] = ["api", "group", "status", "topic", "version"];
+const OPEN_LABELS: [&str; 6] = ["api", "cluster", "group", "status", "topic", "version"];
 
 pub(crate) fn part() -> String {
     let metrics = read(&page());
@@ -52,8 +53,8 @@ pub(crate) fn part() -> String {
 
 /// A broker does not show a metric whose condition it does not meet, so this compares with the names in the source.
 fn assert_complete(metrics: &[Metric]) {
-    let source = super::root().join("node/admin/src/metrics.rs");
-    let source = std::fs::read_to_string(source).expect("the source can be read");
+    let read = |file| std::fs::read_to_string(super::root().join(file)).expect("the source can be read");
+    let source = ["node/admin/src/metrics.rs", "node/admin/src/metrics/store.rs"].map(read).concat();
     let is_in_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let is_name = |text: &&str| text.starts_with("highwater_") && text.chars().all(is_in_name);
     let names: Vec<_> = source.split('"').filter(is_name).collect();
@@ -128,7 +129,7 @@ fn read(page: &str) -> Vec<Metric> {
     metrics
 }
 
-/// What a broker shows that has a topic, groups, a schema, a certificate and a finished check of its segments. Without these, some
+/// What a broker shows that has a topic, groups, a schema, a certificate, an object store and a finished check of its segments. Without these, some
 /// metrics would have no labels, and others would be absent.
 fn page() -> String {
     let dir = tempfile::tempdir().expect("a directory can be made");
@@ -139,6 +140,8 @@ fn page() -> String {
         .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0"])
         .set("group.initial.rebalance.delay.ms=0")
         .set("highwater.scrub.initial.delay.ms=0")
+        .set(&format!("highwater.tiering.url=file://{}", dir.join("store").display()))
+        .set("highwater.tiering.backup=true")
         .start();
     let client = |words: &str| {
         let mut client = command(dir, words);
@@ -161,7 +164,9 @@ fn page() -> String {
         assert_eq!(status, 200, "{page}");
         // While they work, there are figures of their group.
         let are_working = page.contains("highwater_share_group_in_flight_records{");
-        if are_working && page.contains("highwater_scrub_last_pass") {
+        let is_saved =
+            page.contains("highwater_store_bytes{") && page.contains("highwater_store_backup_last");
+        if are_working && is_saved && page.contains("highwater_scrub_last_pass") {
             break page;
         }
         assert!(cooks.try_wait().expect("it is our child").is_none(), "they have ended");

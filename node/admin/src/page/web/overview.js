@@ -54,6 +54,14 @@ function nodeRow(node, look) {
 }
 
 /**
+ * Why nodes cannot use the object store.
+ * @param {any[]} nodes
+ */
+function storeTroubles(nodes) {
+  return nodes.filter((node) => node.store_trouble).map((node) => h("p", { class: "problem" }, `Node ${node.id}: ${node.store_trouble}`));
+}
+
+/**
  * A group, how far it is behind, and where that leads.
  * @param {any} group
  */
@@ -137,6 +145,7 @@ function render(look, doorTable) {
           h("tbody", null, look.nodes.map((/** @type {any} */ node) => nodeRow(node, look))),
         ),
       ),
+      storeTroubles(look.nodes),
       command("cluster", "nodes"),
     ),
     h(

@@ -5,7 +5,7 @@
 
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
-import { bytes, counted, number, short } from "./format.js";
+import { bytes, counted, duration, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 import { staleness } from "./parts.js";
@@ -28,12 +28,54 @@ function part(partition, node) {
   return partition.replicas.includes(node) ? "behind" : "none";
 }
 
+/** The columns of a topic that uses the object store. */
+const STORE_HEADINGS = ["On disk", "In the store", "Size there", "Upload behind"];
+
+/** @type {Record<string, string>} */
+const STORE_USES = {
+  tiering: "Old records move to the object store",
+  backup: "The object store holds a backup",
+  restoring: "The replicas download a backup from the object store",
+};
+
+/**
+ * The offsets from `start` up to `end`, as the first and the last of them.
+ * @param {number | bigint | null} start
+ * @param {number | bigint | null} end
+ */
+function span(start, end) {
+  return start !== null && end !== null && start < end ? `${number(start)} – ${number(BigInt(end) - 1n)}` : "none";
+}
+
+/** @param {number | null} seconds */
+const lateness = (seconds) => (seconds === null ? "unknown" : duration(seconds));
+
+/**
+ * What a partition has on the disk and in the store, in the order of the headings.
+ * @param {any} partition
+ */
+function storeCells({ object_store: store, high_watermark: end }) {
+  if (store === undefined) return STORE_HEADINGS.map(() => "unknown");
+  return [span(store.local_start_offset, end), span(store.store_start_offset, store.store_end_offset), bytes(store.store_bytes), lateness(store.upload_lag_seconds)];
+}
+
+/**
+ * The same of the whole topic, in a sentence.
+ * @param {any} store
+ */
+function storeSummary({ use, store_bytes: stored, upload_lag_bytes: waiting, upload_lag_seconds: seconds }) {
+  let upload = `the upload is ${lateness(seconds)} and ${bytes(waiting)} behind`;
+  if (waiting === null || seconds === null) upload = "how far the upload is behind is unknown";
+  else if (Number(waiting) === 0) upload = "all is uploaded";
+  return h("p", { id: "store" }, `${STORE_USES[use]}: ${bytes(stored)} there · ${upload}`);
+}
+
 /**
  * @param {any} partition
- * @param {number[]} nodes
+ * @param {any} look
  */
-function row(partition, nodes) {
-  const cells = nodes.map((node) => {
+function row(partition, { nodes, object_store: store }) {
+  const cells = nodes.map((/** @type {number} */ node) => {
     const is = part(partition, node);
     const title = `partition ${partition.partition}, node ${node}: ${PARTS[is]}`;
     return h("span", { role: "cell", class: `cell ${is}`, title, "aria-label": PARTS[is], "data-node": node });
@@ -45,6 +87,7 @@ function row(partition, nodes) {
     h("span", { class: "cells" }, cells),
     h("span", { role: "cell", class: "number" }, number(partition.high_watermark)),
     h("span", { role: "cell", class: "number narrow" }, bytes(partition.bytes)),
+    store && storeCells(partition).map((text) => h("span", { role: "cell", class: "number store" }, text)),
     h("span", { role: "cell", class: "number narrow" }, partition.leader === null ? "nobody leads" : `epoch ${partition.leader_epoch}`),
   );
 }
@@ -58,12 +101,14 @@ export function openTopic(main, name) {
     stop();
     stop = follow("topic", { name, from, count }, onLook, (why) => show(summary, h("p", { class: "problem" }, why)));
   });
+  const grid = h("div", { class: "sheet", id: "grid", role: "table" }, heading, list.element);
   const onLook = (/** @type {any} */ look) => {
     const settings = Object.entries(look.settings).map(([key, value]) => h("span", { class: "chip" }, `${key}=${value}`));
     show(
       summary,
       staleness(look),
-      h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)} · ${counted(look.total, "partition")}`),
+      h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)}${look.object_store ? " on disk" : ""} · ${counted(look.total, "partition")}`),
+      look.object_store && storeSummary(look.object_store),
       h("p", { class: "chips" }, look.groups.length > 0 ? look.groups.map(reader) : h("span", { class: "quiet" }, "No group has read it.")),
       look.settings["errors.deadletterqueue.group.enable"] === "true" && h("p", null, h("a", { href: `#/letters/${encodeURIComponent(name)}` }, "Its dead letters"), ", with where they come from and why."),
       h("p", { class: "chips" }, settings.length > 0 ? settings : h("span", { class: "quiet" }, "It has the settings of its brokers.")),
@@ -74,11 +119,13 @@ export function openTopic(main, name) {
       h("span", { class: "cells" }, look.nodes.map((/** @type {number} */ node) => h("span", { role: "columnheader", class: "cell name", title: `node ${node}` }, node))),
       h("span", { role: "columnheader", class: "number" }, "High watermark"),
       h("span", { role: "columnheader", class: "number narrow" }, "Size"),
+      look.object_store && STORE_HEADINGS.map((text) => h("span", { role: "columnheader", class: "number store" }, text)),
       h("span", { role: "columnheader", class: "number narrow" }, "Leader"),
     );
+    grid.classList.toggle("stored", look.object_store !== undefined);
     // Who led when the node last heard of it says little of now.
     list.element.classList.toggle("stale", look.stale_seconds !== null);
-    list.fill(look.total, look.from, look.partitions.map((/** @type {any} */ partition) => row(partition, look.nodes)));
+    list.fill(look.total, look.from, look.partitions.map((/** @type {any} */ partition) => row(partition, look)));
   };
   const legend = Object.entries(PARTS).map(([is, text]) => h("span", { class: "legend" }, h("span", { class: `cell ${is}` }), ` ${text}`));
   main.append(
@@ -86,7 +133,7 @@ export function openTopic(main, name) {
     summary,
     carriedBy(name),
     h("p", { class: "legends" }, h("span", { class: "quiet" }, "Nodes: "), legend),
-    h("div", { class: "sheet", id: "grid", role: "table" }, heading, list.element),
+    grid,
     command("topic", "describe", name),
   );
   list.begin();

@@ -1,0 +1,125 @@
+//! The figures of the object store. A node without one has none, and a scrape sends it no request.
+
+use super::{OTHERS, Page, as_gauge, highest, line};
+use highwater_broker::node::Node;
+use highwater_broker::tiering::{Bucket, Operation, is_uploaded};
+use highwater_core::sorted::SortedMap;
+use prometheus_client::metrics::MetricType;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl Page<'_> {
+    pub(super) fn store(&mut self, node: &Node) -> fmt::Result {
+        let bucket = &node.shell().bucket;
+        if !bucket.is_set() {
+            return Ok(());
+        }
+        self.store_requests(bucket)?;
+        self.store_claim(bucket)?;
+        self.uploads(node)?;
+        self.cold_reads(node)?;
+        if node.controller().is_active() {
+            self.stored_bytes(node)?;
+            self.backups(node)?;
+        }
+        Ok(())
+    }
+
+    fn store_requests(&mut self, bucket: &Bucket) -> fmt::Result {
+        let counters = bucket.counters();
+        let requests = Operation::ALL.map(|operation| (operation.name(), counters.requests(operation)));
+        self.counters("highwater_store_requests", "Requests to the object store", "operation", requests)?;
+        let errors = Operation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
+        let help = "Requests that the object store refused or did not answer";
+        self.counters("highwater_store_errors", help, "operation", errors)?;
+        let help = "Whether this node's requests to the object store fail at present";
+        self.gauge("highwater_store_failing", help, i64::from(bucket.is_failing()))?;
+        let help = "Times that an object in the store was found damaged or missing";
+        self.counter("highwater_store_damages", help, counters.damages.load(Relaxed))?;
+        let help = "Bytes written to the object store";
+        self.counter("highwater_store_sent_bytes", help, counters.bytes_sent.load(Relaxed))?;
+        let help = "Bytes read from the object store";
+        self.counter("highwater_store_received_bytes", help, counters.bytes_received.load(Relaxed))
+    }
+
+    fn store_claim(&mut self, bucket: &Bucket) -> fmt::Result {
+        let help =
+            "Whether this node knows that its cluster owns the object store; if not, it writes nothing there";
+        self.gauge("highwater_store_owned", help, i64::from(bucket.generation().is_some()))?;
+        let standing = bucket.standing();
+        let Some(claim) = standing.as_ref().and_then(|standing| standing.claim()) else { return Ok(()) };
+        let help =
+            "How often the object store was taken over by a restore, with the id of the cluster that owns it";
+        self.gauges(
+            "highwater_store_generation",
+            help,
+            "cluster",
+            [(&claim.owner.cluster_id, claim.generation)],
+        )
+    }
+
+    /// How far the partitions that this broker leads are behind. Topics whose uploads are paused do not count.
+    fn uploads(&mut self, node: &Node) -> fmt::Result {
+        let (image, config) = (node.image(), node.broker_config());
+        let mut bytes: SortedMap<Arc<str>, u64> = SortedMap::new();
+        let mut waited_ms: SortedMap<Arc<str>, u64> = SortedMap::new();
+        let partitions = node.registry().all();
+        for partition in partitions.iter().filter(|partition| is_uploaded(partition, &image, &config.tiering))
+        {
+            let Some(backlog) = partition.upload_backlog() else { continue };
+            *bytes.entry(partition.topic().clone()).or_default() += backlog.bytes;
+            if let Some(waited) = backlog.waited {
+                let longest = waited_ms.entry(partition.topic().clone()).or_default();
+                *longest = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX).max(*longest);
+            }
+        }
+        let (mut named, others) = highest(bytes);
+        named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
+        let help = "Bytes that wait for their upload, in the partitions that this broker leads";
+        self.gauges("highwater_store_upload_lag_bytes", help, "topic", named)?;
+
+        let name = "highwater_store_upload_lag_seconds";
+        let help = "How long the oldest of these bytes has waited, 0 if there is none";
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (topic, ms) in highest(waited_ms).0 {
+            line(&mut metric, ("topic", &topic), |line| line.encode_gauge(&(ms as f64 / 1000.0)))?;
+        }
+        Ok(())
+    }
+
+    fn cold_reads(&mut self, node: &Node) -> fmt::Result {
+        let cold = node.shell().cold.figures();
+        let help = "Bytes read from the object store for clients";
+        self.counter("highwater_store_cold_read_bytes", help, cold.read_bytes)?;
+        let help = "Reads of clients that wait for the object store, or for memory";
+        self.gauge("highwater_store_cold_reads_waiting", help, as_gauge(cold.waiting_reads))?;
+        let help = "Memory that these reads use, up to highwater.tiering.read.memory.bytes";
+        self.gauge("highwater_store_cold_memory_bytes", help, as_gauge(cold.memory_bytes))
+    }
+
+    fn stored_bytes(&mut self, node: &Node) -> fmt::Result {
+        let image = node.image();
+        let mut by_topic: SortedMap<Arc<str>, u64> = SortedMap::new();
+        for (partition, pointer) in image.pointers() {
+            let Some(topic) = image.topic_by_id(partition.topic_id) else { continue };
+            let sum = by_topic.entry(topic.name.clone()).or_default();
+            *sum = sum.saturating_add(pointer.bytes);
+        }
+        let (mut named, others) = highest(by_topic);
+        named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
+        let help = "Bytes of record batches in the object store, without those that wait for their deletion";
+        self.gauges("highwater_store_bytes", help, "topic", named)
+    }
+
+    fn backups(&mut self, node: &Node) -> fmt::Result {
+        let status = node.shell().bucket.backup_status();
+        let lag = status.behind_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
+        let help =
+            "How long the metadata have had changes that no backup has, 0 if the last backup is current";
+        self.gauge("highwater_store_backup_lag_seconds", help, lag)?;
+        let Some(at) = status.written_at else { return Ok(()) };
+        let help = "When this controller last wrote a backup of the metadata, in seconds since 1970";
+        self.gauge("highwater_store_backup_last_timestamp_seconds", help, at.0 / 1000)
+    }
+}

@@ -1,0 +1,50 @@
+//! What a partition has on this disk and in the store, for metrics, the page and `topic describe`. It asks the store nothing.
+
+use crate::partition::Partition;
+use highwater_core::config::TieringConfig;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::tier::PointerKind;
+use highwater_protocol::messages::PartitionTiers;
+use highwater_tier::upload::Rules;
+
+/// Whether new records of a partition are to be uploaded.
+pub fn is_uploaded(partition: &Partition, image: &MetadataImage, config: &TieringConfig) -> bool {
+    let Some(topic) = image.topic_by_id(partition.id().topic_id) else { return false };
+    config.store.is_some() && Rules::new(&partition.config(), topic.is_internal(), config).uploads
+}
+
+/// The figures of a partition that this node leads, if it has records in the store or is to have some.
+pub fn tiers_of(
+    partition: &Partition,
+    image: &MetadataImage,
+    config: &TieringConfig,
+) -> Option<PartitionTiers> {
+    let has_records = image.pointer(partition.id()).is_some_and(|pointer| pointer.has_records());
+    if !has_records && !is_uploaded(partition, image, config) {
+        return None;
+    }
+    let backlog = partition.upload_backlog()?;
+    let look =
+        partition.inspect(|replica, log| (*replica.pointer(), replica.local_start(), log.size_bytes()));
+    let (pointer, local_start, local_bytes) = look.ok()?;
+    let kind = match pointer.kind {
+        PointerKind::Tiered => 0,
+        // Before its first upload a partition has only its settings.
+        PointerKind::Saved if !pointer.has_records() && partition.config().is_tiered() => 0,
+        PointerKind::Saved => 1,
+        PointerKind::Restoring => 2,
+    };
+    let (store_start, store_end) =
+        if pointer.has_records() { (pointer.start.0, pointer.end.0) } else { (-1, -1) };
+    let signed = |figure: u64| i64::try_from(figure).unwrap_or(i64::MAX);
+    Some(PartitionTiers {
+        kind,
+        local_start: local_start.0,
+        local_bytes: signed(local_bytes),
+        store_start,
+        store_end,
+        store_bytes: signed(pointer.bytes),
+        lag_bytes: signed(backlog.bytes),
+        lag_ms: backlog.waited.map_or(-1, |waited| i64::try_from(waited.as_millis()).unwrap_or(i64::MAX)),
+    })
+}

@@ -1,0 +1,117 @@
+//! A node's claim on its object store, its backups and sweeps, and what it tells people about them.
+
+use super::client::Client;
+use super::harness::{Broker, PATIENCE, Serve};
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// A node with the store `root/store`, and its data in `root/{data}`.
+fn serve(root: &Path, data: &str) -> Serve {
+    Serve::at(&root.join(data))
+        .args(["--admin", "127.0.0.1:0"])
+        .set(&format!("highwater.tiering.url=file://{}", root.join("store").display()))
+        .set("highwater.tiering.interval.ms=50")
+        .set("highwater.tiering.metadata.interval.ms=50")
+        .set("highwater.tiering.delete.delay.ms=0")
+        .set("remote.log.manager.task.retry.backoff.max.ms=500")
+}
+
+fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "it never happens that {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn metric(broker: &Broker, series: &str) -> Option<f64> {
+    let (_, page) = broker.page("/metrics");
+    page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+/// What `topic describe --json` says of the store, for the first partition.
+fn described(broker: &Broker, topic: &str) -> Value {
+    let all: Value =
+        serde_json::from_str(&broker.command(&format!("topic describe {topic} --json"))).unwrap();
+    all["topics"][0]["partitions"][0]["object_store"].clone()
+}
+
+fn files_below(dir: &Path) -> usize {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| if entry.path().is_dir() { files_below(&entry.path()) } else { 1 }).sum()
+}
+
+async fn with_one_upload(broker: &Broker) -> Client {
+    let client = Client::connect(broker.address()).await;
+    // The client's records are years old.
+    client.create_topic("words", 1, &[("remote.storage.enable", "true"), ("retention.ms", "-1")]).await;
+    client.append("words", 0, &[b"one", b"two"]).await.unwrap();
+    until("the records are uploaded", || described(broker, "words")["store_end_offset"] == 2);
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn people_see_an_outage_of_the_store_and_its_end() {
+    let root = tempfile::tempdir().unwrap();
+    let broker = serve(root.path(), "data").start();
+    let client = with_one_upload(&broker).await;
+    client.create_topic("plain", 1, &[]).await;
+    assert_eq!(described(&broker, "plain"), Value::Null);
+    let text = broker.command("topic describe words");
+    assert!(text.contains("IN THE STORE") && text.matches("0-1").count() >= 2, "{text}");
+    assert!(metric(&broker, "highwater_store_bytes{topic=\"words\"}") > Some(0.0));
+
+    fs::rename(root.path().join("store"), root.path().join("away")).unwrap();
+    client.append("words", 0, &[b"three"]).await.unwrap();
+    until("the lag grows", || {
+        metric(&broker, "highwater_store_upload_lag_seconds{topic=\"words\"}") > Some(1.0)
+    });
+    until("the alarm rises", || metric(&broker, "highwater_store_failing") == Some(1.0));
+    assert!(described(&broker, "words")["upload_lag_bytes"].as_u64() > Some(0));
+    assert!(broker.command("cluster nodes").contains("node 1: the object store has failed"));
+    assert_eq!(broker.page("/readyz").0, 200);
+
+    fs::rename(root.path().join("away"), root.path().join("store")).unwrap();
+    broker.says("the object store works again");
+    until("all is uploaded", || described(&broker, "words")["store_end_offset"] == 3);
+    until("the backup is current", || metric(&broker, "highwater_store_backup_lag_seconds") == Some(0.0));
+
+    broker.command("topic delete words");
+    until("the topic's objects are gone", || files_below(&root.path().join("store/topics")) == 0);
+    until("one backup is left", || files_below(&root.path().join("store/metadata")) == 1);
+    let log = broker.stop_cleanly();
+    assert_eq!(log.matches("the object store fails").count(), 1, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_new_cluster_with_the_old_id_leaves_the_store_alone() {
+    const ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+    let root = tempfile::tempdir().unwrap();
+    let start = |data: &str| {
+        let mut format = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        format.args(["format", "--standalone", "--node-id", "1", "--cluster-id", ID, "--data-dir"]);
+        let formatted = format.arg(root.path().join(data)).output().unwrap();
+        assert!(formatted.status.success(), "{formatted:?}");
+        serve(root.path(), data).set("highwater.tiering.backup=true").start()
+    };
+    let lost = start("lost");
+    with_one_upload(&lost).await;
+    lost.stop_cleanly();
+
+    let new = start("new");
+    new.says(&format!("the object store belongs to another cluster with the id {ID}"));
+    let client = Client::connect(new.address()).await;
+    client.create_topic("later", 1, &[]).await;
+    client.append("later", 0, &[b"one"]).await.unwrap();
+    // By then it would have written and swept.
+    until("its backup is late", || metric(&new, "highwater_store_backup_lag_seconds") > Some(1.5));
+    assert_eq!(metric(&new, "highwater_store_owned"), Some(0.0));
+    assert_eq!(metric(&new, &format!("highwater_store_generation{{cluster=\"{ID}\"}}")), Some(0.0));
+    for operation in ["put", "delete"] {
+        let series = format!("highwater_store_requests_total{{operation=\"{operation}\"}}");
+        assert_eq!(metric(&new, &series), Some(0.0));
+    }
+    assert!(new.command("cluster nodes").contains("`highwater restore` takes it over"));
+}
