@@ -4,6 +4,7 @@ mod admin;
 mod bootstrap;
 mod client;
 mod clock;
+mod cold_reads;
 mod compaction;
 mod costly;
 mod crash;

@@ -8,12 +8,12 @@ use highwater_protocol::{ErrorCode, Uuid};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
 
 /// A member of a share group that reads one partition.
-struct Member {
+pub(super) struct Member {
     client: Client,
     group: &'static str,
     id: String,
@@ -22,7 +22,7 @@ struct Member {
 }
 
 impl Member {
-    async fn join(broker: &Broker, group: &'static str, id: &str, topic: &str) -> Self {
+    pub(super) async fn join(broker: &Broker, group: &'static str, id: &str, topic: &str) -> Self {
         let client = Client::connect(broker.address()).await;
         // The group's coordinator is there once its topic is.
         let find = FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() };
@@ -48,7 +48,7 @@ impl Member {
     }
 
     /// Takes up to so many records: their offsets, and how often each was delivered.
-    async fn take(&mut self, records_max: i32) -> Vec<(i64, i64, i16)> {
+    pub(super) async fn take(&mut self, records_max: i32) -> Vec<(i64, i64, i16)> {
         let partition = ShareFetchRequestFetchPartition::default();
         let topics = vec![ShareFetchRequestFetchTopic { topic_id: self.topic, partitions: vec![partition] }];
         let request = ShareFetchRequest {
@@ -75,7 +75,7 @@ impl Member {
         acquired.map(|run| (run.first_offset, run.last_offset, run.delivery_count)).collect()
     }
 
-    async fn acknowledge(&mut self, first_offset: i64, last_offset: i64, kind: i8) -> ErrorCode {
+    pub(super) async fn acknowledge(&mut self, first_offset: i64, last_offset: i64, kind: i8) -> ErrorCode {
         let batch = AcknowledgementBatch {
             first_offset,
             last_offset,

@@ -1,5 +1,6 @@
 //! Transactions over the real protocol, request by request.
 
+mod cold;
 mod coordinator;
 mod lag;
 mod offsets;
