@@ -88,9 +88,10 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
                 call.conn.pause = call.conn.pause.max(Some(pause));
             }
         }
+        Progress::WaitsForStore if is_paced => call.conn.state.fetch_pace.waits_for_store(pending.clone()),
         _ => call.conn.state.fetch_pace.has_caught_up(),
     }
-    if progress == Progress::Waits {
+    if matches!(progress, Progress::Waits | Progress::WaitsForStore) {
         pending.arm_deadline(wanted.deadline);
         call.conn.state.remember_fetch(pending);
     }

@@ -16,10 +16,14 @@
 //! On the broker's own machine no network slows the fetches down, and only the fastest applications keep up. Such a consumer gets
 //! short answers from its first back-off on: its application catches up during each round trip. One that keeps up would lose by them.
 //! From several leaders a consumer fetches side by side, and no application keeps up. There its pace begins at once.
+//!
+//! A wait for the object store is a part of the burst. It is no pause of the consumer, nor has the consumer caught up.
 
+use super::Pending;
 use crate::api::pace::Pace;
 use highwater_core::time::Instant;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A shorter silence costs little. After a longer one the queue was still full, so the application was not idle.
@@ -58,6 +62,8 @@ pub(in crate::api) struct FetchPace {
     short_until: Instant,
     /// An answer has been full.
     was_behind: bool,
+    /// The last fetch, if it had to wait for the object store. Only the next one learns what became of it.
+    at_store: Option<Arc<Pending>>,
 }
 
 /// What a broker knows of the topic that a consumer reads.
@@ -101,6 +107,9 @@ impl Limit {
 impl FetchPace {
     /// A fetch has come, `is_near` if from the broker's machine. The most bytes that its answer is to have.
     pub(super) fn asked(&mut self, now: Instant, is_near: bool) -> usize {
+        if let Some(fetch) = self.at_store.take() {
+            self.store_answered(fetch.cold_answer());
+        }
         self.limit.take_if(|limit| now.since(limit.since) > LIFETIME);
         if let Some(burst) = self.burst.take_if(|burst| now.since(burst.ended) >= *PAUSE.start()) {
             self.paused(now, &burst);
@@ -133,11 +142,29 @@ impl FetchPace {
     pub(super) fn is_behind(&mut self, now: Instant, bytes: usize) -> Option<Duration> {
         let worth = self.limit.map(|limit| Duration::from_secs_f64(bytes as f64 / limit.rate(now)));
         let wait = worth.and_then(|worth| self.owed.brought(now, worth));
+        self.add_to_burst(now, wait.unwrap_or_default(), bytes);
+        wait
+    }
+
+    fn add_to_burst(&mut self, now: Instant, wait: Duration, bytes: usize) {
         let burst = self.burst.get_or_insert(Burst { began: now, ended: now, answers: 0, bytes: 0.0 });
-        burst.ended = now + wait.unwrap_or_default();
+        burst.ended = now + wait;
         burst.answers = burst.answers.saturating_add(1);
         burst.bytes += bytes as f64;
-        wait
+    }
+
+    /// The fetch waits for the object store.
+    pub(super) fn waits_for_store(&mut self, fetch: Arc<Pending>) {
+        self.at_store = Some(fetch);
+    }
+
+    /// A fetch that waited for the object store was answered then, with so many bytes; `None` if not in full. The store has
+    /// held it back already, so it owes no wait.
+    fn store_answered(&mut self, answer: Option<(Instant, usize)>) {
+        match answer {
+            Some((at, bytes)) => self.add_to_burst(at, Duration::ZERO, bytes),
+            None => self.has_caught_up(),
+        }
     }
 
     /// The fetch has got all there is, or waits for more.
@@ -271,6 +298,25 @@ mod tests {
         let end = burst(&mut pace, end + BACK_OFF);
         pace.has_caught_up();
         assert_eq!(pace.asked(end + BACK_OFF, false), usize::MAX);
+    }
+
+    #[test]
+    fn a_slow_store_sets_no_pace_and_hides_no_back_off() {
+        let with_late_answer = |pace: &mut FetchPace, from, delay| {
+            let asked = burst(pace, from);
+            assert_eq!(pace.asked(asked, false), usize::MAX);
+            pace.store_answered(Some((asked + delay, 6 << 20)));
+            asked + delay
+        };
+        let (mut pace, mut at) = (FetchPace::default(), Instant::ZERO);
+        for _ in 0..5 {
+            at = with_late_answer(&mut pace, at, BACK_OFF);
+        }
+        let (mut pace, mut at) = (FetchPace::default(), Instant::ZERO);
+        for _ in 0..2 {
+            at = with_late_answer(&mut pace, at, TURN_MIN) + BACK_OFF;
+        }
+        assert!(pace.asked(at, false) < usize::MAX);
     }
 
     #[test]

@@ -46,12 +46,16 @@ struct Inner {
     cell: FetchCell<Session, Records>,
     /// Present until the answer has left.
     responder: Option<Responder>,
+    /// When an answer with as many cold records as the limits allow has left, and its size.
+    cold_answer: Option<(Instant, usize)>,
 }
 
 /// Where a fetch stands after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Waits,
+    /// It waits, but not because its client has caught up.
+    WaitsForStore,
     /// The step has answered with as much as the limits allow.
     Full {
         bytes: usize,
@@ -72,7 +76,11 @@ impl Pending {
         caller: Caller,
     ) -> Arc<Self> {
         let session = home.session().cloned();
-        let inner = Mutex::new(Inner { cell: FetchCell::new(home, wanted), responder: Some(responder) });
+        let inner = Mutex::new(Inner {
+            cell: FetchCell::new(home, wanted),
+            responder: Some(responder),
+            cold_answer: None,
+        });
         Arc::new_cyclic(|me| Self {
             broker,
             wanted,
@@ -95,7 +103,11 @@ impl Pending {
         let mut inner = self.inner.lock();
         let step = step(&mut inner.cell);
         let responder = inner.responder.take_if(|_| step.reply.is_some());
-        let mut progress = if inner.responder.is_none() { Progress::Over } else { Progress::Waits };
+        let mut progress = match (&inner.responder, step.expire_at) {
+            (None, _) => Progress::Over,
+            (Some(_), None) => Progress::Waits,
+            (Some(_), Some(_)) => Progress::WaitsForStore,
+        };
         drop(inner);
         unwatch(step.unwatch);
         match responder.zip(step.reply) {
@@ -145,6 +157,9 @@ impl Pending {
                     .for_each(|read| read.records = Records::default());
             });
         let is_full = throttle.is_zero() && reply.reaches_limit(&self.wanted);
+        if is_full && self.cold_bytes.load(Relaxed) > 0 {
+            self.inner.lock().cold_answer = Some((self.broker.clock().mono(), bytes));
+        }
         let (broker, isolation) = (&self.broker, self.wanted.isolation);
         if reply.answers.iter().flat_map(|(_, outcome)| outcome).any(|read| read.records.unchecked.is_some())
         {
@@ -178,6 +193,11 @@ impl Pending {
         let read = partition.fetch_cold(log, asked, limit)?;
         self.cold_bytes.fetch_add(read.records.block_bytes, Relaxed);
         Ok(response::cold_read(read))
+    }
+
+    /// When a full answer with cold records has left, and its size.
+    pub(super) fn cold_answer(&self) -> Option<(Instant, usize)> {
+        self.inner.lock().cold_answer
     }
 
     /// Whether the answer has left, or nobody waits for it.
