@@ -93,6 +93,8 @@ pub struct Consumer<D: Dial> {
     looked_at: Option<Instant>,
     /// What was skipped.
     lost: Vec<LostRecords>,
+    /// The partitions whose last answer was KAFKA_STORAGE_ERROR, and since when.
+    unreadable: BTreeMap<Lane, Instant>,
     isolation: Isolation,
 }
 
@@ -118,6 +120,7 @@ impl<D: Dial> Consumer<D> {
             group: None,
             looked_at: None,
             lost: Vec::new(),
+            unreadable: BTreeMap::new(),
             isolation: Isolation::default(),
         }
     }
@@ -138,6 +141,7 @@ impl<D: Dial> Consumer<D> {
             group,
             looked_at: None,
             lost: Vec::new(),
+            unreadable: BTreeMap::new(),
             isolation: Isolation::default(),
         }
     }
@@ -168,6 +172,13 @@ impl<D: Dial> Consumer<D> {
     /// The lost records that were skipped since this was last asked.
     pub fn take_lost(&mut self) -> Vec<LostRecords> {
         std::mem::take(&mut self.lost)
+    }
+
+    /// The partition whose broker has failed longest to read it from its disk or its object store, and for how long.
+    /// [`Consumer::poll`] goes on asking for it.
+    pub fn unreadable(&self) -> Option<(&Lane, Duration)> {
+        let assigned = self.unreadable.iter().filter(|(lane, _)| self.positions.contains_key(lane));
+        assigned.min_by_key(|(_, since)| **since).map(|(lane, since)| (lane, since.elapsed()))
     }
 
     /// Reads on from `offset`. False if the partition is not one of this consumer's.
@@ -382,6 +393,11 @@ impl<D: Dial> Consumer<D> {
     ) -> Result<(), ClientError> {
         let Some(at) = self.positions.get_mut(&lane) else { return Ok(()) };
         let Some(position) = *at else { return Ok(()) };
+        if data.error_code == ErrorCode::KafkaStorageError {
+            self.unreadable.entry(lane.clone()).or_insert_with(Instant::now);
+        } else {
+            self.unreadable.remove(&lane);
+        }
         match data.error_code {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => {

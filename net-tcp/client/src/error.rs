@@ -62,7 +62,7 @@ impl fmt::Display for LostRecords {
         let (topic, partition, last) = (&lane.topic, lane.partition, next.plus(-1));
         write!(
             f,
-            "offsets {first} to {last} of partition {partition} of topic {topic} are lost: the broker's disk has damaged them"
+            "offsets {first} to {last} of partition {partition} of topic {topic} are lost: the broker's disk has damaged them, or its object store"
         )
     }
 }

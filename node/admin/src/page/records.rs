@@ -192,6 +192,9 @@ pub(super) async fn search(
             }
         }
     }
+    if let Some((lane, _)) = consumer.unreadable() {
+        tell(unreadable(lane));
+    }
     found.sort_by_key(|record: &ConsumedRecord| (time_of(record), record.lane.partition, record.offset));
     let next = (!is_at_end(&consumer)).then(|| positions(&consumer));
     if newest {
@@ -285,6 +288,10 @@ fn beginning(bytes: &[u8]) -> &[u8] {
     &bytes[..end.unwrap_or(PREVIEW_BYTES_MAX)]
 }
 
+fn unreadable(Lane { topic, partition }: &Lane) -> String {
+    format!("{topic}-{partition} cannot be read now: its broker's object store or disk fails")
+}
+
 /// One record with all of its bytes.
 pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i64) -> Result<Value, String> {
     let lane = lane(topic, PartitionIndex(partition));
@@ -300,7 +307,11 @@ pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i6
             }
         }
     };
-    let record = timeout(SEARCH_MAX, read).await.unwrap_or_else(|_| Err(gone()))?;
+    let read = timeout(SEARCH_MAX, read).await;
+    let record = read.unwrap_or_else(|_| match consumer.unreadable() {
+        Some((lane, _)) => Err(unreadable(lane)),
+        None => Err(format!("{}, or its object store is slow", gone())),
+    })?;
     let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
     decoding::add_to(&mut json, &viewer.schemas()?.decode(&record).await, usize::MAX);
     Ok(json)

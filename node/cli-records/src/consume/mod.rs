@@ -11,6 +11,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::hangup::Hangup;
 use highwater_cli_common::output::note;
 use highwater_cli_common::registry::{Decoding, RegistryArgs};
+use highwater_cli_common::waiting::Rarely;
 use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
@@ -232,6 +233,7 @@ impl Reading<'_> {
     async fn run(&mut self, in_group: bool) -> Result<(), CliError> {
         let mut committed_at = Instant::now();
         let mut assigned_at = Instant::now();
+        let mut rarely = Rarely::new();
         while self.left > 0 && !self.interrupted.load(Relaxed) {
             if self.is_at_end(in_group) {
                 break;
@@ -249,6 +251,7 @@ impl Reading<'_> {
             })?;
             self.print(records).await?;
             self.consumer.take_lost().iter().for_each(note);
+            self.tell_unreadable(&mut rarely);
             if self.consumer.positions().next().is_some() {
                 assigned_at = Instant::now();
             } else if self.ends.is_some() && assigned_at.elapsed() > Self::IDLE_MAX {
@@ -264,6 +267,19 @@ impl Reading<'_> {
             }
         }
         self.printer.flush()
+    }
+
+    fn tell_unreadable(&self, rarely: &mut Rarely) {
+        let Some((Lane { topic, partition }, time)) = self.consumer.unreadable() else {
+            *rarely = Rarely::new();
+            return;
+        };
+        if rarely.is_due(time) {
+            note(format!(
+                "waiting for partition {partition} of topic {topic}: its broker cannot read the records from its object store \
+                 or its disk (KAFKA_STORAGE_ERROR). The broker's log says why"
+            ));
+        }
     }
 
     /// Whether every partition has been read to the end it had when the command began.

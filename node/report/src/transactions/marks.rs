@@ -17,10 +17,13 @@ use highwater_protocol::messages::{
 use serde::Serialize;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long the leaders may take for all records: somebody looks at a screen.
 const TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The pause between two fetches of records that are on their way from the object store.
+const FETCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// One fetch reads so much, or one batch if that is larger.
 const FETCH_BYTES_MAX: i32 = 256 << 10;
@@ -172,8 +175,23 @@ impl Search {
         Ok(open)
     }
 
-    /// One fetch that does not wait for records.
+    /// The batches from an offset on. An empty answer before the end says nothing: the object store has not answered yet.
     async fn fetch(&self, from: Offset, isolation: Isolation) -> Result<PartitionData, ClientError> {
+        loop {
+            let data = self.fetch_once(from, isolation).await?;
+            let end = match isolation {
+                Isolation::ReadCommitted => data.last_stable_offset,
+                Isolation::ReadUncommitted => data.high_watermark,
+            };
+            if from.0 >= end || data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+                return Ok(data);
+            }
+            sleep(FETCH_AGAIN_AFTER).await;
+        }
+    }
+
+    /// One fetch that does not wait for new records.
+    async fn fetch_once(&self, from: Offset, isolation: Isolation) -> Result<PartitionData, ClientError> {
         let topic = self.cluster.topic(&self.lane.topic).await?;
         let (leader, epoch) = topic.leader(self.lane.partition)?;
         let partitions = vec![FetchPartition {
