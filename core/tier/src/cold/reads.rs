@@ -95,6 +95,8 @@ pub struct ColdReads {
     /// When the queue is looked at again.
     retry_at: Option<Instant>,
     memory_poll: Duration,
+    /// Since when the first part in the queue has found no room.
+    lacks_memory_since: Option<Instant>,
     tidied_at: Instant,
     read_bytes: u64,
     damaged_objects: u64,
@@ -119,6 +121,7 @@ impl ColdReads {
             rate_spent_until: Instant::ZERO,
             retry_at: None,
             memory_poll: MEMORY_POLL.start,
+            lacks_memory_since: None,
             tidied_at: Instant::ZERO,
             read_bytes: 0,
             damaged_objects: 0,
@@ -314,6 +317,7 @@ impl ColdReads {
                 return;
             }
             if !self.cache.make_room(now, source.bytes(limit), limit, Rank::Index) {
+                self.lacks_memory_since.get_or_insert(now);
                 let at = now + self.memory_poll;
                 self.retry_at = Some(self.retry_at.map_or(at, |planned| planned.min(at)));
                 return;
@@ -322,8 +326,10 @@ impl ColdReads {
             self.needs.get_mut(&key).expect("a part in the queue is needed").ticket = None;
             self.memory_poll = MEMORY_POLL.start;
             self.retry_at = None;
+            self.lacks_memory_since = None;
             self.start_get(now, key, source, false);
         }
+        self.lacks_memory_since = None;
         self.retry_at = None;
     }
 
@@ -524,6 +530,11 @@ impl ColdReads {
             self.cache.remove_idle(now);
         }
         self.start_gets(now);
+    }
+
+    /// For how long no read has got memory, although one waits for it. Only the host can take an answer back from a client.
+    pub fn lacks_memory_for(&self, now: Instant) -> Duration {
+        self.lacks_memory_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// What an operator sees.

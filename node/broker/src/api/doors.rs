@@ -212,6 +212,10 @@ impl Access {
         &self.node.shell().patterns
     }
 
+    pub(super) fn cold(&self) -> &crate::tiering::ColdReader {
+        &self.node.shell().cold
+    }
+
     pub(super) fn reads(&self) -> &Turns {
         &self.node.shell().reads
     }

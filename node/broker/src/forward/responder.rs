@@ -153,6 +153,14 @@ impl Responder {
         self.header.version
     }
 
+    /// The client's connection, if the answer goes straight there.
+    pub(crate) const fn connection(&self) -> Option<&ReplyQueue> {
+        match &self.target {
+            Target::Client { replies, .. } => Some(replies),
+            Target::Due(_) | Target::Peer(_) | Target::Node(_) => None,
+        }
+    }
+
     /// Whether nobody waits for the answer any more.
     pub fn is_closed(&self) -> bool {
         match &self.target {

@@ -23,6 +23,13 @@ pub(crate) enum Stored {
 }
 
 impl Stored {
+    pub(crate) const fn cold_mut(&mut self) -> Option<&mut Bytes> {
+        match self {
+            Self::File(_) => None,
+            Self::Cold(bytes) => Some(bytes),
+        }
+    }
+
     pub(crate) const fn size_bytes(&self) -> usize {
         match self {
             Self::File(region) => region.len,

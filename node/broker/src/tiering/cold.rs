@@ -3,16 +3,23 @@
 //! Readers call the machine with a fetch's lock held, and a wake needs that lock. So they only ring, and one task carries out
 //! all effects.
 
+use super::cold_answers::Unsent;
+use crate::forward::Responder;
 use crate::partition::Shell;
 use crate::runtime::clock::Clock;
 use crate::view::View;
+use bytes::Bytes;
 use highwater_core::config::TieringConfig;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_tier::cold::{ColdFigures, ColdReads, ColdSettings, Damage, Effect, Get};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
+
+/// Once no read has got memory for so long, the clients whose answers are as old lose their connections.
+const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Reads records that only the object store has, for all partitions of a node.
 #[derive(Debug)]
@@ -21,6 +28,7 @@ pub struct ColdReader {
     inner: Mutex<Inner>,
     /// The task has something to do.
     news: Notify,
+    unsent: Unsent,
 }
 
 #[derive(Debug)]
@@ -34,7 +42,7 @@ impl ColdReader {
     /// Nothing is loaded until [`run`] runs.
     pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
         let inner = Mutex::new(Inner { reads: ColdReads::new(ColdSettings::of(config)), wakes_at: None });
-        Arc::new(Self { clock, inner, news: Notify::new() })
+        Arc::new(Self { clock, inner, news: Notify::new(), unsent: Unsent::default() })
     }
 
     /// What an operator sees of cold reads.
@@ -54,6 +62,23 @@ impl ColdReader {
             self.news.notify_one();
         }
         result
+    }
+
+    /// The cold records of an answer are about to leave: see [`Unsent`].
+    pub(crate) fn hand_out<'a>(&self, to: &Responder, records: impl Iterator<Item = &'a mut Bytes>) {
+        let mut records = records.filter(|bytes| !bytes.is_empty()).peekable();
+        if records.peek().is_some()
+            && let Some(connection) = to.connection()
+        {
+            self.unsent.add(self.clock.mono(), connection, records);
+        }
+    }
+
+    /// Takes memory back from clients that do not read their answers, if others need it. Returns how many they were.
+    fn close_stalled(&self) -> usize {
+        let now = self.clock.mono();
+        let lacks_memory_for = self.inner.lock().reads.lacks_memory_for(now);
+        if lacks_memory_for < STALL_MAX { 0 } else { self.unsent.close_older(now - STALL_MAX) }
     }
 
     /// Lets time pass. The effects since the last turn, and when the next turn is due.
@@ -103,7 +128,21 @@ pub(crate) async fn run(shell: Arc<Shell>, view: Arc<View>) {
                 }
             }
         }
+        tell_closed(&shell, cold.close_stalled());
         cold.clock.before(next, cold.news.notified()).await;
+    }
+}
+
+fn tell_closed(shell: &Shell, connections: usize) {
+    if connections > 0
+        && let Some(suppressed) = shell.notice_is_due("stalled cold readers".to_owned())
+    {
+        tracing::warn!(
+            connections,
+            suppressed,
+            "closed the connections of consumers that did not take their records from the object store, because others waited \
+             for that memory. They fetch again. highwater.tiering.read.memory.bytes gives more room"
+        );
     }
 }
 

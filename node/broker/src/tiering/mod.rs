@@ -3,6 +3,7 @@
 mod backups;
 mod bucket;
 mod cold;
+mod cold_answers;
 mod duties;
 mod sweeps;
 mod tiers;

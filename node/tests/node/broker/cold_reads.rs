@@ -13,6 +13,7 @@ use highwater_protocol::messages::{
     FetchTopic, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
     PartitionData,
 };
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -236,6 +237,38 @@ async fn a_damaged_and_a_missing_object_are_named_and_all_else_is_read() {
         let offsets = format!("offsets {} to {}", lost.start, lost.end - 1);
         assert!(lines.len() == 1 && lines[0].contains(&offsets), "{log}");
     }
+}
+
+#[tokio::test]
+async fn a_consumer_that_does_not_take_its_answer_gives_its_memory_to_others() {
+    let store = tempfile::tempdir().unwrap();
+    // Each batch is a block that is larger than all memory.
+    let serve = with_store(Serve::ephemeral(), store.path());
+    let (broker, client) =
+        start(&serve.set("remote.fetch.max.wait.ms=50000").set("socket.send.buffer.bytes=4096")).await;
+    let settings = [TIERED[0], TIERED[1], ("segment.bytes", "1000000"), ("retention.ms", "-1")];
+    client.create_topic(TOPIC, 1, &settings).await;
+    let large = vec![7; 900_000];
+    for _ in 0..4 {
+        client.append(TOPIC, 0, &[&large]).await.expect("it is stored");
+    }
+    until_cold(&client, TOPIC, 2).await;
+
+    // Fetch in version 4 at offset 0, of whose answer it reads only the length.
+    let head = [0, 1, 0, 4, 0, 0, 0, 1, 0, 0].to_vec();
+    let limits = [-1, 0, 1, 1 << 20].map(i32::to_be_bytes).concat();
+    let topic = [&[0, 0, 0, 0, 1, 0, 6][..], TOPIC.as_bytes()].concat();
+    let partition = [1, 0, 0, 0, 1 << 20].map(i32::to_be_bytes).concat();
+    let request = [head, limits, topic, partition].concat();
+    let mut stalled = std::net::TcpStream::connect(broker.address()).unwrap();
+    stalled.write_all(&[&(request.len() as u32).to_be_bytes()[..], &request[..]].concat()).unwrap();
+    let mut length = [0; 4];
+    stalled.read_exact(&mut length).unwrap();
+    assert!(u32::from_be_bytes(length) > 900_000);
+
+    assert!(client.fetch(TOPIC, 0, 1).await.records.is_some_and(|records| records.len() > 900_000));
+    broker.says("did not take their records");
+    broker.stop_cleanly();
 }
 
 async fn take_some(member: &mut Member) -> Vec<(i64, i64, i16)> {

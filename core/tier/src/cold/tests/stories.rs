@@ -98,10 +98,10 @@ fn an_answer_holds_its_memory_until_it_has_left() {
     let answer = host.read(0, &wanted(0, ALL)).unwrap();
     assert!(host.read(0, &wanted(2, ALL)).is_err());
     host.pass(10 * SECOND);
-    assert!(host.gets.is_empty());
+    assert_eq!((host.gets.len(), host.reads.lacks_memory_for(host.now)), (0, 10 * SECOND));
     drop(answer);
     host.pass(SECOND / 5);
-    assert_eq!(host.gets.len(), 1);
+    assert_eq!((host.gets.len(), host.reads.lacks_memory_for(host.now)), (1, Duration::ZERO));
 }
 
 #[test]

@@ -157,8 +157,12 @@ impl Pending {
                     .for_each(|read| read.records = Records::default());
             });
         let is_full = throttle.is_zero() && reply.reaches_limit(&self.wanted);
-        if is_full && self.cold_bytes.load(Relaxed) > 0 {
-            self.inner.lock().cold_answer = Some((self.broker.clock().mono(), bytes));
+        if self.cold_bytes.load(Relaxed) > 0 {
+            let reads = reply.answers.iter_mut().flat_map(|(_, outcome)| outcome);
+            self.broker.cold().hand_out(&responder, reads.map(|read| &mut read.records.cold));
+            if is_full {
+                self.inner.lock().cold_answer = Some((self.broker.clock().mono(), bytes));
+            }
         }
         let (broker, isolation) = (&self.broker, self.wanted.isolation);
         if reply.answers.iter().flat_map(|(_, outcome)| outcome).any(|read| read.records.unchecked.is_some())

@@ -77,6 +77,8 @@ impl Pending {
         let cut = || self.wanted.give_back(&mut &*self, &mut answers);
         let throttle =
             self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), cut);
+        let records = answers.values_mut().flat_map(|answer| &mut answer.records);
+        self.broker.cold().hand_out(&responder, records.filter_map(Stored::cold_mut));
         let lock_duration = self.broker.shares().lock_duration(&self.group_id);
         response::send(
             responder,
