@@ -329,7 +329,9 @@ impl Draft<'_> {
                 fewer_replicas.push(topic.name.as_str());
                 let in_sync =
                     settings.get(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse::<i32>().ok());
-                if in_sync.is_some_and(|in_sync| in_sync > i32::from(factor)) {
+                // A small cluster creates its internal topics with the same setting, which counts once they have more replicas.
+                let is_too_high = in_sync.is_some_and(|in_sync| in_sync > i32::from(factor));
+                if is_too_high && !topic_name::is_internal(&topic.name) {
                     settings.insert(MIN_INSYNC_REPLICAS.to_owned(), factor.to_string());
                     fewer_in_sync.push(topic.name.as_str());
                 }

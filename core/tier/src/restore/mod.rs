@@ -127,7 +127,7 @@ pub struct Plan {
     pub lowered: Vec<LoweredOffset>,
     /// The transactions that may be in some partitions and not in others, as far as the backup tells.
     pub torn: Vec<TornTransaction>,
-    /// Whether the lost cluster had transactional ids.
+    /// Whether a whole cluster comes back that had transactional ids.
     pub had_transactions: bool,
     /// The objects that cannot be read. The plan goes around them, so their records are lost.
     pub damage: Vec<Damage>,
@@ -170,9 +170,9 @@ pub async fn plan(
     let mut witnesses = torn::Witnesses::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {
-        let Examined { pointer, repairs, damage, lowered, cut_off, transactions } = examined;
+        let Examined { pointer, repairs, damage, lowered, writers, transactions } = examined;
         plan.damage.extend(damage);
-        witnesses.add(transactions, cut_off, job.topic, job.partition.partition);
+        witnesses.add(job, transactions, writers);
         if &*job.topic.name == TRANSACTIONS_TOPIC {
             continue;
         }
@@ -189,7 +189,6 @@ pub async fn plan(
         partitions.entry(job.topic.id).or_default().push(restored);
     }
     plan.torn = witnesses.torn();
-    plan.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
 
     for topic in topics {
         if let Some(partitions) = partitions.remove(&topic.id) {
@@ -198,6 +197,7 @@ pub async fn plan(
     }
     if matches!(scope, Scope::Cluster) {
         let leap = PRODUCER_ID_LEAP.saturating_mul(i64::from(leaps));
+        plan.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
         plan.restoration.generation = Some(options.generation);
         plan.restoration.records = image.snapshot().into_iter().filter(is_restored).collect();
         plan.restoration.next_producer_id = ProducerId(image.next_producer_id().0.saturating_add(leap));

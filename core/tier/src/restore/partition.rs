@@ -2,7 +2,7 @@
 
 use super::coordinators::Replay;
 use super::reader::{Damage, Reader};
-use super::torn::TransactionLog;
+use super::torn::{TransactionLog, Writer};
 use super::{LoweredOffset, Options, Progress};
 use crate::list::{Entry, List};
 use crate::names::ObjectName;
@@ -13,7 +13,7 @@ use highwater_core::batch::{
     Builder, Codec, Content, Marker, TransactionNumber, ValidBatch, stamp, whole_batches,
 };
 use highwater_core::coordinator::{Logged, Producer, Record};
-use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicPartition};
+use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::replica::{Aborted, Producers};
 use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
@@ -46,8 +46,7 @@ pub(super) struct Examined {
     pub(super) repairs: Vec<(ObjectName, Vec<Bytes>)>,
     pub(super) damage: Vec<Damage>,
     pub(super) lowered: Vec<LoweredOffset>,
-    /// The producers of committed transactions in whose middle the partition ends.
-    pub(super) cut_off: Vec<ProducerId>,
+    pub(super) writers: Vec<Writer>,
     /// What a partition of `__transaction_state` says.
     pub(super) transactions: TransactionLog,
 }
@@ -126,8 +125,11 @@ impl Examination<'_> {
             None
         };
         let open = open_at(&list.border.producers, last_footer.as_ref());
-        let committed = open.iter().filter(|open| open.marker == Marker::Commit);
-        self.found.cut_off = committed.map(|open| open.producer.id).collect();
+        for (id, producer) in list.border.producers.iter() {
+            let is_cut_off = producer.open_transaction.is_some()
+                && open.iter().any(|open| open.producer.id == id && open.marker == Marker::Commit);
+            self.found.writers.push(Writer { id, wrote_at: producer.last_timestamp, is_cut_off });
+        }
 
         let mut batches = self.markers(&open);
         let (records, lowered) = self.replay.repairs(self.job.image, options.now);

@@ -1,15 +1,17 @@
 //! Which transactions a restore may have in some partitions and not in others.
 //!
-//! There are two witnesses. A list names the transactions in whose middle its partition ends. `__transaction_state` has the
-//! partitions and the times of each transaction, which are compared with the times at which those partitions end. Neither knows a
-//! transaction that began behind the saved end of `__transaction_state` and lies whole in one partition and not at all in another.
+//! `__transaction_state` has the partitions and the times of each transaction, which are compared with the times at which those
+//! partitions end. For the time after its own end, the lists tell: each names the transactions in whose middle it ends, and when
+//! each producer last wrote there. Nobody knows a late transaction that went to a partition which has not seen its producer before.
 
+use super::partition::Job;
 use highwater_core::batch::Marker;
 use highwater_core::coordinator::transaction::Status;
 use highwater_core::coordinator::{Record, ReplayError};
 use highwater_core::ids::{PartitionIndex, ProducerId, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, Topic};
+use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::Pointer;
 use highwater_core::time::Timestamp;
 use highwater_protocol::Message;
 use highwater_protocol::messages::{TransactionLogKey, TransactionLogValue};
@@ -113,27 +115,44 @@ fn count(torn: &mut SortedMap<ProducerId, TornTransaction>, producer_id: Produce
     of_producer.partitions.extend(risk.may_lack);
 }
 
-/// What all partitions say.
-#[derive(Default)]
-pub(super) struct Witnesses {
-    log: TransactionLog,
-    cut_off: Vec<(ProducerId, String, PartitionIndex)>,
+/// A producer that a partition's list remembers.
+pub(super) struct Writer {
+    pub(super) id: ProducerId,
+    /// The time of its last batch or marker there.
+    pub(super) wrote_at: Timestamp,
+    /// Whether the partition ends in the middle of a transaction that it has committed.
+    pub(super) is_cut_off: bool,
 }
 
-impl Witnesses {
-    /// Takes what one partition says: as a part of `__transaction_state`, and by the transactions that its end cuts off.
-    pub(super) fn add(
-        &mut self,
-        log: TransactionLog,
-        cut_off: Vec<ProducerId>,
-        topic: &Topic,
-        index: PartitionIndex,
-    ) {
+/// What all partitions say.
+#[derive(Default)]
+pub(super) struct Witnesses<'a> {
+    log: TransactionLog,
+    /// For each transactional producer, when its partition of `__transaction_state` was last uploaded.
+    logged_until: SortedMap<ProducerId, Timestamp>,
+    writes: SortedMap<ProducerId, Vec<Write<'a>>>,
+}
+
+/// What one partition has of a producer.
+struct Write<'a> {
+    topic: &'a str,
+    index: PartitionIndex,
+    uploaded_at: Timestamp,
+    writer: Writer,
+}
+
+impl<'a> Witnesses<'a> {
+    /// Takes what one partition says: as a part of `__transaction_state`, and by the producers of its list.
+    pub(super) fn add(&mut self, job: &Job<'a>, log: TransactionLog, writers: Vec<Writer>) {
+        let Some(&Pointer { uploaded_at, .. }) = job.image.pointer(job.partition) else { return };
+        self.logged_until.extend(log.ids.keys().map(|id| (*id, uploaded_at)));
         self.log.ids.extend(log.ids);
         self.log.ongoing.extend(log.ongoing);
         self.log.torn.extend(log.torn);
-        self.cut_off
-            .extend(cut_off.into_iter().map(|producer_id| (producer_id, topic.name.to_string(), index)));
+        for writer in writers {
+            let (topic, index) = (&*job.topic.name, job.partition.partition);
+            self.writes.entry(writer.id).or_default().push(Write { topic, index, uploaded_at, writer });
+        }
     }
 
     pub(super) fn torn(self) -> Vec<TornTransaction> {
@@ -141,10 +160,18 @@ impl Witnesses {
         for (producer_id, risk) in ongoing {
             count(&mut torn, producer_id, risk);
         }
-        for (producer_id, topic, index) in self.cut_off {
-            let of_producer = torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
-            of_producer.transactions = of_producer.transactions.max(1);
-            of_producer.partitions.insert((topic, index));
+        for (producer_id, writes) in self.writes {
+            let newest = writes.iter().map(|write| write.writer.wrote_at).max().unwrap_or(Timestamp::NONE);
+            let has_unlogged = self.logged_until.get(&producer_id).is_some_and(|until| *until < newest);
+            for write in writes {
+                let ends_earlier = write.writer.wrote_at < newest && write.uploaded_at < newest;
+                if write.writer.is_cut_off || (has_unlogged && ends_earlier) {
+                    let of_producer =
+                        torn.entry(producer_id).or_insert_with(|| TornTransaction::of(producer_id));
+                    of_producer.transactions = of_producer.transactions.max(1);
+                    of_producer.partitions.insert((write.topic.to_owned(), write.index));
+                }
+            }
         }
         let named =
             |(producer_id, torn)| TornTransaction { transactional_id: ids.remove(&producer_id), ..torn };

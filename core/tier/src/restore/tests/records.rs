@@ -170,6 +170,29 @@ fn the_transaction_log_names_what_may_be_torn_and_is_not_restored() {
 }
 
 #[test]
+fn behind_the_transaction_log_the_lists_name_what_may_be_torn() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 3, &[]);
+    let transactions = lost.topic(TRANSACTIONS_TOPIC, 1, COMPACTED)[0];
+    let key = TransactionLogKey { transactional_id: "pay".to_owned() }.to_versioned_bytes(0).unwrap();
+    let value = TransactionLogValue { producer_id: 1, ..Default::default() }.to_versioned_bytes(1).unwrap();
+    lost.save(transactions, &[batch(&key, &value, None)], 1);
+    let first = [batch(b"first", b"", Some(1)), marker(Marker::Commit, 1)];
+    lost.save(orders[0], &first, 2);
+    lost.save(orders[1], &first, 2);
+    lost.save(orders[2], &plain(1), 1);
+    assert_eq!(lost.plan(OPTIONS).torn, []);
+
+    let number = TransactionNumber { coordinator_epoch: LeaderEpoch(3), number: Sequence(1) };
+    let later = Marker::Commit.batch((ProducerId(1), ProducerEpoch(0)), number, Timestamp(THEN.0 + 1));
+    lost.save(orders[0], &[batch(b"second", b"", Some(1)), later], 2);
+    let plan = lost.plan(OPTIONS);
+    let [torn] = &plan.torn[..] else { panic!("one producer is at risk") };
+    assert_eq!(torn.transactional_id.as_deref(), Some("pay"));
+    assert_eq!(Vec::from_iter(torn.partitions.iter().map(|(_, index)| index.0)), [1]);
+}
+
+#[test]
 fn a_rehearsal_finds_every_damaged_or_missing_object() {
     let mut lost = Lost::default();
     let orders = lost.topic("orders", 1, &[])[0];
