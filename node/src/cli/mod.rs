@@ -14,6 +14,7 @@ mod habits;
 mod health;
 mod hostname;
 mod log;
+mod restore;
 mod schema;
 mod secure;
 pub mod serve;
@@ -110,6 +111,8 @@ enum Command {
     /// Allow, deny, list and explain what users may do
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
+    /// Bring a cluster or a deleted topic back from an object store
+    Restore(restore::RestoreArgs),
     /// Print or check the data in a directory
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -157,6 +160,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Secure(command) => secure::run(command, output),
         Command::User(command) => user::run(command, output),
         Command::Acl(command) => acl::run(command, output),
+        Command::Restore(args) => restore::run(args, output),
         Command::Log(command) => log::run(command, output),
         Command::Bench(args) => bench::run(args, output),
         Command::Health(args) => health::run(args, output),

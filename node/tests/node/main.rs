@@ -10,3 +10,4 @@ mod page;
 mod ports;
 mod released;
 mod replication;
+mod restore;

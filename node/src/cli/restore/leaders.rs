@@ -1,0 +1,145 @@
+//! Waits until the restored partitions serve clients.
+//!
+//! The metadata name a leader at once, but that replica first loads its list or downloads its pieces. So each leader is asked for
+//! the end of its log.
+
+use super::target::LOOK_INTERVAL;
+use super::telling;
+use highwater_cli_common::output::{count, note};
+use highwater_cli_common::waiting::listed;
+use highwater_core::ids::{BrokerId, Offset};
+use highwater_core::sorted::SortedMap;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::offsets::{LATEST, Place};
+use highwater_tier::restore::Plan;
+use std::cell::RefCell;
+
+/// The partitions that do not serve yet, each with the offset that its log has to reach.
+type Awaited = SortedMap<Place, Offset>;
+
+/// Waits for the partitions of a plan.
+pub(super) async fn wait_for_plan(client: &Client, plan: &Plan) -> Result<(), CliError> {
+    let ends = plan.partitions.iter().map(|end| {
+        let place = Place::new(&end.topic, end.partition.partition.0);
+        (place, end.restored.map_or(Offset::ZERO, |pointer| pointer.end))
+    });
+    wait(client, ends.collect()).await;
+    Ok(())
+}
+
+/// Waits for the partitions of one topic, or of all.
+pub(super) async fn wait_for_topics(client: &Client, only: Option<&str>) -> Result<(), CliError> {
+    let metadata =
+        client.refresh(None).await.map_err(|error| CliError::call("the topics cannot be listed", &error))?;
+    let mut awaited = Awaited::new();
+    for topic in &metadata.topics {
+        let Some(name) = topic.name.as_deref().filter(|name| only.is_none_or(|only| only == *name)) else {
+            continue;
+        };
+        let places = topic.partitions.iter().map(|partition| Place::new(name, partition.partition_index));
+        awaited.extend(places.map(|place| (place, Offset::ZERO)));
+    }
+    wait(client, awaited).await;
+    Ok(())
+}
+
+async fn wait(client: &Client, awaited: Awaited) {
+    let all = awaited.len();
+    let awaited = RefCell::new(awaited);
+    let mut unseen = 0;
+    let looking = async {
+        while !awaited.borrow().is_empty() {
+            let mut left = awaited.borrow().clone();
+            unseen += look(client, &mut left).await;
+            if !left.is_empty() {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+            awaited.replace(left);
+        }
+    };
+    let how_far = || {
+        let names = Vec::from_iter(awaited.borrow().keys().map(ToString::to_string));
+        format!(
+            "{} of {all} partitions serve, and the brokers still load {}; they go on if this command ends, and log what fails",
+            all - names.len(),
+            listed(&names)
+        )
+    };
+    telling(how_far, looking).await;
+    note(format!("{} clients", count((all - unseen) as u64, "partition serves", "partitions serve")));
+    if unseen > 0 {
+        note(format!(
+            "whether {unseen} more do is unknown: this user may not describe them, or they were deleted"
+        ));
+    }
+}
+
+/// Removes the partitions that serve, and those that this user does not see. Returns the number of the latter.
+///
+/// A request that fails is no error here: nodes may restart meanwhile, and the client tells what it cannot reach.
+async fn look(client: &Client, awaited: &mut Awaited) -> usize {
+    let Ok(metadata) = client.refresh(None).await else { return 0 };
+    let mut by_leader: SortedMap<BrokerId, Vec<ListOffsetsTopic>> = SortedMap::new();
+    let mut seen = Awaited::new();
+    for topic in &metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        for partition in &topic.partitions {
+            let place = Place::new(name, partition.partition_index);
+            let Some(end) = awaited.get(&place) else { continue };
+            seen.insert(place, *end);
+            if partition.leader_id < 0 {
+                continue;
+            }
+            let topics = by_leader.entry(BrokerId(partition.leader_id)).or_default();
+            if topics.last().is_none_or(|last| last.name != name) {
+                topics.push(ListOffsetsTopic { name: name.to_owned(), partitions: Vec::new() });
+            }
+            topics.last_mut().expect("it was just added").partitions.push(ListOffsetsPartition {
+                partition_index: partition.partition_index,
+                timestamp: LATEST.0,
+                ..Default::default()
+            });
+        }
+    }
+    for (leader, topics) in by_leader {
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let Ok(answer) = client.send_to(leader, &request).await else { continue };
+        for topic in answer.topics {
+            for partition in
+                topic.partitions.iter().filter(|partition| partition.error_code == ErrorCode::None)
+            {
+                let place = Place::new(&topic.name, partition.partition_index);
+                if seen.get(&place).is_some_and(|end| partition.offset >= end.0) {
+                    seen.remove(&place);
+                    awaited.remove(&place);
+                }
+            }
+        }
+    }
+    // A broker that lags has not heard of the restore, so only one that says that it is current shows what this user cannot see.
+    if !seen.is_empty() || !is_settled(client, awaited).await {
+        return 0;
+    }
+    std::mem::take(awaited).len()
+}
+
+/// Whether the brokers refuse to describe all these partitions, or the active controller does not have them.
+async fn is_settled(client: &Client, awaited: &Awaited) -> bool {
+    let mut names = Vec::from_iter(awaited.keys().map(|place| place.topic.as_str()));
+    names.dedup();
+    if names.is_empty() {
+        return true;
+    }
+    let (Ok(survey), Ok(metadata)) =
+        (super::target::survey(client).await, client.refresh(Some(&names)).await)
+    else {
+        return false;
+    };
+    metadata.topics.iter().all(|topic| {
+        let exists = survey.topics.iter().any(|present| topic.name.as_ref() == Some(&present.name));
+        topic.error_code == ErrorCode::TopicAuthorizationFailed || !exists
+    })
+}

@@ -1,0 +1,360 @@
+//! What a restore prints: where each partition ends, and what is lost or may be.
+
+use super::now;
+use super::source::Source;
+use highwater_cli_common::Output;
+use highwater_cli_common::output::{align_right, bytes, count, table, text};
+use highwater_cli_common::waiting::listed;
+use highwater_core::metadata::Record;
+use highwater_core::security::SecurityRecord;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
+use highwater_report::groups::lag::duration;
+use highwater_report::{CliError, datetime};
+use highwater_tier::restore::{Chosen, PartitionEnd, Plan};
+use serde::Serialize;
+use std::fmt::Write;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// How many lowered offsets and torn transactions the text shows. JSON has all.
+const ROWS_MAX: usize = 50;
+
+/// What the command has done.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Rehearsed,
+    Restored,
+    /// An earlier run has done it.
+    RestoredBefore,
+}
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    outcome: Outcome,
+    url: String,
+    /// The name of the backup's object.
+    backup: String,
+    backup_timestamp: i64,
+    backup_age_ms: i64,
+    /// The cluster that wrote it.
+    cluster_id: String,
+    objects_read: u64,
+    bytes_read: u64,
+    topics: usize,
+    users: usize,
+    acls: usize,
+    partitions: Vec<PartitionRow>,
+    lowered_offsets: Vec<LoweredRow>,
+    torn_transactions: Vec<TornRow>,
+    damage: Vec<DamageRow>,
+    unreadable_backups: Vec<String>,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct PartitionRow {
+    topic: String,
+    partition: i32,
+    is_internal: bool,
+    /// `tiered`, `downloaded` or `empty`.
+    comes_back: &'static str,
+    start_offset: i64,
+    /// Behind the last saved record. Markers of the repair may follow.
+    end_offset: i64,
+    bytes: u64,
+    /// How long ago the last piece was uploaded.
+    upload_age_ms: Option<i64>,
+    /// The same of the largest timestamp of a record.
+    newest_record_age_ms: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct LoweredRow {
+    group: String,
+    topic: String,
+    partition: i32,
+    from: i64,
+    to: i64,
+}
+
+#[derive(Serialize)]
+struct TornRow {
+    transactional_id: Option<String>,
+    producer_id: i64,
+    transactions: u64,
+    since_timestamp: Option<i64>,
+    /// Those that may lack records, as `topic-partition`.
+    partitions: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct DamageRow {
+    topic: String,
+    partition: i32,
+    first_offset: i64,
+    last_offset: i64,
+    object: String,
+    why: String,
+}
+
+/// Says that an earlier run has done the work.
+pub(super) fn print_done_before(output: Output, source: &Source, what: &str) -> Result<(), CliError> {
+    let document =
+        serde_json::json!({ "outcome": Outcome::RestoredBefore, "url": source.url, "notes": [what] });
+    output.print(&document, |_| format!("{what} Nothing is changed."))
+}
+
+impl PartitionRow {
+    fn of(end: &PartitionEnd, now: Timestamp) -> Self {
+        let age = |time: Timestamp| (time.0 >= 0).then(|| now.ms_since(time).max(0));
+        let restored = end.restored.filter(|pointer| pointer.has_records());
+        let end_offset = end.saved.map_or(0, |pointer| pointer.end.0);
+        Self {
+            topic: end.topic.clone(),
+            partition: end.partition.partition.0,
+            is_internal: end.is_internal,
+            comes_back: match restored {
+                Some(pointer) if pointer.is_tiered() => "tiered",
+                Some(_) => "downloaded",
+                None => "empty",
+            },
+            start_offset: restored.map_or(end_offset, |pointer| pointer.start.0),
+            end_offset,
+            bytes: restored.map_or(0, |pointer| pointer.bytes),
+            upload_age_ms: restored.and_then(|pointer| age(pointer.uploaded_at)),
+            newest_record_age_ms: restored.and_then(|pointer| age(pointer.max_timestamp)),
+        }
+    }
+}
+
+impl Report {
+    /// `notes` are those that the plan cannot know.
+    pub(super) fn of(
+        source: &Source,
+        chosen: &Chosen,
+        plan: &Plan,
+        outcome: Outcome,
+        notes: Vec<String>,
+    ) -> Self {
+        let now = now();
+        let mut users = SortedSet::new();
+        let mut acls = 0;
+        for record in &plan.restoration.records {
+            match record {
+                Record::Security(SecurityRecord::Credential(user, ..)) => drop(users.insert(user)),
+                Record::Security(SecurityRecord::Acl(..)) => acls += 1,
+                _ => {}
+            }
+        }
+        let lowered = plan.lowered.iter().map(|lowered| LoweredRow {
+            group: lowered.group_id.clone(),
+            topic: lowered.topic.clone(),
+            partition: lowered.partition.0,
+            from: lowered.from.0,
+            to: lowered.to.0,
+        });
+        let torn = plan.torn.iter().map(|torn| TornRow {
+            transactional_id: torn.transactional_id.clone(),
+            producer_id: torn.producer_id.0,
+            transactions: torn.transactions,
+            since_timestamp: torn.since.map(|since| since.0),
+            partitions: torn.partitions.iter().map(|(topic, index)| format!("{topic}-{index}")).collect(),
+        });
+        let damage = plan.damage.iter().map(|damage| DamageRow {
+            topic: damage.topic.clone(),
+            partition: damage.partition.0,
+            first_offset: damage.offsets.start.0,
+            last_offset: damage.offsets.end.0 - 1,
+            object: damage.object.to_string(),
+            why: damage.why.clone(),
+        });
+        let name = chosen.backup.name;
+        Self {
+            outcome,
+            url: source.url.clone(),
+            backup: name.to_string(),
+            backup_timestamp: name.time.0,
+            backup_age_ms: now.ms_since(name.time).max(0),
+            cluster_id: chosen.backup.image.cluster_id().unwrap_or_default().to_owned(),
+            objects_read: source.progress.objects.load(Relaxed),
+            bytes_read: source.progress.bytes.load(Relaxed),
+            topics: plan.restoration.topics.len(),
+            users: users.len(),
+            acls,
+            partitions: plan.partitions.iter().map(|end| PartitionRow::of(end, now)).collect(),
+            lowered_offsets: lowered.collect(),
+            torn_transactions: torn.collect(),
+            damage: damage.collect(),
+            unreadable_backups: chosen.unreadable.clone(),
+            notes: notes_of(plan).into_iter().chain(notes).collect(),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut out = format!(
+            "Backup of the cluster {} from {}, {} old\n\n{}",
+            self.cluster_id,
+            datetime::format(Timestamp(self.backup_timestamp)),
+            age(Some(self.backup_age_ms)),
+            self.partition_table()
+        );
+        for (title, rows, table) in [
+            (
+                "Groups go back to the ends of these partitions",
+                self.lowered_offsets.len(),
+                self.lowered_table(),
+            ),
+            ("These transactions may be torn", self.torn_transactions.len(), self.torn_table()),
+        ] {
+            if rows > 0 {
+                let _ = write!(out, "\n{title}:\n{table}");
+            }
+            if rows > ROWS_MAX {
+                let _ = writeln!(out, "and {} more, which --json shows", rows - ROWS_MAX);
+            }
+        }
+        if !self.damage.is_empty() {
+            out.push_str("\nThese objects are damaged or missing:\n");
+        }
+        for DamageRow { topic, partition, first_offset, last_offset, object, why } in &self.damage {
+            let _ = writeln!(
+                out,
+                "{topic}-{partition}, offsets {first_offset} to {last_offset}: {object}: {why}"
+            );
+        }
+        out.push('\n');
+        for note in &self.notes {
+            let _ = writeln!(out, "{note}");
+        }
+        out + &self.summary()
+    }
+
+    fn summary(&self) -> String {
+        let mut parts = vec![count(self.topics as u64, "topic", "topics")];
+        parts.extend((self.users > 0).then(|| count(self.users as u64, "user", "users")));
+        parts.extend((self.acls > 0).then(|| count(self.acls as u64, "ACL", "ACLs")));
+        let parts = parts.join(", ");
+        if self.outcome != Outcome::Rehearsed {
+            return format!("Restored: {parts}.");
+        }
+        let read = count(self.objects_read, "object", "objects");
+        format!(
+            "A restore would bring {parts}. {read} with {} passed the check. Nothing was changed.",
+            bytes(self.bytes_read)
+        )
+    }
+
+    /// One row for each partition of a user's topic. An internal topic has one row, and so has a topic that is empty from 0 on.
+    fn partition_table(&self) -> String {
+        let mut rows = table([
+            "TOPIC",
+            "PARTITION",
+            "START",
+            "END",
+            "SIZE",
+            "UPLOAD AGE",
+            "NEWEST RECORD",
+            "COMES BACK",
+        ]);
+        let written = self.partitions.iter().filter(|row| row.end_offset > 0);
+        let written = SortedSet::from_iter(written.map(|row| &row.topic));
+        let mut summed: SortedMap<&str, Vec<&PartitionRow>> = SortedMap::new();
+        for row in &self.partitions {
+            if row.is_internal || !written.contains(&row.topic) {
+                summed.entry(&row.topic).or_default().push(row);
+                continue;
+            }
+            rows.add_row([
+                row.topic.clone(),
+                row.partition.to_string(),
+                row.start_offset.to_string(),
+                row.end_offset.to_string(),
+                bytes(row.bytes),
+                age(row.upload_age_ms),
+                age(row.newest_record_age_ms),
+                row.comes_back.to_owned(),
+            ]);
+        }
+        for (topic, partitions) in summed {
+            let size = partitions.iter().map(|row| row.bytes).sum();
+            rows.add_row([
+                topic.to_owned(),
+                "all".to_owned(),
+                "-".to_owned(),
+                "-".to_owned(),
+                bytes(size),
+                age(partitions.iter().filter_map(|row| row.upload_age_ms).min()),
+                age(partitions.iter().filter_map(|row| row.newest_record_age_ms).min()),
+                if size > 0 { "downloaded" } else { "empty" }.to_owned(),
+            ]);
+        }
+        align_right(&mut rows, &[1, 2, 3, 4, 5, 6]);
+        text(&rows)
+    }
+
+    fn lowered_table(&self) -> String {
+        let mut rows = table(["GROUP", "TOPIC", "PARTITION", "FROM", "TO"]);
+        for LoweredRow { group, topic, partition, from, to } in self.lowered_offsets.iter().take(ROWS_MAX) {
+            rows.add_row([
+                group.clone(),
+                topic.clone(),
+                partition.to_string(),
+                from.to_string(),
+                to.to_string(),
+            ]);
+        }
+        align_right(&mut rows, &[2, 3, 4]);
+        text(&rows)
+    }
+
+    fn torn_table(&self) -> String {
+        let mut rows = table(["TRANSACTIONAL ID", "PRODUCER", "TRANSACTIONS", "SINCE", "MAY LACK RECORDS"]);
+        for torn in self.torn_transactions.iter().take(ROWS_MAX) {
+            rows.add_row([
+                torn.transactional_id.as_deref().unwrap_or("unknown").to_owned(),
+                torn.producer_id.to_string(),
+                format!("{} or more", torn.transactions),
+                torn.since_timestamp.map_or("unknown".to_owned(), |since| datetime::format(Timestamp(since))),
+                listed(&torn.partitions),
+            ]);
+        }
+        align_right(&mut rows, &[1, 2]);
+        text(&rows)
+    }
+}
+
+fn age(ms: Option<i64>) -> String {
+    duration(ms.map(|ms| ms as f64 / 1000.0))
+}
+
+/// What the tables do not say by themselves.
+fn notes_of(plan: &Plan) -> Vec<String> {
+    let mut notes = Vec::new();
+    let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));
+    let saved = SortedSet::from_iter(saved.map(|end| &end.topic));
+    let empty = plan.restoration.topics.iter().filter(|topic| !saved.contains(&topic.name));
+    let empty = Vec::from_iter(empty.map(|topic| topic.name.clone()));
+    if !empty.is_empty() {
+        notes.push(format!(
+            "The store has no records of these topics, so they come back EMPTY: {}. It gets a topic's records with \
+             remote.storage.enable=true, or those of all topics with highwater.tiering.backup=true.",
+            listed(&empty)
+        ));
+    }
+    if !plan.newly_tiered.is_empty() {
+        notes.push(format!(
+            "These topics come back with remote.storage.enable=true, and their records stay in the store (--download copies them \
+             to the disks instead): {}.",
+            listed(&plan.newly_tiered)
+        ));
+    }
+    if plan.had_transactions {
+        notes.push(
+            "Partitions end at different moments. A transaction that began after the last upload of __transaction_state can be torn \
+             without being named here. Transactional ids begin anew."
+                .to_owned(),
+        );
+    }
+    notes
+}
