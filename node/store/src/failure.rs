@@ -137,6 +137,10 @@ impl Answer {
             ("NoSuchBucket" | "ContainerNotFound" | "InvalidBucketName", _) => {
                 format!("{server} has no bucket {bucket}: create it, or correct highwater.tiering.url ({said})")
             }
+("NoSuchKey", _) => format!(
+                    "{server} takes the bucket's name for that of an object: highwater.tiering.endpoint must not \
+                     name the bucket ({said})"
+                ),
             ("InvalidAccessKeyId", _) => format!("{server} does not know the access key: check {keys_from} ({said})"),
             ("SignatureDoesNotMatch" | "AuthenticationFailed", _) => {
                 format!("{server} says that the secret key is wrong: check {keys_from} ({said})")

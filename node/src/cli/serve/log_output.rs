@@ -21,10 +21,11 @@ const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 /// Begins to log to standard error, as much as `HIGHWATER_LOG` says.
 pub(super) fn start_log(format: LogFormat) -> io::Result<LogOutput> {
     let log = LogOutput::start(io::stderr())?;
-    let filter = tracing_subscriber::EnvFilter::builder().parse(with_moved_modules(&wanted()));
+    let filter =
+        tracing_subscriber::EnvFilter::builder().parse(format!("{QUIET},{}", with_moved_modules(&wanted())));
     let (filter, wrong) = match filter {
         Ok(filter) => (filter, None),
-        Err(error) => (tracing_subscriber::EnvFilter::new(USUAL), Some(error)),
+        Err(error) => (tracing_subscriber::EnvFilter::new(format!("{QUIET},{USUAL}")), Some(error)),
     };
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -45,6 +46,8 @@ pub(super) fn start_log(format: LogFormat) -> io::Result<LogOutput> {
 /// What chooses the lines, and what is chosen where it is silent.
 const VARIABLE: &str = "HIGHWATER_LOG";
 const USUAL: &str = "info";
+/// That crate logs every retry, and the node reports a failing store once. The variable can name the crate to hear it.
+const QUIET: &str = "object_store=off";
 
 fn wanted() -> String {
     std::env::var(VARIABLE)
