@@ -29,6 +29,8 @@ pub(super) struct TierState {
     /// The replica needed something from the store at the last step.
     had_need: bool,
     is_rewriting: bool,
+    /// Nothing waited at the last turn, and the next batch was to bring a turn at once.
+    was_idle: bool,
     /// Where the last stable offset was at some past turns, oldest first. Records from there on have waited no longer than since.
     marks: VecDeque<(Offset, Instant)>,
 }
@@ -71,6 +73,11 @@ impl TierState {
 
     fn mark(&mut self, replica: &Replica, now: Instant) {
         let (stable, pending) = (replica.last_stable_offset(), first_pending(replica));
+        if std::mem::take(&mut self.was_idle)
+            && let Some((_, at)) = self.marks.back_mut()
+        {
+            *at = now;
+        }
         self.marks.retain(|(offset, _)| *offset < stable);
         self.marks.push_back((stable, now));
         while self.marks.get(1).is_some_and(|(offset, _)| *offset <= pending) {
@@ -159,6 +166,7 @@ impl Partition {
         storage.tier.mark(replica, now.mono);
         if let Task::Rest(rest) = &task {
             storage.tier.after_bytes = rest.after_bytes;
+            storage.tier.was_idle = rest.after_bytes == Some(1) && first_pending(replica) >= replica.log_end();
         }
         Ok(task)
     }
