@@ -4,6 +4,7 @@
 //! machines alone. A file says which of the two it is for.
 
 use crate::direct::{NetworkFaults, PlannedFault, Profile};
+use crate::tier::StoreFaults;
 use highwater_core::guard::Guard;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -100,6 +101,8 @@ pub struct Scenario {
     pub reshape: Vec<Reshape>,
     /// How the network behaves all the time; drawn if it is not said.
     pub network: Option<NetworkFaults>,
+    /// How requests to the object store fail. If it is said, every seed has a store. The direct driver only.
+    pub store: Option<StoreFaults>,
     /// What kinds of faults are drawn.
     pub profile: Profile,
     /// The faults themselves; drawn from the profile if it is not said.
@@ -183,6 +186,7 @@ impl Default for Scenario {
             workload: None,
             reshape: Vec::new(),
             network: None,
+            store: None,
             profile: Profile::Mixed,
             faults: None,
         }
@@ -230,9 +234,9 @@ impl Scenario {
         }
     }
 
-    /// What a sweep of the direct driver runs: the mixed workload, with schemas, drawn settings, clocks that jump and nodes that stay away.
+    /// What a sweep of the direct driver runs: the mixed workload, with schemas, an object store, drawn settings, clocks that jump and nodes that stay away.
     pub fn swept() -> Self {
-        Self { ages: true, varies: true, has_schemas: true, ..Self::mixed() }
+        Self { ages: true, varies: true, has_schemas: true, has_store: true, ..Self::mixed() }
     }
 
     /// Reads a scenario's text.
@@ -289,7 +293,9 @@ impl Scenario {
             |planned: &PlannedFault| planned.fault.nodes().any(|node| !(1..=self.nodes).contains(&node));
         let is_whole = self.tier.iter().any(|tier| *tier != Tier::Direct);
         if is_whole && faults.clone().any(|planned| planned.fault.needs_direct_driver()) {
-            return wrong("tier: logs that fail alone take the direct driver");
+            return wrong(
+                "tier: logs that fail alone, and planned faults of the store, take the direct driver",
+            );
         }
         let told = self.clients();
         if is_whole && (told.leader_moves_permille > 0 || told.partitions_permille > 0 || told.sharers > 0) {
@@ -300,8 +306,8 @@ impl Scenario {
         if self.tier.contains(&Tier::Madsim) && self.workload.is_some() {
             return wrong("workload: that of a node that is alone is drawn");
         }
-        if self.varies && is_whole {
-            return wrong("varies: the direct driver only");
+        if (self.varies || self.store.is_some()) && is_whole {
+            return wrong("varies, store: the direct driver only");
         }
         if (self.drawn || self.roams) && self.tier != [Tier::Cluster] {
             return wrong("drawn, roams: whole nodes only");

@@ -2,7 +2,7 @@
 
 use super::batch::Seeds;
 use highwater_core::sorted::SortedMap;
-use highwater_sim::direct::{FetchTotals, GuardCount, RunResult, Totals, Verdict, silence};
+use highwater_sim::direct::{FetchTotals, GuardCount, RunResult, TierTotals, Totals, Verdict, silence};
 use serde::Serialize;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -100,6 +100,7 @@ impl Tally {
         sum.crashes += totals.crashes;
         sum.faults += totals.faults;
         sum.fetches += totals.fetches;
+        sum.tier += totals.tier;
     }
 
     fn print_json(&self, outcome: &RunResult, cpu: Duration) {
@@ -176,6 +177,9 @@ impl Tally {
             "{incremental} incremental fetches, {sessionless} without session, {forgotten} partitions forgotten, \
              {sessions_lost} sessions lost; {filled} waits ended by records, {expired} by time, {short} of those with too few bytes"
         )?;
+        if totals.tier.pieces > 0 {
+            print_tier(out, totals.tier)?;
+        }
         for (oracle, count) in &self.failed {
             writeln!(out, "{oracle}: {count} runs")?;
         }
@@ -200,6 +204,27 @@ impl Tally {
         }
         Ok(())
     }
+}
+
+fn print_tier(out: &mut impl Write, totals: TierTotals) -> std::io::Result<()> {
+    let TierTotals {
+        pieces,
+        local_deletions,
+        cold_reads,
+        shared_cold_reads,
+        cold_searches,
+        start_overs,
+        record_deletions,
+        backups,
+        swept,
+        restores,
+    } = totals;
+    writeln!(
+        out,
+        "{pieces} pieces uploaded, {local_deletions} local deletions, {cold_reads} cold reads ({shared_cold_reads} for the share \
+         group), {cold_searches} cold searches, {start_overs} starts at the store's end, {record_deletions} deletions of records, \
+         {backups} backups, {swept} objects swept, {restores} restores planned"
+    )
 }
 
 const fn severity(verdict: Verdict) -> u8 {

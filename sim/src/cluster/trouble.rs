@@ -326,7 +326,12 @@ impl Trouble {
             Fault::Pause { node } => cluster.machine(place(node)).stand_still(),
             Fault::Resume { node } => cluster.machine(place(node)).go_on(),
             // All clients share one machine here.
-            Fault::LogError { .. } | Fault::CorruptLog { .. } | Fault::DamageLog { .. } => {
+            Fault::LogError { .. }
+            | Fault::CorruptLog { .. }
+            | Fault::DamageLog { .. }
+            | Fault::StoreOutage { .. }
+            | Fault::TakeObject { .. }
+            | Fault::PutBackObjects => {
                 unreachable!("a scenario with such a fault is refused for this tier")
             }
             Fault::PauseClient { .. } | Fault::ResumeClient { .. } | Fault::KillClient { .. } => {}

@@ -55,6 +55,10 @@ const SILENT: &[Reason] = &[
             Guard::AbortedListWhole,
             Guard::MinIsrAsSet,
             Guard::CommitsQueuedUnderLock,
+            Guard::UploadBelowStable,
+            Guard::PieceHasAborted,
+            Guard::BorderHasProducers,
+            Guard::SweepSparesUploads,
         ],
     ),
     (
@@ -80,6 +84,7 @@ const SILENT: &[Reason] = &[
             Guard::ReplicasFollowDefaults,
             Guard::ShareLockAsConfigured,
             Guard::ProducerExpiryAsConfigured,
+            Guard::CleanedLogUploadedAnew,
         ],
     ),
     (
@@ -105,6 +110,8 @@ const SILENT: &[Reason] = &[
             Guard::QuorumSnapshotCommitted,
             // Reports are taken in order, and whoever was made anew told of the failure before (HealthReportInOrder).
             Guard::MendedOutsideIsr,
+            // An uploader asks only for deletions below the pointer and the border.
+            Guard::LocalDeletionBelowPointer,
         ],
     ),
     (
@@ -112,7 +119,7 @@ const SILENT: &[Reason] = &[
         &[Guard::ShareSessionEpoch, Guard::ShareMemberEpoch, Guard::ShareTimeoutCounted],
     ),
     (
-        "clients of this driver delete no records",
+        "records are deleted only in runs with an object store, and only committed ones",
         &[Guard::LogStartBelowHighWatermark, Guard::IsrGrowthLogStart, Guard::DeletionMinIsr],
     ),
     (
@@ -123,6 +130,7 @@ const SILENT: &[Reason] = &[
         "members name the last epoch that they were told, which lost answers leave valid; the core's tests name older ones",
         &[Guard::MemberEpoch],
     ),
+    ("a run has one cluster", &[Guard::SweepHoldsClaim]),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (

@@ -1,5 +1,6 @@
 //! What every step of a run shares: time, the queue, the network, the disks' moods, the trace and the truth.
 
+use super::bucket::{Bucket, TierTotals};
 use super::message::{Caller, Event, Message};
 use super::network::{Network, Place};
 use super::node::fetching::Watcher;
@@ -54,6 +55,10 @@ pub(crate) enum Hook {
     Acked { partition: TopicPartition, end: Offset },
     /// A follower has cut its log.
     Truncated { node: usize, partition: TopicPartition },
+    /// A disk has given up what lies before `to`.
+    LeftDisk { node: usize, partition: TopicPartition, to: Offset },
+    /// A deletion of the records before `before` was answered.
+    Deleted { partition: TopicPartition, before: Offset },
     /// A coordinator has read its log.
     Loaded { node: usize, partition: TopicPartition },
     /// A replica of the metadata log has learned what is committed, or as its leader made it so.
@@ -79,6 +84,8 @@ pub(crate) enum Local {
     FetchNews { watcher: Watcher, place: (Slot, WatchNumber) },
     /// A partition has news for the share group.
     ShareNews { partition: TopicPartition, watch: u64 },
+    /// The object store has answered a read of the share group.
+    ShareStoreNews { partition: TopicPartition },
     /// The keeper of the share group's state has answered, or cannot be reached.
     ShareAnswered { correlation: u64, answer: Result<ShareStateReply, ErrorCode> },
     /// A message about a transaction is for another cell.
@@ -124,6 +131,8 @@ pub struct Totals {
     pub faults: u64,
     /// What became of consumers' fetches.
     pub fetches: FetchTotals,
+    /// What the object store was used for.
+    pub tier: TierTotals,
 }
 
 /// What became of consumers' fetches.
@@ -172,6 +181,8 @@ pub(crate) struct Env {
     pub(crate) hooks: Vec<Hook>,
     pub(crate) local: VecDeque<Local>,
     pub(crate) totals: Totals,
+    /// The object store, if the run has one.
+    pub(crate) bucket: Option<Bucket>,
     disk_rng: Rng,
     /// For the pauses of threads; none in a run without them.
     preemption_rng: Option<Rng>,
@@ -200,6 +211,7 @@ impl Env {
             hooks: Vec::new(),
             local: VecDeque::new(),
             totals: Totals::default(),
+            bucket: None,
             disk_rng,
             preemption_rng: preempts.then_some(preemption_rng),
             tokens: 0,
@@ -223,6 +235,11 @@ impl Env {
             mono: Instant::from_nanos(self.now),
             wall: Timestamp(WALL_MS_BEGIN + (self.now / MILLI) as i64),
         }
+    }
+
+    /// The object store, for a step that only a run with one takes.
+    pub(crate) const fn bucket(&mut self) -> &mut Bucket {
+        self.bucket.as_mut().expect("the run has a store")
     }
 
     /// A number that nothing else in this run has.

@@ -6,6 +6,7 @@ use super::network::NetworkFaults;
 use crate::ageing::{self, Ageing, Episode};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::tier::Outage;
 use serde::{Deserialize, Serialize};
 
 /// One thing that goes wrong, or stops to. Nodes are named by their ids, from 1 on; clients count from 0.
@@ -135,12 +136,27 @@ pub enum Fault {
         /// How far it is ahead from now on; behind if negative.
         ahead_ms: i64,
     },
+    /// The object store stops serving, or serves again. The direct driver only.
+    StoreOutage {
+        /// For which node; for all if it is not said.
+        node: Option<usize>,
+        /// What its requests meet; the outage ends if it is not said.
+        outage: Option<Outage>,
+    },
+    /// Somebody deletes an object of a partition from the store. The direct driver only.
+    TakeObject {
+        /// Which: they are counted from 0, and over again.
+        object: usize,
+    },
+    /// An operator recovers those objects. The direct driver only.
+    PutBackObjects,
 }
 
 impl Fault {
-    /// Whether it takes logs that fail alone: of whole nodes they fail by what is done to their disks.
+    /// Whether whole nodes lack it. Their logs fail by what is done to their disks, and they draw the faults of their store.
     pub const fn needs_direct_driver(&self) -> bool {
         matches!(self, Self::LogError { .. } | Self::CorruptLog { .. } | Self::DamageLog { .. })
+            || matches!(self, Self::StoreOutage { .. } | Self::TakeObject { .. } | Self::PutBackObjects)
     }
 
     /// The ids of the nodes that it names.
@@ -148,6 +164,8 @@ impl Fault {
         let named = match *self {
             Self::Cut { from, to, .. } => [Some(from), Some(to)],
             Self::PauseClient { .. } | Self::ResumeClient { .. } | Self::KillClient { .. } => [None, None],
+            Self::TakeObject { .. } | Self::PutBackObjects => [None, None],
+            Self::StoreOutage { node, .. } => [node, None],
             Self::Kill { node }
             | Self::PowerCut { node }
             | Self::DieAfter { node, .. }
@@ -299,13 +317,15 @@ impl Profile {
 }
 
 impl FaultPlan {
-    /// The plan of a scenario: as it is written, or drawn.
-    pub(crate) fn of(scenario: &Scenario, clients: usize, mut rng: Rng) -> Self {
+    /// The plan of a scenario: as it is written, or drawn. `of_store` are the drawn faults of its object store.
+    pub(crate) fn of(scenario: &Scenario, clients: usize, of_store: Vec<PlannedFault>, mut rng: Rng) -> Self {
         let drawn_network = scenario.profile.network(&mut rng);
         let mut drawn = draw(scenario, clients, &mut rng);
         if scenario.ages {
             add_ageing(&mut drawn, scenario);
         }
+        drawn.extend(of_store);
+        drawn.sort_by_key(|planned| planned.at_ms);
         Self {
             faults: scenario.faults.clone().unwrap_or(drawn),
             network: scenario.network.unwrap_or(drawn_network),

@@ -3,6 +3,7 @@
 
 use super::network::Place;
 use super::node::store::StoredBatch;
+use super::node::tiering::TierDue;
 use crate::schemas::Answer;
 use crate::transactions::{Ask, Told};
 use bytes::Bytes;
@@ -86,10 +87,25 @@ pub(crate) type Caller = (Place, u64);
 #[derive(Debug)]
 pub(crate) enum Request {
     Metadata,
-    Produce { partition: TopicPartition, batch: ValidBatch, acks: Acks },
+    Produce {
+        partition: TopicPartition,
+        batch: ValidBatch,
+        acks: Acks,
+    },
     Fetch(Box<FetchRequest>),
-    Latest { partition: TopicPartition, leader_epoch: Option<LeaderEpoch> },
-    Group { coordinator: PartitionIndex, request: Box<GroupRequest> },
+    Latest {
+        partition: TopicPartition,
+        leader_epoch: Option<LeaderEpoch>,
+    },
+    /// Deletes so many thousandths of the committed records.
+    DeleteRecords {
+        partition: TopicPartition,
+        permille: i64,
+    },
+    Group {
+        coordinator: PartitionIndex,
+        request: Box<GroupRequest>,
+    },
     Share(Box<ShareRequest>),
     Transactional(Box<Ask>),
     Schemas(Box<wire::SchemaRegistryRequest>),
@@ -166,6 +182,8 @@ pub(crate) enum Response {
     Produce(Result<Produced, ProduceError>),
     Fetch(Result<FetchReply<Vec<StoredBatch>>, ErrorCode>),
     Latest(Result<(Offset, LeaderEpoch), ErrorCode>),
+    /// Records are deleted, or are not.
+    RecordsDeleted,
     Group(Box<GroupReply>),
     Share(Result<Shared, ErrorCode>),
     Transactional(Box<Result<Told, ErrorCode>>),
@@ -188,6 +206,8 @@ pub(crate) enum Event {
     Client { client: u16, alarm: u64 },
     /// A fault of the run's plan.
     Fault(u32),
+    /// The oracles read the backups in the object store.
+    LookAtBackups,
 }
 
 /// What may be due in a node.
@@ -219,6 +239,8 @@ pub(crate) enum Due {
     ShareAnswer(u64),
     /// A change of the schema registry whose task has ended.
     SchemaProposal(u64),
+    /// Something that has to do with the object store.
+    Tier(TierDue),
 }
 
 /// What may be due in a partition's cell.

@@ -14,11 +14,13 @@
 //! - `node::process` is the shell around the machines, with `cell` for a partition, `replication` and `following` for all of
 //!   them, `meta` for the metadata log, and `broker` for registrations. `fetching` and `sharing` serve consumers.
 //!   `config` says how they are set.
+//! - `bucket` is the object store of a run that has one, and `node::tiering` what a node does with it.
 //! - `clients` produce, consume and operate; `oracles` know what is true and judge each step.
 //! - `faults` is what goes wrong, `budget` how much of it may.
 //!
 //! It is not the other tier, on madsim, which runs whole nodes with their shell and wire protocol: see [`crate`].
 
+mod bucket;
 mod budget;
 mod clients;
 mod coverage;
@@ -34,6 +36,7 @@ mod shrink;
 mod trace;
 mod world;
 
+pub use bucket::TierTotals;
 pub use coverage::silence;
 pub use env::{FetchTotals, Totals};
 pub use faults::{Fault, PlannedFault, Profile};

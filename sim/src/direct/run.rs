@@ -1,6 +1,8 @@
 //! One run from a scenario to its outcome.
 
+use super::bucket::{ARCHIVE, StorePlan};
 use super::clients::Client;
+use super::clients::archivist::{Archivist, tiering_on};
 use super::clients::consumer::Consumer;
 use super::clients::contact::Contact;
 use super::clients::member::{Member, OFFSETS_TOPIC};
@@ -46,6 +48,9 @@ const PREEMPTION: u64 = 0x5052_4545_4d50_0000;
 const DAWDLERS: u64 = 0x4441_5744_4c45_5253;
 /// The same for where the share group begins.
 const SHARE_BEGINS: u64 = 0x5348_4152_4500_0000;
+
+/// How many more clients a run with an object store has.
+const STORE_CLIENTS: usize = 2;
 
 /// How a run is watched.
 #[derive(Clone, Copy, Debug)]
@@ -151,6 +156,7 @@ fn outcome(scenario: &Scenario, world: World, crashed: Option<String>) -> RunRes
     let planned = Scenario {
         faults: Some(world.plan.faults.clone()),
         network: Some(world.plan.network),
+        store: world.env.bucket.as_ref().map(|bucket| bucket.faults),
         durable: Some(world.nodes.iter().any(Node::is_durable)),
         ..scenario.clone()
     };
@@ -203,6 +209,7 @@ const fn count_guards() -> Vec<GuardCount> {
 /// Draws everything that the scenario leaves open and puts the world together.
 fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     let workload = scenario.clients();
+    let mut store = StorePlan::of(scenario);
     let mut truth = Truth::new(options.is_checking);
     let mut migrants = Vec::new();
     if scenario.migrates {
@@ -217,19 +224,23 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     if scenario.has_schemas {
         registrants = schemas::Actor::all(&mut schemas_rng, &mut truth.schemas);
     }
-    let client_count = 1
+    let first_sharer = 1
         + workload.idempotent_producers
         + workload.plain_producers
         + workload.consumers
-        + workload.groups * workload.members
+        + workload.groups * workload.members;
+    let client_count = first_sharer
         + workload.sharers
         + migrants.len()
         + dawdlers.len()
         + registrants.len()
-        + if scenario.transacts { ACTORS } else { 0 };
+        + if scenario.transacts { ACTORS } else { 0 }
+        + if store.is_some() { STORE_CLIENTS } else { 0 };
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
-    let plan = FaultPlan::of(scenario, client_count, rng.fork());
+    let sharers = first_sharer..first_sharer + workload.sharers;
+    let of_store = store.as_mut().map(|store| store.episodes(scenario, sharers)).unwrap_or_default();
+    let plan = FaultPlan::of(scenario, client_count, of_store, rng.fork());
     let places = scenario.nodes + client_count;
     let network = Network::new(rng.fork(), scenario.nodes, places, plan.network);
     let trace = Trace::new(options.is_recording);
@@ -238,21 +249,40 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
     }
     let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION);
     let mut env = Env::new(network, trace, truth, scenario.nodes, rng.fork(), preemption_rng);
-    let config = Arc::new(NodeConfig::of(scenario, is_durable, rng));
+    let of_store = store.as_mut().map(StorePlan::settings).unwrap_or_default();
+    let config = Arc::new(NodeConfig::of(scenario, is_durable, &of_store, rng));
     env.truth.migrants.restricts_migration = config.restricts_migration();
     let nodes = (0..scenario.nodes).map(|index| Node::new(index, config.clone())).collect();
-    let mut clients = clients(scenario, migrants, dawdlers, rng);
+    let mut clients = clients(scenario, store.as_mut(), migrants, dawdlers, rng);
     for actor in registrants {
         let place = Place::try_from(scenario.nodes + clients.len()).expect("a run has few clients");
         let contact = Contact::new(place, scenario.nodes, schemas_rng.fork());
         clients.push(Client::Registrant(Registrant::new(contact, actor)));
     }
+    if let Some(mut store) = store {
+        add_clients_of_store(&mut clients, scenario, &mut store.rng);
+        env.bucket = Some(store.into_bucket(scenario.profile));
+    }
     assert_eq!(clients.len(), client_count, "every client has a place");
     World::new(env, nodes, clients, plan)
 }
 
+/// Adds an operator for the tiered topics, and a producer for the one that only a run with a store has.
+fn add_clients_of_store(clients: &mut Vec<Client>, scenario: &Scenario, rng: &mut Rng) {
+    let nodes = scenario.nodes;
+    let place = Place::try_from(nodes + clients.len()).expect("a run has few clients");
+    let kind = Kind { is_idempotent: true, acks: Acks::All };
+    let pace = scenario.clients().pace_us * MICRO;
+    let producer =
+        Producer::new(Contact::new(place, nodes, rng.fork()), kind, vec![ARCHIVE.to_owned()], pace);
+    let archivist = Archivist::new(Contact::new(place + 1, nodes, rng.fork()), nodes);
+    let added: [Client; STORE_CLIENTS] = [Client::Producer(producer), Client::Archivist(archivist)];
+    clients.extend(added);
+}
+
 fn clients(
     scenario: &Scenario,
+    mut store: Option<&mut StorePlan>,
     migrants: Vec<migrants::Actor>,
     dawdlers: Vec<Actor>,
     rng: &mut Rng,
@@ -265,19 +295,29 @@ fn clients(
         Contact::new(place, nodes, rng.fork())
     };
     let factor = scenario.replication_factor;
+    let has_store = store.is_some();
+    let reshape = store.as_mut().map_or_else(|| scenario.reshape.clone(), |store| store.reshape(scenario));
+    // Most topics of a run with a store are tiered from the beginning. The archivist may turn the others on.
+    let mut tiering = || {
+        let Some(store) = &mut store else { return Vec::new() };
+        if store.rng.happens(800) { tiering_on(&mut store.rng) } else { Vec::new() }
+    };
     let mut setup = vec![
-        create(TOPIC, scenario.partitions, factor, &[]),
+        create(TOPIC, scenario.partitions, factor, &tiering()),
         create(OFFSETS_TOPIC, 1 + i32::from(workload.groups > 1), factor, &[]),
     ];
     setup.extend((workload.sharers > 0).then(|| create(SHARE_STATE_TOPIC, 2, factor, &[])));
     if scenario.transacts {
-        setup.extend(
-            [TRANSACTIONS_TOPIC, PAYMENTS, RECEIPTS].map(|topic| create(topic, PARTITIONS, factor, &[])),
-        );
+        setup.push(create(TRANSACTIONS_TOPIC, PARTITIONS, factor, &[]));
+        setup.extend([PAYMENTS, RECEIPTS].map(|topic| create(topic, PARTITIONS, factor, &tiering())));
     }
-    let is_unclean = scenario.reshape.contains(&Reshape::Unclean);
-    setup.extend(is_unclean.then(|| create(EXPENDABLE, 1, 2, &[("min.insync.replicas", "1")])));
-    let reshaper = Reshaper::new(scenario.reshape.clone(), workload.partitions_permille, nodes);
+    let is_unclean = reshape.contains(&Reshape::Unclean);
+    if is_unclean {
+        let mut settings = tiering();
+        settings.push(("min.insync.replicas", "1"));
+        setup.push(create(EXPENDABLE, 1, 2, &settings));
+    }
+    let reshaper = Reshaper::new(reshape, workload.partitions_permille, nodes);
     let (churn, moves) = (workload.churn_permille, workload.leader_moves_permille);
     let operator = Operator::new(contact(&clients), setup, churn, moves, reshaper);
     clients.push(Client::Operator(operator));
@@ -291,7 +331,7 @@ fn clients(
         clients.push(Client::Producer(producer));
     }
     for _ in 0..workload.consumers {
-        let consumer = Consumer::new(contact(&clients), topics.clone());
+        let consumer = Consumer::new(contact(&clients), topics.clone(), has_store);
         clients.push(Client::Consumer(consumer));
     }
     for group in 0..workload.groups {

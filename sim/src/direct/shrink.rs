@@ -3,6 +3,7 @@
 use super::network::NetworkFaults;
 use super::run::{Options, RunResult, run};
 use crate::scenario::{Scenario, ScenarioError, Workload};
+use crate::tier::StoreFaults;
 
 /// What shrinking came to.
 #[derive(Clone, Debug)]
@@ -32,6 +33,7 @@ pub fn shrink(
         shrinker.shorten();
         shrinker.drop_faults();
         shrinker.calm_network();
+        shrinker.calm_store();
         shrinker.send_clients_home();
         progress(&shrinker.best, shrinker.runs);
         if shrinker.best == before || shrinker.is_spent() {
@@ -124,6 +126,12 @@ impl Shrinker {
             *field(&mut network) = 0;
             self.try_out(Scenario { network: Some(network), ..self.best.clone() });
         }
+    }
+
+    /// Takes out the faults of single requests to the object store.
+    fn calm_store(&mut self) {
+        let store = self.best.store.map(|_| StoreFaults::default());
+        self.try_out(Scenario { store, ..self.best.clone() });
     }
 
     /// Takes out clients, one kind after the other.

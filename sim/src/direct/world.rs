@@ -13,9 +13,13 @@ use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::VoterSet;
+use highwater_tier::names::TOPICS;
 
 /// Numbers of faults from here downwards are the restarts of nodes that died of themselves.
 const RESTARTS: u32 = u32::MAX;
+
+/// How often the oracles read the backups in the object store.
+const BACKUPS_LOOK: Time = 3300 * MILLI;
 
 /// Everything of a run.
 #[derive(Debug)]
@@ -50,6 +54,9 @@ impl World {
         }
         for (number, fault) in self.plan.faults.iter().enumerate() {
             self.env.queue.push(fault.at_ms * MILLI, Event::Fault(number as u32));
+        }
+        if self.env.bucket.is_some() {
+            self.env.queue.push(BACKUPS_LOOK, Event::LookAtBackups);
         }
     }
 
@@ -95,6 +102,10 @@ impl World {
                 self.clients[number].awake(&mut self.env);
             }
             Event::Fault(number) => self.fault(number),
+            Event::LookAtBackups => {
+                self.look_at_backups();
+                self.env.queue.push(self.env.now + BACKUPS_LOOK, Event::LookAtBackups);
+            }
         }
     }
 
@@ -266,6 +277,18 @@ impl World {
                 self.env.disks[node - 1].slow_append_permille = permille;
                 self.env.disks[node - 1].slow_max = max_ms * MILLI;
             }
+            Fault::StoreOutage { .. } | Fault::TakeObject { .. } | Fault::PutBackObjects => {
+                self.inject_into_store(fault);
+            }
+        }
+    }
+
+    fn inject_into_store(&self, fault: &Fault) {
+        let Some(mut store) = self.env.bucket.as_ref().map(|bucket| bucket.store.lock()) else { return };
+        match *fault {
+            Fault::StoreOutage { node, outage } => store.set_outage(node.map(|node| node - 1), outage),
+            Fault::TakeObject { object } => drop(store.take_away(TOPICS, object)),
+            _ => store.put_back(),
         }
     }
 
@@ -279,6 +302,7 @@ impl World {
             Client::Sharer(_) => sharers > 1,
             Client::Producer(_) | Client::Consumer(_) => self.plan.kills_any_client,
             Client::Operator(_)
+            | Client::Archivist(_)
             | Client::Transactor(_)
             | Client::Migrant(_)
             | Client::Registrant(_)
@@ -297,6 +321,7 @@ impl World {
         self.env.truth.migrants.is_calm = true;
         self.env.truth.schemas.is_calm = true;
         self.env.network.heal();
+        self.calm_store();
         self.env.clock_errors_ms.fill(0);
         for disk in &mut self.env.disks {
             *disk = DiskMood::default();
@@ -348,6 +373,8 @@ impl World {
                     self.look_at_metadata(node, through, is_first);
                 }
                 Hook::Truncated { node, partition } => self.look_at_truncation(node, partition),
+                Hook::LeftDisk { node, partition, to } => self.env.truth.left_disk(partition, node, to),
+                Hook::Deleted { partition, before } => self.env.truth.deleted(partition, before),
                 Hook::Led { node, partition } => self.look_at_leader(node, partition),
                 Hook::Committed { node, partition } => self.look_at_commit(node, partition),
                 Hook::Acked { partition, end } => self.look_at_ack(partition, end),
@@ -378,6 +405,7 @@ impl World {
         self.env.truth.judge("O11", verdict);
         let verdict = super::oracles::check::producers_match_scan(cell);
         self.env.truth.judge("O15", verdict);
+        super::oracles::tiers::judge_leader(&mut self.env.truth, cell);
         let who = format!("node {}", node + 1);
         if let Some(known) = self.env.truth.partition(partition) {
             let name = known.name.clone();
@@ -412,7 +440,12 @@ impl World {
         }
         if meta.image().offset() > self.env.truth.image.offset() {
             let image = meta.image().clone();
+            self.look_at_deletions();
+            let before = self.env.truth.image.clone();
             self.env.truth.learn(&image);
+            if let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.truth.is_checking) {
+                self.env.truth.look_at_pointers(bucket.store.lock().objects(), &before);
+            }
             self.look_at_states(&image);
         }
     }

@@ -11,10 +11,12 @@ mod audit;
 mod client;
 mod faults;
 mod pieces;
+mod restored;
 mod store;
 
 pub use audit::{Audit, Complaint, leftovers};
 pub use client::{SharedStore, StoreClient, StoreClock};
 pub use faults::{Outage, StoreFaults};
 pub use pieces::{CommittedBatch, Ledger, StoredList, StoredPiece};
+pub use restored::restore_is_sound;
 pub use store::{Objects, SimStore, StoreTotals};

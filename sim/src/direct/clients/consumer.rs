@@ -23,6 +23,9 @@ const PAUSE: Time = 30 * MILLI;
 /// Of a thousand answers of a partition, after so many the reader pauses it.
 const PAUSING_PERMILLE: u32 = 20;
 
+/// Of a thousand looks at its clock, at so many a consumer that rewinds goes back in a partition.
+const REWINDING_PERMILLE: u32 = 8;
+
 /// `max.partition.fetch.bytes`.
 const PARTITION_BYTES_MAX: i32 = 8_000;
 
@@ -171,11 +174,18 @@ pub(crate) struct Consumer {
     reader: Reader,
     /// A question for the latest offset that is under way, with what had been told before it.
     latest: Option<(u64, TopicPartition, Time)>,
+    /// Whether it goes back now and then, to records that have left the disks.
+    rewinds: bool,
 }
 
 impl Consumer {
-    pub(crate) fn new(contact: Contact, topics: Vec<String>) -> Self {
-        Self { contact, topics, reader: Reader::default(), latest: None }
+    pub(crate) fn new(contact: Contact, topics: Vec<String>, rewinds: bool) -> Self {
+        Self { contact, topics, reader: Reader::default(), latest: None, rewinds }
+    }
+
+    /// From here on it only reads forward.
+    pub(crate) const fn settle_down(&mut self) {
+        self.rewinds = false;
     }
 
     pub(crate) const fn contact(&mut self) -> &mut Contact {
@@ -193,6 +203,9 @@ impl Consumer {
 
     pub(crate) fn awake(&mut self, env: &mut Env) {
         self.find_partitions(env);
+        if self.rewinds {
+            self.rewind();
+        }
         self.reader.poll(env, &mut self.contact);
         self.ask_latest(env);
         self.contact.alarm(env, TICK);
@@ -213,6 +226,15 @@ impl Consumer {
         self.reader.positions.retain(|partition, _| is_there(partition.topic_id));
         if self.contact.rng.happens(20) || self.reader.positions.is_empty() {
             self.contact.refresh(env);
+        }
+    }
+
+    fn rewind(&mut self) {
+        for position in self.reader.positions.values_mut() {
+            if self.contact.rng.happens(REWINDING_PERMILLE) {
+                let offset = Offset(self.contact.rng.within(0, position.offset.0 as u64) as i64);
+                *position = Position { offset, ..Position::default() };
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Any of the simulated clients.
 
+pub(super) mod archivist;
 pub(super) mod consumer;
 pub(super) mod contact;
 mod fetch_session;
@@ -15,6 +16,7 @@ pub(super) mod transactor;
 use crate::direct::env::Env;
 use crate::direct::message::Response;
 use crate::direct::network::Place;
+use archivist::Archivist;
 use consumer::Consumer;
 use contact::Contact;
 use member::Member;
@@ -35,6 +37,7 @@ pub(crate) enum Client {
     Transactor(Transactor),
     Migrant(migrant::Carrier),
     Registrant(Registrant),
+    Archivist(Archivist),
     /// It has died without a word, and never comes back.
     Dead(Contact),
 }
@@ -50,6 +53,7 @@ impl Client {
             Self::Transactor(client) => client.contact(),
             Self::Migrant(client) => &mut client.contact,
             Self::Registrant(client) => &mut client.contact,
+            Self::Archivist(client) => &mut client.contact,
             Self::Dead(contact) => contact,
         }
     }
@@ -65,6 +69,7 @@ impl Client {
             Self::Transactor(client) => client.awake(env),
             Self::Migrant(client) => client.awake(env),
             Self::Registrant(client) => client.awake(env),
+            Self::Archivist(client) => client.awake(env),
             Self::Dead(_) => {}
         }
     }
@@ -80,6 +85,7 @@ impl Client {
             Self::Transactor(client) => client.answered(env, id, response),
             Self::Migrant(client) => client.answered(env, id, response),
             Self::Registrant(client) => client.answered(env, id, response),
+            Self::Archivist(client) => client.answered(response),
             Self::Dead(_) => {}
         }
     }
@@ -95,6 +101,7 @@ impl Client {
             Self::Transactor(client) => client.reset(env, node),
             Self::Migrant(client) => client.contact.reconnect(node),
             Self::Registrant(client) => client.reset(env, node),
+            Self::Archivist(client) => client.contact.reconnect(node),
             Self::Dead(_) => {}
         }
     }
@@ -104,13 +111,11 @@ impl Client {
         match self {
             Self::Producer(client) => client.stop(),
             Self::Operator(client) => client.stop(),
+            Self::Archivist(client) => client.stop(),
+            Self::Consumer(client) => client.settle_down(),
             Self::Member(client) => client.settle_down(),
             Self::Sharer(client) => client.settle_down(),
-            Self::Migrant(_)
-            | Self::Registrant(_)
-            | Self::Transactor(_)
-            | Self::Consumer(_)
-            | Self::Dead(_) => {}
+            Self::Migrant(_) | Self::Registrant(_) | Self::Transactor(_) | Self::Dead(_) => {}
         }
     }
 }

@@ -65,9 +65,18 @@ pub(crate) fn create(
     })
 }
 
-/// A request to set one of a topic's settings.
-fn set(topic: &str, name: &str, value: &str) -> AdminRequest {
-    let config = wire::IncrementalAlterConfigsRequestAlterableConfig {
+/// A request to delete a topic.
+pub(crate) fn delete(topic: &str) -> AdminRequest {
+    AdminRequest::DeleteTopics(wire::DeleteTopicsRequest {
+        topics: vec![wire::DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() }],
+        timeout_ms: 1000,
+        ..Default::default()
+    })
+}
+
+/// A request to set some of a topic's settings.
+pub(crate) fn set_all(topic: &str, settings: &[(&str, &str)]) -> AdminRequest {
+    let config = |&(name, value): &(&str, &str)| wire::IncrementalAlterConfigsRequestAlterableConfig {
         name: name.to_owned(),
         config_operation: SET,
         value: Some(value.to_owned()),
@@ -75,7 +84,7 @@ fn set(topic: &str, name: &str, value: &str) -> AdminRequest {
     let resource = wire::IncrementalAlterConfigsRequestResource {
         resource_type: TOPIC_RESOURCE,
         resource_name: topic.to_owned(),
-        configs: vec![config],
+        configs: settings.iter().map(config).collect(),
     };
     AdminRequest::AlterConfigs(wire::IncrementalAlterConfigsRequest {
         resources: vec![resource],
@@ -245,14 +254,7 @@ impl Operator {
                 self.topics_made += 1;
                 create(&format!("made-{}", self.topics_made), 2, -1, &[])
             }
-            1 => AdminRequest::DeleteTopics(wire::DeleteTopicsRequest {
-                topics: vec![wire::DeleteTopicState {
-                    name: Some(format!("made-{}", self.topics_made)),
-                    ..Default::default()
-                }],
-                timeout_ms: 1000,
-                ..Default::default()
-            }),
+            1 => delete(&format!("made-{}", self.topics_made)),
             2 => AdminRequest::CreatePartitions(wire::CreatePartitionsRequest {
                 topics: vec![wire::CreatePartitionsTopic {
                     name: format!("made-{}", self.topics_made),
@@ -264,7 +266,7 @@ impl Operator {
             }),
             _ => {
                 let min_isr = *self.contact.rng.pick(&["1", "2"]);
-                set(&format!("made-{}", self.topics_made), "min.insync.replicas", min_isr)
+                set_all(&format!("made-{}", self.topics_made), &[("min.insync.replicas", min_isr)])
             }
         })
     }

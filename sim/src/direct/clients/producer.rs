@@ -285,7 +285,8 @@ impl Producer {
             let what = format!("a batch for {} is refused: {}", env.truth.name_of(partition), error.message);
             env.trace.tell(env.now, format_args!("client {}", self.contact.place), what);
         }
-        let is_excused = env.truth.partition(partition).is_none_or(|known| known.is_excused);
+        let is_excused =
+            env.truth.partition(partition).is_none_or(|known| known.is_excused || known.may_forget(self.id));
         // A producer that is not known yet may begin anywhere (KIP-360): if its first batch is refused for want of
         // replicas and its second is not, the first cannot follow any more (KAFKA-14359).
         let lane = self.lanes.get(&partition);

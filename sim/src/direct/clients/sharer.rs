@@ -286,7 +286,10 @@ fn take_verdict(env: &mut Env, partition: TopicPartition, had: &Had, by: Exchang
             ErrorCode::None => {
                 env.totals.shared += u64::from(had.verdict().is_some());
                 let verdict = env.truth.shares.confirmed(at, had.since, by, had.verdict());
-                env.truth.judge("O32", verdict);
+                // A deleted record counts as finished, so anybody may say anything of it.
+                if env.truth.partition(partition).is_none_or(|known| offset >= known.log_start.0) {
+                    env.truth.judge("O32", verdict);
+                }
             }
             // It was another's by then.
             ErrorCode::InvalidRecordState => env.truth.shares.refused(at, &by),

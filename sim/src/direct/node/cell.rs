@@ -3,6 +3,7 @@
 use super::fetching::Watcher;
 use super::storage::{Disk, Storage};
 use super::store::{SimLog, StoredBatch, fitting, within};
+use super::tiering::CellTier;
 use crate::direct::env::{Env, Hook, Local};
 use crate::direct::message::{Caller, CellDue, Due, Fetched, Response};
 use crate::direct::oracles::check;
@@ -15,8 +16,8 @@ use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::replica::{
-    Acks, FetchFrom, Input, Isolation, ListedOffset, PartitionAnswer, PartitionChange, Recovery, Replica,
-    Reply, Settings,
+    Aborted, Acks, FetchFrom, Input, Isolation, ListedOffset, PartitionAnswer, PartitionChange, Recovery,
+    Replica, Reply, Settings,
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
@@ -36,6 +37,10 @@ pub(crate) enum Waiter {
     Fetch { watcher: Watcher, place: (Slot, WatchNumber) },
     /// The share group, for news.
     Group { watch: u64 },
+    /// The share group, for the object store.
+    GroupAtStore,
+    /// An operator, for the records before an offset to be deleted.
+    Deleter { caller: Caller, before: Offset },
     /// A follower, whose session is to be looked at again.
     Follower { broker: BrokerId, place: (Slot, WatchNumber) },
 }
@@ -51,6 +56,10 @@ pub(crate) struct Cell {
     pub(crate) seen_high_watermark: Offset,
     /// Where the log ended when its coordinators were last compared with a reload.
     pub(crate) audited_end: Offset,
+    /// The epoch in which the oracles last saw it lead.
+    seen_epoch: Option<LeaderEpoch>,
+    /// Its part in the object store, if the run has one.
+    pub(crate) tier: Option<CellTier>,
 }
 
 impl Cell {
@@ -77,6 +86,8 @@ impl Cell {
             storage: Storage::new(id, number, log),
             seen_high_watermark: Offset::ZERO,
             audited_end: Offset::ZERO,
+            seen_epoch: None,
+            tier: None,
         }
     }
 
@@ -97,20 +108,36 @@ impl Cell {
         &self.storage.log
     }
 
+    /// Its part in the object store, beside what that looks at.
+    pub(super) fn with_tier(&mut self) -> Option<(&Replica, &SimLog<StampedBatch>, &mut CellTier)> {
+        Some((self.core.replica(), &self.storage.log, self.tier.as_mut()?))
+    }
+
     /// Takes the role that the metadata give it, or a change of its ISR.
     pub(crate) fn take_role(&mut self, env: &mut Env, state: &PartitionState, image: &MetadataImage) {
-        let before = self.replica().leader_epoch();
         let inactive = || image.inactive_replicas(self.storage.id, state);
         self.core.take_role(env.clock(), env.here.broker(), state, inactive);
+        self.note_leadership(env);
+        self.run(env);
+    }
+
+    /// Tells the oracles if it has begun to lead. A replica that was elected may have waited for the object store.
+    fn note_leadership(&mut self, env: &mut Env) {
         let leads_in = self.replica().leader_epoch();
-        if leads_in.is_some() && leads_in != before {
+        if std::mem::replace(&mut self.seen_epoch, leads_in) != leads_in && leads_in.is_some() {
             env.hooks.push(Hook::Led { node: env.here.node, partition: self.id() });
         }
-        self.run(env);
     }
 
     /// Hands one input in and carries out what follows.
     pub(crate) fn input(&mut self, env: &mut Env, input: Input) {
+        let leaves_store = match &input {
+            Input::Pointer(pointer) => !pointer.is_tiered(),
+            input => matches!(input, Input::Delete),
+        };
+        if let Some(tier) = self.tier.as_ref().filter(|_| leaves_store) {
+            tier.cold.borrow_mut().forget(env.clock().mono, self.id());
+        }
         self.core.input(env.clock(), input);
         self.run(env);
     }
@@ -122,6 +149,36 @@ impl Cell {
         self.input(env, Input::Produce { token, batch, acks, leader_epoch: None });
     }
 
+    /// An operator deletes so many thousandths of the committed records.
+    pub(crate) fn delete_records(&mut self, env: &mut Env, caller: Caller, permille: i64) {
+        let replica = self.replica();
+        let before =
+            replica.log_start().plus((replica.high_watermark().0 - replica.log_start().0) * permille / 1000);
+        if let Some(known) =
+            env.truth.partitions.get_mut(&self.id()).filter(|_| replica.leader_epoch().is_some())
+        {
+            known.log_start = known.log_start.max(before);
+        }
+        env.tell(format_args!("is asked to delete {} before {before}", env.truth.name_of(self.id())));
+        let token = self.wait(Waiter::Deleter { caller, before });
+        self.input(env, Input::DeleteRecords { token, before });
+    }
+
+    /// As [`Cell::fetch`], with the aborted transactions that the reader has to skip.
+    pub(crate) fn fetch_with_aborted(
+        &mut self,
+        env: &mut Env,
+        from: FetchFrom,
+        limit: ReadLimit,
+    ) -> Result<(Fetched, Vec<Aborted>), ErrorCode> {
+        if let Some(cold) = self.fetch_cold(env, from, limit) {
+            return cold;
+        }
+        let fetched = self.fetch(env, from, limit)?;
+        let (_, aborted) = self.replica().aborted_for(from, &fetched.bounds);
+        Ok((fetched, aborted))
+    }
+
     /// What a client may read, within a limit.
     pub(crate) fn fetch(
         &mut self,
@@ -129,6 +186,9 @@ impl Cell {
         from: FetchFrom,
         limit: ReadLimit,
     ) -> Result<Fetched, ErrorCode> {
+        if let Some(cold) = self.fetch_cold(env, from, limit) {
+            return cold.map(|(fetched, _)| fetched);
+        }
         match self.read(from, limit) {
             Err(ErrorCode::KafkaStorageError) => {
                 // The replica decides; then it is read once more, as the node does.
@@ -139,7 +199,7 @@ impl Cell {
         }
     }
 
-    /// The same, but damage is left as it is.
+    /// The same from the disk alone, and damage is left as it is.
     pub(crate) fn read(&self, from: FetchFrom, limit: ReadLimit) -> Result<Fetched, ErrorCode> {
         let bounds = self.replica().fetch_bounds(from)?;
         let mut records = match bounds.diverging {
@@ -156,7 +216,7 @@ impl Cell {
     }
 
     /// Somebody reads from `offset` on, or has come upon a damaged batch there. The replica decides what to do about it.
-    fn examine(&mut self, env: &mut Env, offset: Offset) {
+    pub(super) fn examine(&mut self, env: &mut Env, offset: Offset) {
         if let Some(range) = self.log().damage_from(offset).filter(|_| !self.core.has_failed()) {
             let name = env.truth.name_of(self.id());
             env.tell(format_args!("records {} to {} of {name} are damaged", range.first, range.next));
@@ -307,6 +367,10 @@ impl Cell {
         if let Some(next) = self.core.deadline_to_arm() {
             env.wake(next, Due::Cell(partition, CellDue::Deadline));
         }
+        self.note_leadership(env);
+        if let Some((replica, log, tier)) = self.with_tier() {
+            tier.after_step(env, replica, log);
+        }
         check::after_step(env, self);
     }
 
@@ -317,11 +381,20 @@ impl Cell {
                 env.local.push_back(Local::ShareNews { partition: self.id(), watch });
             }
             Waiter::Follower { broker, place } => env.local.push_back(Local::Woken { broker, place }),
-            Waiter::Producer { .. } => {}
+            Waiter::GroupAtStore => env.local.push_back(Local::ShareStoreNews { partition: self.id() }),
+            Waiter::Producer { .. } | Waiter::Deleter { .. } => {}
         }
     }
 
     fn reply(&self, env: &mut Env, waiter: &Waiter, reply: Reply) {
+        if let Waiter::Deleter { caller, before } = *waiter {
+            if matches!(reply, Reply::RecordsDeleted(Ok(_))) && !env.has_died() {
+                env.tell(format_args!("has deleted {} before {before}", env.truth.name_of(self.id())));
+                env.hooks.push(Hook::Deleted { partition: self.id(), before });
+                env.totals.tier.record_deletions += 1;
+            }
+            return env.respond(caller, Response::RecordsDeleted);
+        }
         let (Waiter::Producer { caller, acks, records }, Reply::Produced(result)) = (waiter, reply) else {
             return;
         };

@@ -18,6 +18,7 @@ use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::{Voter, VoterSet};
 use highwater_core::replica::{SessionConfig, Settings};
+use highwater_tier::upload::Rules;
 use std::time::Duration;
 
 /// Tells the draws of settings from all others of a seed.
@@ -83,8 +84,13 @@ pub(crate) struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Draws what the scenario leaves open.
-    pub(crate) fn of(scenario: &Scenario, is_durable: bool, rng: &mut Rng) -> Self {
+    /// Draws what the scenario leaves open. `of_store` are the settings of its object store.
+    pub(crate) fn of(
+        scenario: &Scenario,
+        is_durable: bool,
+        of_store: &[(&str, &str)],
+        rng: &mut Rng,
+    ) -> Self {
         let mut settings = ConfigMap::new();
         let mut set = |name: &str, value: &dyn ToString| {
             let (definition, value) =
@@ -93,7 +99,7 @@ impl NodeConfig {
             assert!(definition.validate(&value).is_ok(), "{name}={value} is not valid");
             settings.insert(name.to_owned(), value);
         };
-        for (name, value) in USUAL.iter().chain(&migrants::CONFIG) {
+        for (name, value) in USUAL.iter().chain(&migrants::CONFIG).chain(of_store) {
             set(name, value);
         }
         set("min.insync.replicas", &scenario.min_isr);
@@ -139,6 +145,12 @@ impl NodeConfig {
     /// The settings of a topic's replicas on a broker.
     pub(crate) fn of_topic(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Settings {
         replica_settings(&image.topic_config(broker, &self.settings, topic), &self.broker)
+    }
+
+    /// The settings of a topic's uploaders on a broker.
+    pub(crate) fn of_uploads(&self, broker: BrokerId, image: &MetadataImage, topic: TopicId) -> Rules {
+        let is_internal = image.topic_by_id(topic).is_some_and(|topic| topic.is_internal());
+        Rules::new(&image.topic_config(broker, &self.settings, topic), is_internal, &self.broker.tiering)
     }
 
     /// The settings of the coordinators on an internal topic.

@@ -16,6 +16,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Where a watch is: at which partition, at which of the cells that this has had, and under which token.
 type Watch = (TopicPartition, u64, Token);
@@ -103,12 +104,20 @@ pub(crate) struct Fetches {
     waiting: SortedMap<u64, Fetch>,
     /// `fetch.max.bytes`
     bytes_max: usize,
+    /// `remote.fetch.max.wait.ms`
+    store_wait_max: Duration,
 }
 
 impl Fetches {
     pub(crate) fn new(config: &NodeConfig, seed: u64) -> Self {
         let bytes_max = config.broker.fetch_bytes_max.unsigned_abs() as usize;
-        Self { sessions: Sessions::new(config.fetch_sessions(), seed), waiting: SortedMap::new(), bytes_max }
+        let store_wait_max = config.broker.tiering.fetch_wait_max;
+        Self {
+            sessions: Sessions::new(config.fetch_sessions(), seed),
+            waiting: SortedMap::new(),
+            bytes_max,
+            store_wait_max,
+        }
     }
 
     /// A client's fetch arrives.
@@ -133,7 +142,7 @@ impl Fetches {
             request_bytes_max: appetite.bytes_max,
             broker_bytes_max: self.bytes_max,
             deadline: now + appetite.wait_max,
-            store_deadline: now + appetite.wait_max,
+            store_deadline: now + self.store_wait_max,
         };
         let number = logs.env.fresh();
         let watcher = home.session().cloned().map_or(Watcher::Fetch(number), Watcher::Session);
@@ -169,12 +178,18 @@ impl Fetches {
         step: impl FnOnce(&mut Fetch, &mut Logs<'_>) -> FetchStep<TopicPartition, Vec<StoredBatch>, Watch>,
     ) -> Option<usize> {
         let fetch = self.waiting.get_mut(&number)?;
-        let FetchStep { unwatch, reply, watch, .. } = step(fetch, logs);
+        let FetchStep { unwatch, reply, watch, expire_at } = step(fetch, logs);
+        if let Some(at) = expire_at {
+            logs.env.wake(at, Due::Fetch(number));
+        }
         logs.unwatch(unwatch);
         for ToWatch { partition, awaited, place } in watch {
-            let (Awaited::Records(beyond) | Awaited::Store(beyond)) = awaited;
             let cell = logs.cells.get_mut(&partition).expect("it was found in this step");
-            let token = cell.watch(logs.env, Waiter::Fetch { watcher: fetch.watcher.clone(), place }, beyond);
+            let waiter = Waiter::Fetch { watcher: fetch.watcher.clone(), place };
+            let token = match awaited {
+                Awaited::Records(beyond) => cell.watch(logs.env, waiter, beyond),
+                Awaited::Store(offset) => cell.watch_store(logs.env, waiter, offset),
+            };
             let needless = fetch.cell.watched(place, (partition, cell.number, token));
             logs.unwatch(needless);
         }

@@ -2,6 +2,7 @@
 
 use super::cell::Cell;
 use super::process::Process;
+use super::tiering::CellTier;
 use crate::direct::clients::member::OFFSETS_TOPIC;
 use crate::direct::env::Env;
 use crate::direct::message::{CellDue, Due};
@@ -10,6 +11,7 @@ use highwater_core::metadata::{Changes, MetadataImage, PartitionState, Record, R
 use highwater_core::registration;
 use highwater_core::replica::Input;
 use highwater_core::sorted::SortedSet;
+use highwater_core::tier::Pointer;
 
 /// The partitions of a process while they follow an image.
 struct Following<'a> {
@@ -54,6 +56,10 @@ impl Process {
             let settings = self.meta.disk.config.of_topic(env.here.broker(), image, id.topic_id);
             if *cell.replica().settings() != settings {
                 cell.input(env, Input::Configure(settings));
+            }
+            if let Some(tier) = &mut cell.tier {
+                tier.rules = self.meta.disk.config.of_uploads(env.here.broker(), image, id.topic_id);
+                tier.wake(env, *id);
             }
         }
     }
@@ -118,7 +124,7 @@ impl Replicas for Following<'_> {
 
     fn open(&mut self, topic: &Topic, id: TopicPartition) {
         self.env.truth.watch(id, &topic.name, &*topic.name == OFFSETS_TOPIC);
-        let Process { meta, partitions, log_dir, .. } = &mut *self.process;
+        let Process { meta, partitions, log_dir, tiering, .. } = &mut *self.process;
         if log_dir.corrupt.contains(&id) {
             // it is found when the log is opened; the lifecycle tells it once
             let failed = registration::Input::Health { partition: id, is_failed: true };
@@ -137,13 +143,31 @@ impl Replicas for Following<'_> {
                 log_dir.open(id),
             )
         });
+        if let Some(tiering) = tiering.as_ref().filter(|_| cell.tier.is_none()) {
+            let (config, broker) = (&meta.disk.config, self.env.here.broker());
+            let segment_bytes = self.image.topic_config(broker, &config.settings, id.topic_id).segment_bytes;
+            cell.storage.log.segments.bytes_max = segment_bytes.unsigned_abs().into();
+            let rules = config.of_uploads(broker, self.image, id.topic_id);
+            cell.tier =
+                Some(CellTier::new(id, self.env.bucket().rng.next_u64(), rules, tiering.cold.clone()));
+            if let Some(pointer) = self.image.pointer(id) {
+                cell.input(self.env, Input::Pointer(*pointer));
+            }
+            if let Some(border) = log_dir.borders.get(&id) {
+                cell.input(self.env, Input::Border(border.clone()));
+            }
+        }
         if cell.log().damage_from(Offset::ZERO).is_some() {
             let at = self.env.now + self.env.load_delay();
             self.env.plan(at, Due::Cell(id, CellDue::Scrubbed));
         }
     }
 
-    fn take_pointer(&mut self, _id: TopicPartition, _pointer: &highwater_core::tier::Pointer) {}
+    fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer) {
+        if let Some(cell) = self.process.partitions.cells.get_mut(&id) {
+            cell.input(self.env, Input::Pointer(*pointer));
+        }
+    }
 
     fn take_role(&mut self, id: TopicPartition, state: &PartitionState) {
         if let Some(cell) = self.process.partitions.cells.get_mut(&id) {

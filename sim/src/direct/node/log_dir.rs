@@ -6,6 +6,8 @@ use crate::direct::env::Env;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::Border;
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogDir {
@@ -15,6 +17,8 @@ pub(crate) struct LogDir {
     pub(crate) corrupt: SortedSet<TopicPartition>,
     /// Checkpoints of high watermarks; they lag.
     high_watermarks: SortedMap<TopicPartition, Offset>,
+    /// The files with the epochs and producers of what has left the disk for the object store.
+    pub(crate) borders: SortedMap<TopicPartition, Arc<Border>>,
     /// The registration under which the last process stopped in good order.
     pub(crate) clean_stop_of: Option<BrokerEpoch>,
     /// The last registration that a process here heard of.
@@ -71,6 +75,7 @@ impl LogDir {
     pub(crate) fn remove(&mut self, id: TopicPartition) {
         self.logs.remove(&id);
         self.high_watermarks.remove(&id);
+        self.borders.remove(&id);
         self.corrupt.remove(&id);
     }
 }

@@ -14,9 +14,11 @@ pub(super) mod meta_disk;
 pub(super) mod process;
 pub(super) mod replication;
 pub(super) mod schemas;
+pub(super) mod segments;
 pub(super) mod sharing;
 pub(super) mod storage;
 pub(super) mod store;
+pub(super) mod tiering;
 pub(crate) mod transacting;
 
 use crate::direct::budget::Losses;

@@ -12,6 +12,7 @@ use super::meta_disk::MetaDisk;
 use super::replication::Partitions;
 use super::schemas::SchemaWork;
 use super::sharing::{Around, Shares, ask_keeper};
+use super::tiering::Tiering;
 use crate::direct::clients::contact::Connections;
 use crate::direct::env::{Env, Hook, Local};
 use crate::direct::message::{Caller, Due, Message, Request, Response};
@@ -48,8 +49,10 @@ pub(crate) struct Process {
     /// before it was decided about a log that this one may have lost.
     is_known: bool,
     /// The end of the metadata that it has acted on.
-    applied: Offset,
+    pub(super) applied: Offset,
     connections: Connections,
+    /// What it does with the object store, if the run has one.
+    pub(super) tiering: Option<Tiering>,
 }
 
 impl Process {
@@ -69,6 +72,7 @@ impl Process {
             is_known: false,
             applied: Offset::ZERO,
             connections: Connections::default(),
+            tiering: Tiering::start(env, &config),
         }
     }
 
@@ -132,6 +136,10 @@ impl Process {
                 let latest = cells.get(&partition).map(|cell| cell.latest(leader_epoch));
                 env.respond(caller, Response::Latest(latest.unwrap_or(Err(unknown))));
             }
+            Request::DeleteRecords { partition, permille } => match cells.get_mut(&partition) {
+                Some(cell) => cell.delete_records(env, caller, permille),
+                None => env.respond(caller, Response::RecordsDeleted),
+            },
             Request::Group { coordinator, request } => self.group_request(env, caller, coordinator, *request),
             Request::Share(request) => {
                 self.share(env, |shares, around| shares.request(around, caller, *request));
@@ -172,6 +180,7 @@ impl Process {
                 }
             }
             Due::SchemaProposal(number) => self.propose_schema_change(env, number),
+            Due::Tier(due) => self.tier_due(env, due),
             Due::Fetcher(leader) => self.partitions.fetcher_due(env, leader),
             Due::Session(follower) => self.partitions.session_due(env, follower),
             Due::Fetch(fetch) => {
@@ -246,6 +255,7 @@ impl Process {
                 && env.local.is_empty()
                 && self.meta.is_settled()
                 && !self.partitions.hand_in(env)
+                && !self.run_cold_reads(env)
             {
                 return;
             }
@@ -326,6 +336,9 @@ impl Process {
             }
             Local::ShareNews { partition, watch } => {
                 self.share(env, |shares, around| shares.woken(around, partition, watch));
+            }
+            Local::ShareStoreNews { partition } => {
+                self.share(env, |shares, around| shares.store_answered(around, partition));
             }
             Local::ShareAnswered { correlation, answer } => {
                 self.share(env, |shares, around| shares.answered(around, correlation, answer));

@@ -10,7 +10,7 @@ use crate::direct::message::{Caller, Due, Giver, Message, Response, ShareRequest
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
 use highwater_core::cell::{
-    self, Claimed, ShareFetchCell, ShareLeader, ShareTask, ShareView, ShareWanted, share_begins_at,
+    self, Claimed, Origin, ShareFetchCell, ShareLeader, ShareTask, ShareView, ShareWanted, share_begins_at,
 };
 use highwater_core::config::{ShareBegin, ShareGroupConfig};
 use highwater_core::coordinator::partition_for;
@@ -152,6 +152,8 @@ struct Look {
     end: Offset,
     batches: Vec<(Offset, Offset)>,
     bytes: usize,
+    /// The object store has not answered yet.
+    is_later: bool,
 }
 
 impl Shares {
@@ -247,6 +249,15 @@ impl Shares {
         }
     }
 
+    /// The object store has answered a read.
+    pub(crate) fn store_answered(&mut self, around: &mut Around<'_>, partition: TopicPartition) {
+        if let Some(Beside { cell, .. }) = self.cells.get_mut(&partition) {
+            cell.store_watch_fired();
+            self.ready.extend(std::iter::from_fn(|| cell.take_waiting()));
+            self.run(around);
+        }
+    }
+
     /// Looks at the fetches that may have something.
     fn run(&mut self, around: &mut Around<'_>) {
         for looked in 0.. {
@@ -279,7 +290,15 @@ impl Shares {
         let beside = self.cells.get_mut(&partition).expect("it was just put there");
         let number = u64::from(around.env.here.life) << 32 | beside.number;
         let giver = Giver { leader_epoch, number };
-        let nothing = Look { partition, giver, at: None, end: Offset::ZERO, batches: Vec::new(), bytes: 0 };
+        let nothing = Look {
+            partition,
+            giver,
+            at: None,
+            end: Offset::ZERO,
+            batches: Vec::new(),
+            bytes: 0,
+            is_later: false,
+        };
         let at = match beside.cell.view(around.env.clock()) {
             ShareView::Serving(Some(at), _) => at,
             ShareView::Serving(None, _) | ShareView::Claiming => return Ok(nothing),
@@ -300,13 +319,27 @@ impl Shares {
                     (header.base_offset, header.next_offset().plus(-1))
                 };
                 let batches = fetched.records.iter().map(ends).collect();
+                around.env.totals.tier.shared_cold_reads += u64::from(fetched.origin == Origin::Store);
                 Ok(Look {
                     at: Some(at),
                     end: fetched.bounds.news_beyond(from.isolation),
                     batches,
                     bytes: fetched.bytes_there,
+                    is_later: fetched.origin == Origin::Later,
                     ..nothing
                 })
+            }
+            // The group waits until an operator has put the object back.
+            Err(ErrorCode::CorruptMessage)
+                if around.cells[&partition].replica().cold_pointer(at).is_some() =>
+            {
+                Ok(Look { at: Some(at), end: around.cells[&partition].replica().high_watermark(), ..nothing })
+            }
+            Err(ErrorCode::OffsetOutOfRange) if at < around.cells[&partition].replica().log_start() => {
+                let log_start = around.cells[&partition].replica().log_start();
+                beside.cell.input(around.env.clock(), Input::LogStart(log_start));
+                self.do_tasks(around, partition);
+                self.look(around, partition, limit)
             }
             // A new leader does not know yet how much is committed.
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
@@ -498,6 +531,12 @@ impl ShareLeader for Reading<'_, '_> {
             if !cell.watched(watch, token) {
                 led.forget(around.env, token);
             }
+        }
+        if let Some((at, led)) = look.at.zip(around.cells.get_mut(&look.partition))
+            && look.is_later
+            && cell.watch_store()
+        {
+            led.watch_store(around.env, Waiter::GroupAtStore, at);
         }
         true
     }

@@ -104,6 +104,13 @@ impl Disk<'_> {
             return LogResult::Owed;
         }
         let header = batch.header;
+        // A leader has no epochs of deleted records, so a follower may keep other ones until it hears of the new start.
+        let known = self.env.truth.partitions.get_mut(&self.storage.id);
+        if let Some(known) = known.filter(|known| header.base_offset <= known.log_start)
+            && let Some(chain) = known.chain_to_start_at(header.base_offset)
+        {
+            self.storage.log.rebase(chain);
+        }
         let chain = self.storage.log.append(batch);
         self.env.truth.placed(self.storage.id, &header, chain);
         LogResult::Done(self.storage.log.end())
@@ -152,8 +159,13 @@ impl Log for Disk<'_> {
         if !self.cuts(format_args!("starts {name} over at {at}: {reason:?}")) {
             return LogResult::Owed;
         }
-        let chain = self.env.truth.partition(self.storage.id).and_then(|known| known.chain_at(at));
-        self.storage.log.reset(at, chain);
+        let partition = self.storage.id;
+        let known = self.env.truth.partitions.get_mut(&partition);
+        if known.as_ref().is_some_and(|known| !known.is_excused) {
+            self.env.hooks.push(Hook::LeftDisk { node: self.env.here.node, partition, to: at });
+        }
+        self.storage.log.reset(at, known.and_then(|known| known.chain_to_start_at(at)));
+        self.env.totals.tier.start_overs += u64::from(reason == CutReason::BehindStore);
         LogResult::Done(())
     }
 
@@ -161,6 +173,11 @@ impl Log for Disk<'_> {
     fn advance_start(&mut self, _now: Now, to: Offset, _is_leader: bool) -> LogResult<bool> {
         if !self.env.disk_operation() {
             return LogResult::Owed;
+        }
+        let partition = self.storage.id;
+        if to > self.storage.log.start() {
+            self.env.tell(format_args!("drops {} before {to}", self.env.truth.name_of(partition)));
+            self.env.hooks.push(Hook::LeftDisk { node: self.env.here.node, partition, to });
         }
         self.storage.log.advance_start(to);
         LogResult::Done(true)

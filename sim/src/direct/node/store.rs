@@ -3,6 +3,7 @@
 //! Each batch carries a running hash over itself and all before it, so that comparing two logs up to an offset is
 //! one comparison (O6). The epoch index that a scan would give is kept up with each append (O11).
 
+use super::segments::Segments;
 use crate::rng::Rng;
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{BatchHeader, HEADER_BYTES, StampedBatch};
@@ -11,7 +12,7 @@ use highwater_core::coordinator::hosted::records_of;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::Offset;
 use highwater_core::quorum::LogBatch;
-use highwater_core::replica::{EpochStart, Epochs, LostRange, Producers};
+use highwater_core::replica::{Epochs, LostRange, Producers};
 use std::collections::VecDeque;
 
 /// What a log keeps of a batch.
@@ -145,6 +146,8 @@ pub(crate) struct SimLog<B> {
     epochs: Epochs,
     /// Most logs never were, and need no search.
     was_damaged: bool,
+    pub(crate) segments: Segments,
+    appended_bytes: u64,
 }
 
 impl<B> Default for SimLog<B> {
@@ -157,6 +160,8 @@ impl<B> Default for SimLog<B> {
             flushed: Offset::ZERO,
             epochs: Epochs::new(),
             was_damaged: false,
+            segments: Segments::new(Offset::ZERO, u64::MAX),
+            appended_bytes: 0,
         }
     }
 }
@@ -175,6 +180,11 @@ impl<B: Batch> SimLog<B> {
         self.flushed
     }
 
+    /// The size of all batches that it ever took.
+    pub(crate) const fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
     pub(crate) fn batches(&self) -> impl DoubleEndedIterator<Item = &Stored<B>> {
         self.batches.iter()
     }
@@ -189,6 +199,8 @@ impl<B: Batch> SimLog<B> {
             let rises = self.epochs.assign(header.leader_epoch, header.base_offset);
             assert!(rises, "the epochs of a log rise: {:?} behind {:?}", header, self.epochs.latest());
         }
+        self.segments.append(&header);
+        self.appended_bytes += batch.size_bytes() as u64;
         self.batches.push_back(Stored { batch, chain, is_damaged: false });
         chain
     }
@@ -223,13 +235,30 @@ impl<B: Batch> SimLog<B> {
             self.base = to;
         }
         self.flushed = self.flushed.min(self.end());
+        self.start = self.start.min(self.end());
         self.epochs.truncate_end(self.end());
+        self.segments.truncate(self.end(), self.batches.iter().map(Stored::header));
     }
 
     /// Empties the log; it goes on at `at`. `chain_before` is the hash of what is committed before that.
     pub(crate) fn reset(&mut self, at: Offset, chain_before: Option<u64>) {
         let chain_before = chain_before.unwrap_or_default();
-        *self = Self { start: at, base: at, flushed: at, chain_before, ..Self::default() };
+        let segments = Segments::new(at, self.segments.bytes_max);
+        let appended_bytes = self.appended_bytes;
+        *self = Self {
+            start: at,
+            base: at,
+            flushed: at,
+            chain_before,
+            segments,
+            appended_bytes,
+            ..Self::default()
+        };
+    }
+
+    /// Takes another hash for all that it holds.
+    pub(crate) fn rebase(&mut self, chain: u64) {
+        *self.batches.back_mut().map_or(&mut self.chain_before, |last| &mut last.chain) = chain;
     }
 
     /// Moves the log start; whole batches before it go.
@@ -241,6 +270,10 @@ impl<B: Batch> SimLog<B> {
             self.base = first.next();
         }
         self.epochs.truncate_start(self.start);
+        self.segments.advance_start(self.start);
+        // The new start is on the device at once, so no power cut may take the batch in which it lies.
+        let around = self.batches.front().filter(|first| first.header().base_offset < self.start);
+        self.flushed = self.flushed.max(around.map_or(self.base, Stored::next));
     }
 
     /// A flush that covered everything before `through` has come back.
@@ -302,8 +335,8 @@ impl<B: Batch> SimLog<B> {
     }
 
     /// The epoch index that a scan of the log gives.
-    pub(crate) fn scanned_epochs(&self) -> &[EpochStart] {
-        self.epochs.entries()
+    pub(crate) const fn scanned_epochs(&self) -> &Epochs {
+        &self.epochs
     }
 }
 

@@ -5,7 +5,7 @@ use super::store::whole;
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Response};
 use crate::transactions::{Ask, COPIERS, NamedPartition, PAYMENTS, Read, TIMEOUT_MS, Told, What};
-use highwater_core::cell::InTransaction;
+use highwater_core::cell::{InTransaction, Origin};
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::coordinator::group::questions::{StableOffsetFetch, TxnOffsetCommit};
@@ -157,8 +157,12 @@ fn offset_of(answer: OffsetFetchResponseGroup) -> Result<Told, ErrorCode> {
 
 fn read(env: &mut Env, cell: &mut Cell, offset: Offset) -> Result<Told, ErrorCode> {
     let from = FetchFrom { offset, isolation: Isolation::ReadCommitted, ..FetchFrom::default() };
-    let fetched = cell.fetch(env, from, ReadLimit { bytes_max: 4000, at_least_one_batch: true })?;
-    let (_, aborted) = cell.replica().aborted_for(from, &fetched.bounds);
+    let (fetched, aborted) =
+        cell.fetch_with_aborted(env, from, ReadLimit { bytes_max: 4000, at_least_one_batch: true })?;
+    if matches!(fetched.origin, Origin::Later | Origin::StoreFails) {
+        // These reads do not wait. After an error, the client asks for the same offset again.
+        return Err(ErrorCode::KafkaStorageError);
+    }
     Ok(Told::Read(Read {
         batches: Vec::from_iter(fetched.records.iter().map(|stored| whole(&stored.batch))).concat().into(),
         aborted: aborted.iter().map(|aborted| (aborted.first_offset, aborted.producer_id)).collect(),

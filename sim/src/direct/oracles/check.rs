@@ -7,7 +7,7 @@ use crate::direct::node::cell::Cell;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
-use highwater_core::replica::{FetchOutcome, Role};
+use highwater_core::replica::{Epochs, FetchOutcome, Role};
 
 /// What each step of a cell shows: whatever fails has failed on the disk, too (O45), and a follower promises what its
 /// disk holds (O44). The world hears how far a leader has committed.
@@ -121,15 +121,20 @@ pub(crate) fn may_judge_sequences(image: &MetadataImage, broker: BrokerId) -> Re
 }
 
 /// O11: the epoch index is what scanning the log gives; an election behind which nothing was written may stand at its
-/// end.
+/// end. O74 judges the epochs of what has left the disk.
 pub(crate) fn epochs_match_scan(cell: &Cell) -> Result<(), String> {
-    let end = cell.log().end();
-    let derived = cell.replica().epochs().entries();
-    let written = derived.iter().filter(|entry| entry.start < end);
-    if written.eq(cell.log().scanned_epochs()) {
+    let (start, end) = (cell.log().start().max(cell.replica().local_start()), cell.log().end());
+    let on_disk = |epochs: &Epochs| {
+        let mut epochs = epochs.clone();
+        epochs.truncate_start(start);
+        epochs.truncate_end(end);
+        epochs
+    };
+    let (derived, scanned) = (cell.replica().epochs(), cell.log().scanned_epochs());
+    if on_disk(derived) == on_disk(scanned) {
         return Ok(());
     }
-    Err(format!("the epoch index is {derived:?}, the log gives {:?}", cell.log().scanned_epochs()))
+    Err(format!("the epoch index is {derived:?}, the log gives {scanned:?}"))
 }
 
 /// O15: the producer state is what scanning the log gives.

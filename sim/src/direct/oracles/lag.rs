@@ -38,8 +38,14 @@ pub(crate) fn is_what_is_left(world: &World) -> Result<(), String> {
             judge(world, &key.group_id, Some(key.partition), |leader| {
                 let (start, end) = readable(leader);
                 leader.log().chain_at(end)?;
-                let stored = leader.log().read(start, end, usize::MAX);
-                let headers = stored.iter().map(|stored| stored.header());
+                let local_start = leader.replica().local_start();
+                let cold = world.env.truth.ledger(key.partition)?.within(start, local_start);
+                let cold = cold
+                    .iter()
+                    .map(|batch| &batch.header)
+                    .filter(|header| header.next_offset() <= local_start);
+                let stored = leader.log().read(local_start, end, usize::MAX);
+                let headers = cold.chain(stored.iter().map(|stored| stored.header()));
                 let batches = headers.map(|header| (header.base_offset, header.next_offset().plus(-1)));
                 let more = (end, end.plus(MORE - 1));
                 let told = state.undone().offsets(start, end.plus(MORE));
@@ -86,6 +92,11 @@ fn readable(leader: &Cell) -> (Offset, Offset) {
 fn left_to_consumer(leader: &Cell, mut offset: Offset) -> Option<i64> {
     let mut records = 0;
     loop {
+        if leader.replica().cold_pointer(offset).is_some() {
+            // O72 says that the store has each of these offsets.
+            records += leader.replica().local_start().0 - offset.0;
+            offset = leader.replica().local_start();
+        }
         let from = FetchFrom {
             offset,
             current_leader_epoch: None,

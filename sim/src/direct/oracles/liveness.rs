@@ -34,6 +34,7 @@ pub(crate) fn run(world: &mut World, from: Time) {
             }
             return;
         }
+        world.look_at_deletions();
         let lags = super::lag::is_what_is_left(world);
         world.env.truth.judge("O47", lags);
         let Err((oracle, what)) = is_well(world) else { break };
@@ -90,7 +91,8 @@ fn is_well(world: &World) -> Result<(), Complaint> {
     }
     world.env.truth.schemas.is_settled()?;
     transactions_have_ended(world)?;
-    share_group_has_finished(world)
+    share_group_has_finished(world)?;
+    world.store_is_tidy()
 }
 
 /// O31: no transaction stays open, and every payment has its receipt.
@@ -227,7 +229,9 @@ fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint
     if known.is_excused {
         // whatever was lost, all have the same
         let logs = world.nodes.iter().filter_map(|node| node.cell(id).map(|cell| cell.log()));
-        let ends: SortedSet<_> = logs.map(|log| (log.end(), log.chain_at(log.end()))).collect();
+        let ends: SortedSet<_> = logs
+            .map(|log| (log.end(), log.chain_at(log.end()).filter(|_| !known.has_unknown_history)))
+            .collect();
         return match ends.len() {
             0 | 1 => Ok(()),
             _ => Err(("L6", format!("{}: replicas end in different ways: {ends:?}", known.name))),
@@ -253,6 +257,15 @@ fn replicas_are_equal(world: &World, id: TopicPartition) -> Result<(), Complaint
 
 /// L8: every call is answered. L9: everything acknowledged is read.
 fn clients_are_settled(world: &World) -> Result<(), Complaint> {
+    let is_deleter = |waiter: &Waiter| matches!(waiter, Waiter::Deleter { .. });
+    if let Some(cell) =
+        world.nodes.iter().flat_map(Node::cells).find(|cell| cell.core().waiting(is_deleter).1 > 0)
+    {
+        return Err((
+            "L8",
+            format!("a deletion of records of {} is not answered", world.env.truth.name_of(cell.id())),
+        ));
+    }
     for (number, client) in world.clients.iter().enumerate() {
         match client {
             Client::Producer(producer) if !producer.is_settled() => {
@@ -323,12 +336,14 @@ fn groups_are_stable(world: &World) -> Result<(), Complaint> {
 
 /// What must hold once all is quiet: derived state is what the logs give (O11, O15, O24), nobody is forgotten (O43).
 fn at_rest(world: &mut World) {
+    world.look_at_backups();
     let mut verdicts = Vec::new();
     for node in &world.nodes {
         if let Some(meta) = node.meta() {
             meta.controller().assert_invariants();
         }
         for cell in node.cells() {
+            super::tiers::judge_leader(&mut world.env.truth, cell);
             verdicts.push(("O11", super::check::epochs_match_scan(cell)));
             verdicts.push(("O15", super::check::producers_match_scan(cell)));
             verdicts.push(("O24", super::check::coordinators_match_log(cell)));

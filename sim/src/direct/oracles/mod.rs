@@ -5,6 +5,8 @@ pub(super) mod groups;
 pub(super) mod lag;
 pub(super) mod liveness;
 pub(super) mod locks;
+pub(super) mod probes;
 pub(super) mod promises;
+pub(super) mod tiers;
 pub(super) mod truth;
 pub(super) mod witness;

@@ -5,10 +5,12 @@
 
 use super::groups::Groups;
 use super::locks::Locks;
+use super::tiers::Tiers;
 use crate::check::sharing::{Ledger, Reign};
 use crate::direct::node::sharing::Begins;
 use crate::direct::node::store::{Batch, CHAIN_EMPTY, SimLog, Stored, value_of, whole};
 use crate::direct::run::EXPENDABLE;
+use crate::tier::CommittedBatch;
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, StampedBatch};
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
@@ -19,7 +21,7 @@ use highwater_core::ids::{
 };
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::quorum::{LogBatch, ReplicaKey};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -51,6 +53,8 @@ pub(crate) struct Committed {
 pub(crate) struct PartitionTruth {
     pub(crate) name: String,
     ledger: Vec<Committed>,
+    /// The same batches with their headers. The metadata log has none here.
+    batches: Vec<CommittedBatch>,
     chain: u64,
     high_watermark: Offset,
     /// The hash behind each batch that was ever appended anywhere (O6).
@@ -63,6 +67,12 @@ pub(crate) struct PartitionTruth {
     durable: Option<Box<GroupDurable>>,
     /// Records before it may be gone.
     pub(crate) log_start: Offset,
+    /// The deletion of the records before it was answered.
+    pub(crate) deleted_before: Offset,
+    /// The hash behind each piece, while the partition is tiered.
+    pub(crate) stored_chains: SortedMap<Offset, u64>,
+    /// A replica of an excused partition has started over behind records of which no hash is known.
+    pub(crate) has_unknown_history: bool,
     /// Acknowledged records may be gone, by a power cut or an unclean election: one copy suffices here.
     pub(crate) is_excused: bool,
     /// The largest latest offset that a client was told, by the epoch of who told it.
@@ -82,6 +92,9 @@ pub(crate) struct Truth {
     pub(crate) transactions: crate::transactions::Ledger,
     pub(crate) schemas: crate::schemas::Ledger,
     pub(crate) locks: Locks,
+    pub(crate) tiers: Tiers,
+    /// A node that lags may still open their partitions, whose ledgers are gone.
+    deleted_topics: SortedSet<TopicId>,
     /// Where that group begins.
     pub(crate) begins: Begins,
     controllers: SortedMap<LeaderEpoch, BrokerId>,
@@ -152,6 +165,9 @@ impl Truth {
 
     /// Notes a partition that is to be watched.
     pub(crate) fn watch(&mut self, partition: TopicPartition, name: &str, is_coordinator: bool) {
+        if self.deleted_topics.contains(&partition.topic_id) {
+            return;
+        }
         let known = || PartitionTruth {
             is_excused: name == EXPENDABLE,
             ..PartitionTruth::new(format!("{name}-{}", partition.partition), is_coordinator)
@@ -166,7 +182,8 @@ impl Truth {
         }
         let Some(known) = self.partitions.get_mut(&partition) else { return };
         let before = *known.placed.entry((header.leader_epoch, header.base_offset)).or_insert(chain);
-        if before != chain {
+        let has_history = header.base_offset >= known.log_start && !known.has_unknown_history;
+        if before != chain && has_history {
             let what = format!(
                 "{}: two replicas hold different logs up to offset {} of epoch {}",
                 known.name, header.base_offset, header.leader_epoch
@@ -209,6 +226,8 @@ impl Truth {
 
     /// The newest committed metadata that anyone has.
     pub(crate) fn learn(&mut self, image: &Arc<MetadataImage>) {
+        let deleted = self.image.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
+        self.deleted_topics.extend(deleted.map(|topic| topic.id));
         self.image = image.clone();
         for topic in image.topics() {
             for (index, state) in topic.partitions.iter() {
@@ -314,6 +333,7 @@ impl PartitionTruth {
         Self {
             name,
             ledger: Vec::new(),
+            batches: Vec::new(),
             chain: CHAIN_EMPTY,
             high_watermark: Offset::ZERO,
             placed: SortedMap::new(),
@@ -322,6 +342,9 @@ impl PartitionTruth {
             state: None,
             durable: is_coordinator.then(Box::default),
             log_start: Offset::ZERO,
+            deleted_before: Offset::ZERO,
+            stored_chains: SortedMap::new(),
+            has_unknown_history: false,
             is_excused: false,
             latest_told: SortedMap::new(),
         }
@@ -342,6 +365,33 @@ impl PartitionTruth {
         self.durable.as_deref()
     }
 
+    /// The committed batches.
+    pub(crate) fn ledger(&self) -> crate::tier::Ledger<'_> {
+        crate::tier::Ledger { batches: &self.batches, is_compacted: false }
+    }
+
+    /// The hash behind a batch that some replica has appended.
+    pub(crate) fn placed_chain(&self, header: &BatchHeader) -> Option<u64> {
+        self.placed.get(&(header.leader_epoch, header.base_offset)).copied()
+    }
+
+    /// The hash before the first batch of a log that starts over at `at`.
+    pub(crate) fn chain_to_start_at(&mut self, at: Offset) -> Option<u64> {
+        if !self.is_excused || at == Offset::ZERO {
+            return self.chain_at(at);
+        }
+        let stored = self.stored_chains.get(&at).copied();
+        self.has_unknown_history |= stored.is_none();
+        stored
+    }
+
+    /// Whether a batch that a producer may still send again was deleted. A replica then need not know it, as in Kafka (KIP-360).
+    pub(crate) fn may_forget(&self, producer: ProducerId) -> bool {
+        // Five batches may be under way, and the one that is in question comes on top.
+        let newest = self.batches.iter().rev().filter(|batch| batch.header.producer_id == producer).take(6);
+        newest.last().is_some_and(|oldest| oldest.header.base_offset < self.log_start)
+    }
+
     /// The committed batch that begins at `base`.
     pub(crate) fn committed_at(&self, base: Offset) -> Option<&Committed> {
         let at = self.ledger.partition_point(|entry| entry.base < base);
@@ -352,6 +402,9 @@ impl PartitionTruth {
     pub(crate) fn chain_at(&self, end: Offset) -> Option<u64> {
         if end == self.high_watermark {
             return Some(self.chain);
+        }
+        if end == Offset::ZERO {
+            return Some(CHAIN_EMPTY);
         }
         let at = self.ledger.partition_point(|entry| entry.next < end);
         self.ledger.get(at).filter(|entry| entry.next == end).map(|entry| entry.chain)
@@ -406,6 +459,7 @@ impl PartitionTruth {
     /// What is to be known of a batch of records that became committed.
     fn note(&mut self, batch: &Stored<StampedBatch>) -> Result<u64, Complaint> {
         self.follows_in_sequence(batch.header()).map_err(|why| ("O3", why))?;
+        self.batches.push(CommittedBatch { header: *batch.header(), content: batch.batch.content });
         let Some(durable) = self.durable.as_deref_mut() else { return Ok(value_of(&batch.batch)) };
         replay(durable, &whole(&batch.batch)).map_err(|why| ("O24", why))?;
         Ok(0)
@@ -419,7 +473,7 @@ impl PartitionTruth {
         let (id, epoch) = (header.producer_id, header.producer_epoch);
         let next = header.last_sequence().plus(1);
         match self.sequences.insert((id, epoch), next) {
-            Some(expected) if expected != header.base_sequence => Err(format!(
+            Some(expected) if expected != header.base_sequence && !self.may_forget(id) => Err(format!(
                 "at offset {} producer {id} wrote sequence {}, {expected} was to come",
                 header.base_offset, header.base_sequence
             )),

@@ -1,0 +1,60 @@
+//! The segments of a simulated log, as far as retention and uploads look at them.
+
+use highwater_core::batch::BatchHeader;
+use highwater_core::ids::Offset;
+use highwater_core::retention::SegmentSummary;
+use highwater_core::time::Timestamp;
+
+/// There is always one; the last is the active one.
+#[derive(Clone, Debug)]
+pub(crate) struct Segments {
+    /// `segment.bytes`
+    pub(crate) bytes_max: u64,
+    all: Vec<SegmentSummary>,
+}
+
+const fn empty(at: Offset) -> SegmentSummary {
+    SegmentSummary { base_offset: at, next_offset: at, size_bytes: 0, max_timestamp: Timestamp::NONE }
+}
+
+impl Segments {
+    pub(crate) fn new(at: Offset, bytes_max: u64) -> Self {
+        Self { bytes_max, all: vec![empty(at)] }
+    }
+
+    pub(crate) fn all(&self) -> &[SegmentSummary] {
+        &self.all
+    }
+
+    pub(crate) fn active(&self) -> &SegmentSummary {
+        self.all.last().expect("a log has a segment")
+    }
+
+    pub(crate) fn append(&mut self, header: &BatchHeader) {
+        let (used, bytes) = (self.active().size_bytes, header.size_bytes() as u64);
+        if used > 0 && used + bytes > self.bytes_max {
+            self.all.push(empty(header.base_offset));
+        }
+        let active = self.all.last_mut().expect("a log has a segment");
+        active.next_offset = header.next_offset();
+        active.size_bytes += bytes;
+        active.max_timestamp = active.max_timestamp.max(header.max_timestamp);
+    }
+
+    /// The log was cut to `end`, and has these batches left.
+    pub(crate) fn truncate<'a>(&mut self, end: Offset, left: impl Iterator<Item = &'a BatchHeader>) {
+        self.all.retain(|segment| segment.base_offset <= end);
+        let base = self.all.pop().map_or(end, |cut| cut.base_offset);
+        self.all.push(SegmentSummary { next_offset: end, ..empty(base) });
+        left.filter(|header| header.base_offset >= base).for_each(|header| self.append(header));
+    }
+
+    /// Drops the segments before `start`. If that is all of them, a new one begins.
+    pub(crate) fn advance_start(&mut self, start: Offset) {
+        let end = self.active().next_offset;
+        self.all.retain(|segment| segment.next_offset > start);
+        if self.all.is_empty() {
+            self.all.push(empty(end));
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Futures that wait for nothing but the simulated store. The driver polls them by hand, and they end with their process.
+
+use super::TierDue;
+use crate::direct::env::Env;
+use crate::direct::message::Due;
+use highwater_core::sorted::SortedMap;
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+/// The futures of a process, by number.
+pub(super) struct Tasks<T>(SortedMap<u64, Pin<Box<dyn Future<Output = T>>>>);
+
+impl<T> fmt::Debug for Tasks<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} tasks", self.0.len())
+    }
+}
+
+impl<T> Tasks<T> {
+    pub(super) const fn new() -> Self {
+        Self(SortedMap::new())
+    }
+
+    /// Takes work, which begins after this many nanoseconds.
+    pub(super) fn spawn(&mut self, env: &mut Env, after: u64, work: impl Future<Output = T> + 'static) {
+        let number = env.fresh();
+        self.0.insert(number, Box::pin(work));
+        env.plan(env.now + after, Due::Tier(TierDue::Task(number)));
+    }
+
+    /// Lets a task go on. Returns its result if it has ended.
+    pub(super) fn poll(&mut self, env: &mut Env, number: u64) -> Option<T> {
+        let task = self.0.get_mut(&number)?;
+        let clock = env.bucket().clock.clone();
+        clock.set(env.now);
+        let polled = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        for at in clock.take_wakes() {
+            env.plan(at, Due::Tier(TierDue::Task(number)));
+        }
+        let Poll::Ready(result) = polled else { return None };
+        self.0.remove(&number);
+        Some(result)
+    }
+}

@@ -1,0 +1,192 @@
+//! O70: a reader beside each node asks its leaders about drawn offsets and times, and compares the answers with the ledger.
+
+use super::tiers;
+use crate::direct::env::Env;
+use crate::direct::message::Fetched;
+use crate::direct::node::cell::{Cell, Cells};
+use crate::direct::queue::{SECOND, Time};
+use crate::tier::Ledger;
+use highwater_core::batch::{Content, Marker};
+use highwater_core::cell::Origin;
+use highwater_core::error_code::ErrorCode;
+use highwater_core::fetch::ReadLimit;
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::replica::{Aborted, FetchFrom, Isolation};
+use highwater_core::sorted::SortedSet;
+use highwater_core::time::Timestamp;
+use highwater_tier::cold::{ColdLog, TimeSearch, Unread};
+
+/// How long a probe waits for the store.
+const PATIENCE: Time = 2 * SECOND;
+
+#[derive(Clone, Copy, Debug)]
+enum Question {
+    Read(FetchFrom, ReadLimit),
+    /// The first record at or after a time, or else the one with the largest timestamp.
+    Search(Option<Timestamp>, TimeSearch),
+}
+
+#[derive(Debug)]
+struct Probe {
+    partition: TopicPartition,
+    question: Question,
+    until: Time,
+}
+
+/// The probes that wait for the store.
+#[derive(Debug, Default)]
+pub(crate) struct Probes(Vec<Probe>);
+
+impl Probes {
+    /// Asks one of the leaders whose log has a cold part.
+    pub(crate) fn begin(&mut self, env: &mut Env, cells: &mut Cells) {
+        self.0.retain(|probe| env.now < probe.until);
+        let has_cold_part = |cell: &&mut Cell| {
+            let replica = cell.replica();
+            replica.leader_epoch().is_some() && replica.log_start() < replica.local_start()
+        };
+        let mut leaders: Vec<_> = cells.values_mut().filter(has_cold_part).collect();
+        let wall = env.right_clock().wall;
+        let rng = &mut env.bucket().rng;
+        if leaders.is_empty() || !rng.happens(400) {
+            return;
+        }
+        let cell = leaders.swap_remove(rng.below(leaders.len() as u64) as usize);
+        let replica = cell.replica();
+        let question = match rng.below(8) {
+            0 => Question::Search(None, TimeSearch::default()),
+            1 | 2 => Question::Search(Some(wall.minus_ms(rng.below(10_000) as i64)), TimeSearch::default()),
+            kind => {
+                // Half of the reads are near the place where the disk begins.
+                let (start, local_start) = (replica.log_start().0 as u64, replica.local_start().0 as u64);
+                let first = if rng.happens(500) { start } else { local_start.saturating_sub(4).max(start) };
+                let offset = Offset(rng.within(first, local_start + 4) as i64).min(replica.high_watermark());
+                let isolation = if kind == 3 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
+                let limit = ReadLimit { bytes_max: *rng.pick(&[1, 400, 10_000]), at_least_one_batch: true };
+                Question::Read(FetchFrom { offset, isolation, ..FetchFrom::default() }, limit)
+            }
+        };
+        tiers::judge_leader(&mut env.truth, cell);
+        let mut probe = Probe { partition: cell.id(), question, until: env.now + PATIENCE };
+        if probe.ask(env, cell) {
+            self.0.push(probe);
+        }
+    }
+
+    /// The store has answered a read of this partition.
+    pub(crate) fn go_on(&mut self, env: &mut Env, cell: &mut Cell) {
+        self.0.retain_mut(|probe| probe.partition != cell.id() || probe.ask(env, cell));
+    }
+}
+
+impl Probe {
+    /// Asks, and judges the answer. Whether it has to wait for the store.
+    fn ask(&mut self, env: &mut Env, cell: &mut Cell) -> bool {
+        if cell.replica().leader_epoch().is_none() {
+            return false;
+        }
+        let verdict = match &mut self.question {
+            Question::Read(from, limit) => match cell.fetch_with_aborted(env, *from, *limit) {
+                Ok((read, _)) if read.origin == Origin::Later => return true,
+                Ok((read, aborted)) => {
+                    env.truth.ledger(cell.id()).map(|ledger| judge_read(ledger, *from, &read, aborted))
+                }
+                Err(ErrorCode::OffsetOutOfRange) if from.offset >= cell.replica().log_start() => env
+                    .truth
+                    .ledger(cell.id())
+                    .map(|_| Err(format!("offset {} is out of range", from.offset))),
+                Err(_) => None,
+            },
+            Question::Search(time, search) => {
+                let Some((log, tier)) = ColdLog::of(cell.replica()).zip(cell.tier.as_ref()) else {
+                    return false;
+                };
+                let now = env.clock().mono;
+                let find = |goal| tier.cold.borrow_mut().find(now, &log, goal);
+                let of_disk = cell.log().batches().map(|stored| stored.header().max_timestamp).max();
+                let of_disk = of_disk.unwrap_or(Timestamp::NONE);
+                let found = match *time {
+                    Some(time) => search.first_at(&log, time, find),
+                    None => search.largest(&log, of_disk, find),
+                };
+                let found = match found {
+                    Ok(found) => found.map(|record| record.offset),
+                    Err(unread) => return matches!(unread, Unread::Later(_)),
+                };
+                env.totals.tier.cold_searches += u64::from(found.is_some());
+                env.truth.ledger(cell.id()).map(|ledger| {
+                    let cold =
+                        ledger.within(log.start, log.end).iter().map(|batch| batch.header.max_timestamp);
+                    judge_search(
+                        ledger,
+                        &log,
+                        time.unwrap_or_else(|| cold.fold(of_disk, Timestamp::max)),
+                        found,
+                    )
+                })
+            }
+        };
+        if let Some(Err(what)) = verdict {
+            let (name, node) = (env.truth.name_of(cell.id()), env.here.broker());
+            env.truth.complain("O70", format_args!("{name} on node {node}: {what}"));
+        }
+        false
+    }
+}
+
+/// A read gives the committed batches from its offset on, and a reader of committed records skips exactly the aborted ones.
+fn judge_read(
+    ledger: Ledger<'_>,
+    from: FetchFrom,
+    read: &Fetched,
+    mut aborted: Vec<Aborted>,
+) -> Result<(), String> {
+    let offset = from.offset;
+    if read.records.is_empty() && offset < read.bounds.end && read.origin != Origin::StoreFails {
+        return Err(format!("a read at offset {offset} gives nothing, and may go on to {}", read.bounds.end));
+    }
+    let mut committed = ledger.within(offset, read.bounds.end).iter();
+    // KIP-98: a transaction of the list lasts from its first offset until its producer's abort marker.
+    let mut aborting = SortedSet::new();
+    for batch in read.records.iter().map(|stored| &stored.batch) {
+        let header = &batch.header;
+        let known = committed.next().map(|known| known.header);
+        if known != Some(*header) {
+            return Err(format!("a read at offset {offset} gives {header:?} in the place of {known:?}"));
+        }
+        let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
+        aborting.extend(begun.map(|aborted| aborted.producer_id));
+        if matches!(batch.content, Content::Marker(Marker::Abort, _)) {
+            aborting.remove(&header.producer_id);
+        }
+        let is_transactional = batch.content == Content::Records && header.attributes.is_transactional();
+        if is_transactional && from.isolation == Isolation::ReadCommitted {
+            let told = if aborting.contains(&header.producer_id) { Marker::Abort } else { Marker::Commit };
+            let outcome = ledger.outcome_of(header);
+            if outcome != Some(told) {
+                let at = header.base_offset;
+                return Err(format!(
+                    "a reader from {offset} on is told {told:?} of offset {at}, and the log says {outcome:?}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A search finds the first record that has the time. It may leave one to the disk that the disk has.
+fn judge_search(
+    ledger: Ledger<'_>,
+    log: &ColdLog,
+    time: Timestamp,
+    found: Option<Offset>,
+) -> Result<(), String> {
+    // All records of a simulated batch have one timestamp.
+    let first = ledger.behind(log.start).iter().find(|batch| batch.header.max_timestamp >= time);
+    let first = first.map(|batch| batch.header.base_offset.max(log.start));
+    let is_left_to_disk = found.is_none() && first.is_none_or(|first| first >= log.end);
+    if found == first || is_left_to_disk {
+        return Ok(());
+    }
+    Err(format!("a search for the time {} finds {found:?}, and not {first:?}", time.0))
+}

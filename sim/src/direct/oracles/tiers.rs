@@ -1,0 +1,360 @@
+//! The oracles of a run with a store: O13 and O70 to O75. Reads are judged in [`super::probes`].
+
+use super::truth::{Complaint, PartitionTruth, Truth};
+use crate::direct::node::cell::Cell;
+use crate::direct::node::store::chain;
+use crate::direct::world::World;
+use crate::tier::{Audit, Ledger, Objects, StoredList, StoredPiece, leftovers, restore_is_sound};
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::metadata::MetadataImage;
+use highwater_core::replica::{Producer, Producers};
+use highwater_core::retention::retention;
+use highwater_core::sorted::SortedMap;
+use highwater_core::tier::Pointer;
+use highwater_core::time::Timestamp;
+use highwater_tier::backup::{self, BackupName};
+use highwater_tier::upload::Local;
+use std::time::Duration;
+
+/// What is known of the store.
+#[derive(Debug, Default)]
+pub(crate) struct Tiers {
+    audit: Audit,
+    /// Every backup that a controller has begun.
+    pub(crate) backups: Vec<BackupName>,
+    /// A sweep may have taken backups up to this time for older than the delay.
+    swept_before: Option<Timestamp>,
+    /// What was committed when the faults ended.
+    calm_ends: SortedMap<TopicPartition, Offset>,
+}
+
+impl Tiers {
+    pub(crate) fn sweeps_before(&mut self, time: Timestamp) {
+        self.swept_before = self.swept_before.max(Some(time));
+    }
+
+    /// Whether a backup has to stay whole: none behind it is older than the delay.
+    fn is_kept(&self, backup: BackupName) -> bool {
+        !self.backups.iter().any(|later| *later > backup && Some(later.time) <= self.swept_before)
+    }
+}
+
+impl Truth {
+    /// What was committed in a partition. `None` if records of it may be lost, or its topic is deleted.
+    pub(crate) fn ledger(&self, partition: TopicPartition) -> Option<Ledger<'_>> {
+        self.partition(partition)
+            .filter(|known| self.is_checking && !known.is_excused)
+            .map(PartitionTruth::ledger)
+    }
+
+    /// O71: a leader gives records up only where retention or an operator allows it.
+    pub(crate) fn proposes(&mut self, local: &Local<'_>, pointer: &Pointer) {
+        let Local { replica, log, rules, ageing_time, .. } = *local;
+        let is_checking = self.is_checking;
+        let Some(known) = self.partitions.get_mut(&replica.partition()) else { return };
+        let before = replica.pointer();
+        if before.is_tiered() && !pointer.is_tiered() && rules.leaves_tier {
+            known.log_start = known.log_start.max(before.end);
+        }
+        let allowed = known.log_start;
+        known.log_start = allowed.max(pointer.start);
+        if pointer.start <= allowed || known.is_excused || !is_checking {
+            return;
+        }
+        let ledger = known.ledger();
+        let last_gone = ledger.behind(pointer.start.plus(-1)).first().map(|batch| batch.header.max_timestamp);
+        let is_too_old =
+            last_gone.zip(rules.retention.age_ms_max).is_some_and(|(at, ms)| ageing_time.ms_since(at) > ms);
+        let stored =
+            ledger.within(pointer.start, pointer.end).iter().map(|batch| batch.header.size_bytes() as u64);
+        let bytes_left = stored.sum::<u64>() + log.bytes_from(pointer.end);
+        let is_too_much = rules.retention.size_bytes_max.is_some_and(|bytes| bytes_left >= bytes);
+        if !is_too_old && !is_too_much {
+            let what = format!(
+                "{}: records from offset {allowed} on have to stay, and a leader proposes {pointer:?}",
+                known.name
+            );
+            self.complain("O71", what);
+        }
+    }
+
+    /// O71: a disk has given up all that lies before `to`.
+    pub(crate) fn left_disk(&mut self, partition: TopicPartition, node: usize, to: Offset) {
+        let Some(known) = self.partition(partition) else { return };
+        let pointer = self.image.pointer(partition).filter(|pointer| pointer.is_tiered());
+        let uploaded = pointer.map_or(Offset::ZERO, |pointer| pointer.end);
+        if to > uploaded.max(known.log_start) {
+            let (name, node) = (known.name.clone(), node + 1);
+            self.complain(
+                "O71",
+                format_args!("{name}: node {node} deletes up to {to}, and the store ends at {uploaded}"),
+            );
+        }
+    }
+
+    /// O13: a deletion of records is answered. Only the pointer would tell its start to a replica that starts anew.
+    pub(crate) fn deleted(&mut self, partition: TopicPartition, before: Offset) {
+        let Some(known) = self.partitions.get_mut(&partition).filter(|known| !known.is_excused) else {
+            return;
+        };
+        known.deleted_before = known.deleted_before.max(before);
+        if let Some(pointer) = self.image.pointer(partition).filter(|it| it.is_tiered() && it.start < before)
+        {
+            let what = format!(
+                "{}: records before {before} count as deleted, and the store starts at {}",
+                known.name, pointer.start
+            );
+            self.complain("O13", what);
+        }
+    }
+
+    /// O72, O70: looks at the pointers of the newest metadata. `before` are the metadata that were the newest until now.
+    pub(crate) fn look_at_pointers(&mut self, objects: &Objects, before: &MetadataImage) {
+        let image = self.image.clone();
+        self.tiers.audit.retain(&image);
+        for (partition, pointer) in image.pointers() {
+            if let Err((oracle, what)) = self.look_at_pointer(objects, before, partition, pointer) {
+                self.complain(oracle, format!("{}: {what}", self.name_of(partition)));
+            }
+        }
+    }
+
+    fn look_at_pointer(
+        &mut self,
+        objects: &Objects,
+        before: &MetadataImage,
+        partition: TopicPartition,
+        pointer: &Pointer,
+    ) -> Result<(), Complaint> {
+        let Some(known) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        let ledger = (!known.is_excused).then(|| known.ledger());
+        let Some(list) = self.tiers.audit.pointer(objects, partition, pointer, ledger)? else {
+            return Ok(());
+        };
+        // The sweep deletes what a deposed leader has uploaded, and its successor may have other records.
+        let new_list = pointer.list.filter(|id| id.version == pointer.version);
+        if let Some((id, state)) = new_list.zip(before.partition(partition))
+            && id.leader_epoch < state.leader_epoch
+        {
+            let (old, new) = (id.leader_epoch, state.leader_epoch);
+            return Err((
+                "O72",
+                format!("in epoch {new} the controller takes a list from the leader of epoch {old}"),
+            ));
+        }
+        if !pointer.is_tiered() {
+            known.stored_chains.clear();
+            return Ok(());
+        }
+        known.follow_pieces(objects, partition, &list).map_err(|what| ("O72", what))
+    }
+}
+
+impl PartitionTruth {
+    /// The new pieces go on from the old ones in the log of some replica, even where no ledger says what is committed.
+    fn follow_pieces(
+        &mut self,
+        objects: &Objects,
+        partition: TopicPartition,
+        list: &StoredList,
+    ) -> Result<(), String> {
+        for entry in &list.pieces {
+            if self.stored_chains.contains_key(&entry.end) {
+                continue;
+            }
+            let piece = StoredPiece::read(objects, partition, entry)?;
+            let Some((last, _)) = piece.batches.last() else { continue };
+            let placed = self.placed_chain(last).ok_or_else(|| format!("no replica ever had {last:?}"))?;
+            let continued = self.stored_chains.get(&entry.start).map(|before| {
+                piece.batches.iter().fold(*before, |before, (header, _)| chain(before, header))
+            });
+            if continued.is_some_and(|continued| continued != placed) && !self.has_unknown_history {
+                return Err(format!("{} is from another log than the piece before it", piece.name));
+            }
+            self.stored_chains.insert(entry.end, placed);
+        }
+        Ok(())
+    }
+}
+
+/// Judges a leader that has a pointer.
+pub(crate) fn judge_leader(truth: &mut Truth, cell: &Cell) {
+    let Some(known) = truth.partition(cell.id()).filter(|_| truth.is_checking && cell.tier.is_some()) else {
+        return;
+    };
+    let Some(epoch) = cell.replica().leader_epoch() else { return };
+    let is_newest = known.state.as_ref().is_some_and(|state| state.leader_epoch <= epoch);
+    let mut verdict = has_what_the_store_has(known, cell).map_err(|what| ("O72", what));
+    if is_newest && !known.is_excused {
+        verdict = verdict
+            .and_then(|()| starts_in_place(known, cell))
+            .and_then(|()| knows_history(known, cell).map_err(|what| ("O74", what)));
+    }
+    if let Err((oracle, what)) = verdict {
+        truth.complain(oracle, format!("the leader of {} in epoch {epoch} {what}", known.name));
+    }
+}
+
+/// O72: the store wins.
+fn has_what_the_store_has(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
+    let (pointer, log) = (cell.replica().pointer(), cell.log());
+    if !pointer.is_tiered() {
+        return Ok(());
+    }
+    if cell.storage.next_end().max(cell.replica().next_offset()) < pointer.end {
+        return Err(format!("ends at {}, and the store at {}", log.end(), pointer.end));
+    }
+    let can_compare = !known.has_unknown_history && log.start() < pointer.end && pointer.end <= log.end();
+    match known.stored_chains.get(&pointer.end).filter(|_| can_compare) {
+        Some(stored) if log.chain_at(pointer.end) != Some(*stored) => {
+            Err(format!("has other records before offset {} than the store", pointer.end))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// O70, O13: readers get all that nobody has deleted, and nothing whose deletion was answered.
+fn starts_in_place(known: &PartitionTruth, cell: &Cell) -> Result<(), Complaint> {
+    let start = cell.replica().log_start();
+    if start > known.log_start {
+        return Err(("O70", format!("starts at {start}, and hides records from {} on", known.log_start)));
+    }
+    if start < known.deleted_before {
+        return Err((
+            "O13",
+            format!("starts at {start}, and records before {} were deleted", known.deleted_before),
+        ));
+    }
+    Ok(())
+}
+
+/// O74: the epochs and producers of the cold part are those that reading it would give.
+fn knows_history(known: &PartitionTruth, cell: &Cell) -> Result<(), String> {
+    let replica = cell.replica();
+    let (start, local_start) = (replica.log_start(), replica.local_start());
+    if start == local_start || replica.next_offset() != cell.log().end() {
+        return Ok(());
+    }
+    let mut producers = Producers::new();
+    for batch in known.ledger().within(start, local_start) {
+        let header = &batch.header;
+        let epoch = replica.epochs().epoch_of(header.base_offset.max(start));
+        if epoch != Some(header.leader_epoch) {
+            return Err(format!(
+                "takes offset {} for one of epoch {epoch:?}, not {}",
+                header.base_offset, header.leader_epoch
+            ));
+        }
+        if header.next_offset() <= local_start {
+            producers.observe(header, batch.content);
+        }
+    }
+    for stored in cell.log().batches().filter(|stored| stored.header().next_offset() > local_start) {
+        producers.observe(stored.header(), stored.batch.content);
+    }
+    let remembered = |producer: &Producer| {
+        (
+            producer.epoch,
+            Vec::from_iter(producer.batches.iter().copied().filter(|batch| batch.base_offset >= start)),
+        )
+    };
+    for (id, producer) in producers.iter() {
+        let (has, wanted) = (replica.producers().get(id).map(remembered), remembered(producer));
+        if has.as_ref() != Some(&wanted) {
+            return Err(format!("remembers {has:?} of producer {id}, and the whole log gives {wanted:?}"));
+        }
+    }
+    Ok(())
+}
+
+impl World {
+    /// O72: no request has deleted what a pointer names, or a backup that has to stay.
+    pub(crate) fn look_at_deletions(&mut self) {
+        let Some(bucket) = &self.env.bucket else { return };
+        let mut store = bucket.store.lock();
+        store.advance(Duration::from_nanos(self.env.now));
+        let now = self.env.right_clock().wall;
+        let truth = &mut self.env.truth;
+        for name in store.take_deleted() {
+            truth.judge_pair(truth.tiers.audit.deleted(&name));
+            if BackupName::parse(&name).is_some_and(|it| truth.tiers.is_kept(it) && !it.is_from_future(now)) {
+                truth.complain(
+                    "O72",
+                    format_args!("{name} is deleted, and no later backup is older than the delay"),
+                );
+            }
+        }
+    }
+
+    /// O72: the store has all that the kept backups name. O75: a restore from the newest one is sound.
+    pub(crate) fn look_at_backups(&mut self) {
+        self.look_at_deletions();
+        let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.truth.is_checking) else { return };
+        let store = bucket.store.lock();
+        let now = self.env.right_clock().wall;
+        let truth = &mut self.env.truth;
+        let names: Vec<_> = store.objects().keys().filter_map(|name| BackupName::parse(name)).collect();
+        for name in &names {
+            if truth.tiers.is_kept(*name) || names.last() == Some(name) {
+                truth.judge("O72", is_whole(store.objects(), *name));
+            }
+        }
+        match restore_is_sound(&store.copy(), now, |partition| truth.ledger(partition)) {
+            Ok(has_backup) => self.env.totals.tier.restores += u64::from(has_backup),
+            Err(what) => truth.complain("O75", what),
+        }
+    }
+
+    /// The faults end: what is committed by now has to get into the store.
+    pub(crate) fn calm_store(&mut self) {
+        let Some(bucket) = &mut self.env.bucket else { return };
+        bucket.calm();
+        let Truth { tiers, partitions, .. } = &mut self.env.truth;
+        tiers.calm_ends = partitions.iter().map(|(id, known)| (*id, known.high_watermark())).collect();
+    }
+
+    /// O73: everything is uploaded, the disks are within their limits, and the sweep has done its work.
+    pub(crate) fn store_is_tidy(&self) -> Result<(), Complaint> {
+        let Some(bucket) = &self.env.bucket else { return Ok(()) };
+        for node in &self.nodes {
+            for cell in node.cells() {
+                let name = self.env.truth.name_of(cell.id());
+                self.has_uploaded(cell)
+                    .map_err(|what| ("O73", format!("{name} on node {}: {what}", node.index + 1)))?;
+            }
+        }
+        let store = bucket.store.lock();
+        let old = store.of_faulty_time().ok_or(("O73", "a late request is still on its way".to_owned()))?;
+        leftovers(store.objects(), &self.env.truth.image, old).map_err(|what| ("O73", what))
+    }
+
+    fn has_uploaded(&self, cell: &Cell) -> Result<(), String> {
+        let (replica, Some(tier)) = (cell.replica(), &cell.tier) else { return Ok(()) };
+        let pointer = replica.pointer();
+        // Groups go on committing, so their topic never is in the store to its end.
+        let calm_end = self.env.truth.tiers.calm_ends.get(&cell.id()).copied().unwrap_or_default();
+        let due = calm_end.min(replica.high_watermark());
+        if tier.rules.uploads && tier.rules.copy_lag.is_none() && due > pointer.end.max(replica.log_start()) {
+            return Err(format!("records up to {due} are committed, and the store has {pointer:?}"));
+        }
+        let Some(limits) = tier.rules.local_retention else { return Ok(()) };
+        let (segments, now) = (cell.log().segments.all(), self.env.right_clock().wall);
+        match retention(segments, replica.local_start(), replica.high_watermark(), now, limits) {
+            Some(cut) if cut.log_start > replica.local_start() => Err(format!(
+                "the disk keeps {segments:?} in spite of {limits:?}, and the store has {pointer:?}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that the store has all that a backup names.
+fn is_whole(objects: &Objects, name: BackupName) -> Result<(), String> {
+    let backup = backup::decode(name, &objects[&name.to_string()]).map_err(|error| error.to_string())?;
+    for (partition, pointer) in backup.image.pointers() {
+        let list = StoredList::read(objects, partition, pointer);
+        list.and_then(|list| list.is_there(objects))
+            .map_err(|what| format!("the backup {name} is kept, and {what}"))?;
+    }
+    Ok(())
+}
