@@ -224,7 +224,7 @@ impl Replica {
             && leader.leader_epoch == leadership.leader_epoch
         {
             leader.isr.settle(now.mono, leadership);
-        } else if self.must_catch_up() || self.is_starting_at_border() {
+        } else if self.must_catch_up() || self.lacks_history() || self.is_starting_at_border() {
             return self.postpone(now, leadership, out);
         } else {
             self.begin_leading(now, leadership, out);
@@ -686,7 +686,7 @@ impl Machine for Replica {
             }
             Input::Watch { token, beyond, isolation } => self.watch(token, beyond, isolation, out),
             Input::Pointer(pointer) => self.take_pointer(now, pointer, out),
-            Input::Border(border) => self.take_border(border, out),
+            Input::Border(border) => self.take_border(now, border, out),
             Input::DeleteLocal { before } => self.delete_local(before, out),
             Input::Downloaded { batches, is_last } => self.take_downloaded(now, batches, is_last, out),
             Input::WatchStore { token } => self.watch_store(token, out),

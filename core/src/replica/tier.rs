@@ -136,11 +136,16 @@ impl Replica {
                 downloads.then_some(TierNeed::Batches(self.log.next))
             }
             PointerKind::Tiered if self.agrees_with_pointer() => {
-                let lacks_history = self.log.start < self.log.local_start && self.tier.border.is_none();
-                lacks_history.then_some(TierNeed::Border)
+                self.lacks_history().then_some(TierNeed::Border)
             }
             PointerKind::Tiered => self.wants_store_end().then_some(TierNeed::Border),
         }
+    }
+
+    /// Whether the log has a cold part whose epochs and producers it does not know. A crash during DeleteRecords leaves it so:
+    /// the disk has the new start, and the pointer has not. As a leader it could not tell a follower where their logs part.
+    pub(super) fn lacks_history(&self) -> bool {
+        self.tier.pointer.has_records() && self.log.start < self.log.local_start && self.tier.border.is_none()
     }
 
     fn wants_store_end(&self) -> bool {
@@ -199,7 +204,7 @@ impl Replica {
         if !self.waits_to_lead() || !self.is_settled() {
             return;
         }
-        if !self.must_catch_up() {
+        if !self.must_catch_up() && !self.lacks_history() {
             let leadership = self.tier.elected.take().expect("a leadership waits");
             self.begin_leading(now, leadership, out);
             self.carry_on_leading(now, out);
@@ -235,7 +240,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn take_border(&mut self, border: Arc<Border>, out: &mut Outbox<Effect>) {
+    pub(super) fn take_border(&mut self, now: Now, border: Arc<Border>, out: &mut Outbox<Effect>) {
         let pointer = self.tier.pointer;
         if self.has_ended() || !pointer.is_tiered() || border.end > pointer.end || self.log.is_cutting {
             return;
@@ -245,6 +250,7 @@ impl Replica {
                 let is_first = self.tier.border.replace(border).is_none();
                 if is_first {
                     self.learn_from_border();
+                    self.follow_pointer(now, out);
                 }
             }
         } else if self.wants_store_end() && !self.agrees_with_pointer() && self.is_settled() {
