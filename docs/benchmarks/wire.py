@@ -1,0 +1,81 @@
+"""Two requests on a plain socket: ListOffsets for both tiers, and a Fetch whose records nobody decodes."""
+
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+EARLIEST, LATEST, EARLIEST_LOCAL, LATEST_TIERED = -2, -1, -4, -5
+SECONDS_MAX = 60
+# The default of max.partition.fetch.bytes.
+FETCH_BYTES = 1 << 20
+
+
+class Refused(Exception):
+    """The broker has answered with an error code."""
+
+
+class Connection:
+    def __init__(self, connected: socket.socket) -> None:
+        self.socket = connected
+        self.buffer = bytearray(4 * FETCH_BYTES)
+
+    def ask(self, key: int, version: int, body: bytes) -> memoryview:
+        """The answer behind its correlation id. It is valid until the next request."""
+        request = struct.pack(">hhih", key, version, 0, -1) + body
+        self.socket.sendall(struct.pack(">i", len(request)) + request)
+        (size,) = struct.unpack(">i", self.receive(4))
+        return self.receive(size)[4:]
+
+    def receive(self, size: int) -> memoryview:
+        view = memoryview(self.buffer)[:size]
+        filled = 0
+        while filled < size:
+            received = self.socket.recv_into(view[filled:])
+            if received == 0:
+                raise ConnectionError("the broker has closed the connection")
+            filled += received
+        return view
+
+    def offset(self, topic: str, partition: int, which: int) -> int:
+        """ListOffsets 9, the first version with LATEST_TIERED. Each 0 byte is an empty list of tagged fields."""
+        name = bytes([len(topic) + 1]) + topic.encode()
+        body = b"\0" + struct.pack(">ib", -1, 0) + b"\2" + name + b"\2" + struct.pack(">iiq", partition, -1, which)
+        answer = self.ask(2, 9, body + b"\0\0\0")
+        _, error, _, offset = struct.unpack_from(">ihqq", answer, 1 + 4 + 1 + len(name) + 1)
+        if error != 0:
+            raise Refused(f"ListOffsets of {topic}-{partition}: error {error}")
+        return int(offset)
+
+    def fetch(self, topic: str, partition: int, offset: int) -> tuple[int, int]:
+        """Fetch 4. Returns the next offset, and the bytes of the whole batches that came."""
+        name = struct.pack(">h", len(topic)) + topic.encode()
+        head = struct.pack(">iiiibi", -1, 500, 1, FETCH_BYTES, 0, 1)
+        answer = self.ask(1, 4, head + name + struct.pack(">iiqi", 1, partition, offset, FETCH_BYTES))
+        at = 4 + 4 + len(name) + 4
+        _, error, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
+        if error != 0:
+            raise Refused(f"Fetch of {topic}-{partition} at {offset}: error {error}")
+        at = first = at + 26 + 16 * max(aborted, 0) + 4
+        while at + 27 <= len(answer):
+            base, length, last_delta = struct.unpack_from(">qi11xi", answer, at)
+            if at + 12 + length > len(answer):
+                break
+            at += 12 + length
+            offset = base + last_delta + 1
+        return offset, at - first
+
+    def read(self, topic: str, partition: int, start: int, end: int) -> int:
+        """Reads up to `end`, and returns the bytes."""
+        total = 0
+        while start < end:
+            start, size = self.fetch(topic, partition, start)
+            total += size
+        return total
+
+
+@contextmanager
+def connect(address: str) -> Iterator[Connection]:
+    host, port = address.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), SECONDS_MAX) as connected:
+        yield Connection(connected)
