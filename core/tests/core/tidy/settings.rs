@@ -9,8 +9,13 @@ use highwater_core::config::{
 const DECLARATIONS: [&str; 2] = ["core/src/config/tables/", "core/src/config/synonyms.rs"];
 
 /// Where settings get types: each field says in its comment which settings it has.
-const TYPED: [&str; 3] =
-    ["core/src/config/broker.rs", "core/src/config/share.rs", "core/src/config/topic.rs"];
+const TYPED: [&str; 5] = [
+    "core/src/config/broker.rs",
+    "core/src/config/share.rs",
+    "core/src/config/tiering.rs",
+    "core/src/config/topic.rs",
+    "core/src/config/topic_tiering.rs",
+];
 
 fn implemented(schema: Schema) -> impl Iterator<Item = &'static Definition> {
     schema.definitions().filter(|definition| definition.class == Class::Implemented)
