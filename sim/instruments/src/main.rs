@@ -15,8 +15,11 @@ use std::path::Path;
 use std::process::{self, ExitCode};
 
 /// The modules of `core/src/` whose decisions the simulators are there to test.
-const DECIDING_MODULES: [&str; 8] =
-    ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration"];
+const DECIDING_MODULES: [&str; 9] =
+    ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration", "tier"];
+
+/// The sources of the crate that decides about the object store. All of it counts as deciding.
+const TIER_SOURCES: &str = "core/tier/src";
 
 /// Shows what the simulators miss.
 #[derive(Debug, Parser)]

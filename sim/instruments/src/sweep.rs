@@ -8,8 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The core and what the simulators build on it. Generic code of the core is compiled in each of them.
-pub(crate) const PACKAGES: [&str; 5] =
-    ["highwater-core", "highwater-client", "highwater-net-tcp", "highwater-broker", "highwater-sim"];
+pub(crate) const PACKAGES: [&str; 6] = [
+    "highwater-core",
+    "highwater-tier",
+    "highwater-client",
+    "highwater-net-tcp",
+    "highwater-broker",
+    "highwater-sim",
+];
 
 /// How many seeds a sweep has. Each simulator begins at seed 0.
 #[derive(Debug, Args)]

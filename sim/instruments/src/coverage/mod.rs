@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The code that is measured.
-const SOURCES: [&str; 2] = ["core/src", "node/broker/src"];
+const SOURCES: [&str; 3] = ["core/src", crate::TIER_SOURCES, "node/broker/src"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {

@@ -1,7 +1,7 @@
 //! Turns the exports of `llvm-cov` into the list of what was not reached, and a table by module.
 
-use crate::DECIDING_MODULES;
 use crate::error::{At, Error, Result};
+use crate::{DECIDING_MODULES, TIER_SOURCES};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -147,13 +147,16 @@ pub(super) fn table(files: &Files) -> String {
     let mut deciding = Sum::default();
     for (path, file) in files {
         modules.entry(module(path)).or_default().add(file);
-        if module(path).strip_prefix("core/src/").is_some_and(|name| DECIDING_MODULES.contains(&name)) {
+        let of_core = module(path).strip_prefix("core/src/");
+        if of_core.is_some_and(|name| DECIDING_MODULES.contains(&name)) || path.starts_with(TIER_SOURCES) {
             deciding.add(file);
         }
     }
     let mut table = format!("\n{:<36}{:>7}{:>9}{:>29}\n", "module", "lines", "reached", "branches not taken");
     table.extend(modules.iter().map(|(name, sum)| sum.row(name)));
-    table + &format!("\ncore/src/{{{}}}\n", DECIDING_MODULES.join(",")) + &deciding.row("together")
+    table
+        + &format!("\ncore/src/{{{}}} and {TIER_SOURCES}\n", DECIDING_MODULES.join(","))
+        + &deciding.row("together")
 }
 
 #[cfg(test)]

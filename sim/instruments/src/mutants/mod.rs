@@ -11,10 +11,10 @@ mod switch;
 mod tree;
 mod trial;
 
-use crate::DECIDING_MODULES;
 use crate::cargo::{self, Build, Executable, output_of};
 use crate::error::{At, Error, Result};
 use crate::sweep::{self, Job, Simulators, Size};
+use crate::{DECIDING_MODULES, TIER_SOURCES};
 use clap::Args;
 use journal::Journal;
 use sites::Mutant;
@@ -76,7 +76,8 @@ struct Planted {
 impl Options {
     fn paths(&self) -> Vec<String> {
         if self.paths.is_empty() {
-            DECIDING_MODULES.iter().map(|module| format!("core/src/{module}")).collect()
+            let of_core = DECIDING_MODULES.iter().map(|module| format!("core/src/{module}"));
+            of_core.chain([TIER_SOURCES.to_owned()]).collect()
         } else {
             self.paths.clone()
         }
