@@ -4,6 +4,7 @@
 use crate::history::{History, PartitionKey};
 use crate::network::{NetFaults, SimDial};
 use crate::rng::Rng;
+use crate::store::RunStore;
 use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientError, ClientOptions, Connection, Login};
@@ -16,8 +17,8 @@ use highwater_protocol::schema::VersionRange;
 use highwater_protocol::{ApiKey, ErrorCode, Request, Uuid};
 use std::fmt::Display;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Where every broker listens for clients.
@@ -44,6 +45,7 @@ pub struct World {
     pub is_durable: bool,
     /// Skips time for all nodes.
     pub forward: FastForward,
+    store: OnceLock<RunStore>,
     is_calm: AtomicBool,
     is_stopping: AtomicBool,
 }
@@ -58,9 +60,20 @@ impl World {
             net,
             is_durable,
             forward: FastForward::default(),
+            store: OnceLock::new(),
             is_calm: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
         })
+    }
+
+    /// Gives the run an object store, before any node starts.
+    pub(crate) fn add_store(&self, store: RunStore) {
+        self.store.set(store).expect("a run has one store");
+    }
+
+    /// The object store, if the run has one.
+    pub(crate) fn store(&self) -> Option<&RunStore> {
+        self.store.get()
     }
 
     /// What happened.

@@ -65,6 +65,42 @@ pub struct Totals {
     pub schemas: u64,
     /// Records that compaction has removed from the replicas of `__schemas`.
     pub schemas_compacted: u64,
+    /// What happened with the object store.
+    pub store: TierTotals,
+}
+
+/// How often something happened with the object store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TierTotals {
+    /// New pointers.
+    pub pointers: u64,
+    /// Times that a replica deleted uploaded segments.
+    pub deleted_locally: u64,
+    /// Fetches of late readers that got records from the store.
+    pub cold_reads: u64,
+    /// Searches by time that found a record in the store.
+    pub cold_searches: u64,
+    /// Times that a replica began at the store's end.
+    pub started_over: u64,
+    /// Objects that the sweep deleted.
+    pub swept: u64,
+    /// Clusters that were restored.
+    pub restored_clusters: u64,
+    /// Deleted topics that were brought back.
+    pub restored_topics: u64,
+}
+
+impl TierTotals {
+    const fn add(&mut self, more: &Self) {
+        self.pointers += more.pointers;
+        self.deleted_locally += more.deleted_locally;
+        self.cold_reads += more.cold_reads;
+        self.cold_searches += more.cold_searches;
+        self.started_over += more.started_over;
+        self.swept += more.swept;
+        self.restored_clusters += more.restored_clusters;
+        self.restored_topics += more.restored_topics;
+    }
 }
 
 impl Totals {
@@ -100,6 +136,7 @@ impl Totals {
         self.disasters += more.disasters;
         self.schemas += more.schemas;
         self.schemas_compacted += more.schemas_compacted;
+        self.store.add(&more.store);
     }
 }
 

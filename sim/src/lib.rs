@@ -42,6 +42,8 @@ pub mod peer_net;
 #[cfg(madsim)]
 pub mod run;
 #[cfg(madsim)]
+mod store;
+#[cfg(madsim)]
 pub mod sweep;
 #[cfg(madsim)]
 pub mod trace;

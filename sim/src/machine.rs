@@ -281,6 +281,7 @@ impl Machine {
                     highwater_broker::peers::over(dial, listener)
                 }
             };
+            let open_store = crate::store::open_store(&world, config.node_id.0, &disk);
             let platform = Platform {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),
@@ -289,7 +290,7 @@ impl Machine {
                 control: tokio::runtime::Handle::current(),
             };
             let runtime = Runtime { workers: Workers::Tasks, clock: wall_error.on(world.forward.clock()) };
-            let started = match Broker::start_on(runtime, config, platform, clients) {
+            let started = match Broker::start_with_store(runtime, config, platform, open_store, clients) {
                 Ok(broker) => {
                     after_start(&world, broker.node(), &logs, &left);
                     Started::Up(broker)
@@ -617,12 +618,14 @@ pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition
 
 /// Compares a log with what clients wrote. Only a node that is alone must have everything that was acknowledged.
 fn check_records(world: &World, partition: &Partition, logs: &Logs, dump: &LogDump) {
+    let whole = world.store().map(|store| store.whole_log(world, partition, dump));
     let mut history = world.history();
     let Some(known) = history.partitions.remove(&key(partition)) else { return };
     if world.hosts.len() == 1 {
-        history.judge("O1", records::acked_records_stay(&known, dump));
-        history.judge("O2", records::seen_records_stay(&known, dump));
-        history.judge("O13", records::deleted_records_stay_away(&known, dump));
+        let whole = whole.as_ref().unwrap_or(dump);
+        history.judge("O1", records::acked_records_stay(&known, whole));
+        history.judge("O2", records::seen_records_stay(&known, whole));
+        history.judge("O13", records::deleted_records_stay_away(&known, whole));
     }
     let mut readers = logs.partitions.lock();
     let (batches, order) = readers.get_mut(&key(partition)).expect("it has made the dump").unjudged(dump);

@@ -20,3 +20,28 @@ pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
     ("highwater.transaction.epoch.max", TRANSACTION_EPOCH_MAX as i64),
     ("log.flush.offset.checkpoint.interval.ms", 150),
 ];
+
+/// The settings of whole nodes that have an object store. A run draws one value of each.
+#[cfg(madsim)]
+pub(crate) const SMALL_STORE: [(&str, &[&str]); 20] = [
+    ("highwater.tiering.url", &["sim://bucket"]),
+    ("highwater.tiering.backup", &["false", "false", "true"]),
+    ("highwater.tiering.piece.bytes", &["1500", "5000", "20000"]),
+    ("highwater.tiering.block.bytes", &["400", "1500", "8000"]),
+    ("highwater.tiering.page.entries", &["2", "3", "16"]),
+    ("highwater.tiering.interval.ms", &["150", "600"]),
+    ("highwater.tiering.metadata.interval.ms", &["200", "500"]),
+    ("highwater.tiering.delete.delay.ms", &["1500", "3000"]),
+    ("highwater.tiering.request.timeout.ms", &["1000"]),
+    ("highwater.tiering.read.memory.bytes", &["6000", "40000", "1000000"]),
+    ("highwater.tiering.upload.memory.bytes", &["1", "30000", "1000000"]),
+    ("log.segment.bytes", &["1024", "4096"]),
+    ("remote.fetch.max.wait.ms", &["50", "500"]),
+    ("remote.list.offsets.request.timeout.ms", &["1000"]),
+    ("remote.log.manager.copier.thread.pool.size", &["2", "10"]),
+    ("remote.log.manager.copy.max.bytes.per.second", &["300000", "9223372036854775807"]),
+    ("remote.log.manager.task.interval.ms", &["50", "200"]),
+    ("remote.log.manager.task.retry.backoff.ms", &["20"]),
+    ("remote.log.manager.task.retry.backoff.max.ms", &["400"]),
+    ("remote.log.reader.threads", &["2", "10"]),
+];

@@ -57,6 +57,7 @@ fn told() -> ClusterPlan {
         has_tools: true,
         mixes: true,
         has_stragglers: true,
+        has_store: true,
         disasters: Disaster::ALL.into(),
         ..ClusterPlan::default()
     }

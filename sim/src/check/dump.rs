@@ -25,6 +25,8 @@ pub struct DumpedBatch {
     pub bytes: Bytes,
     /// The records' offsets and values.
     pub records: Vec<(i64, Bytes)>,
+    /// The key and offset of each record that has a key, and whether it is a tombstone. Markers have none.
+    pub keys: Vec<(Bytes, i64, bool)>,
 }
 
 impl PartialEq for DumpedBatch {
@@ -35,18 +37,28 @@ impl PartialEq for DumpedBatch {
 }
 
 impl DumpedBatch {
-    fn read(log: &Log, header: BatchHeader) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn read(log: &Log, header: BatchHeader) -> Result<Self, Box<dyn Error>> {
         let bytes =
             Bytes::from(log.read_batch(header.base_offset)?.ok_or("a batch that was listed is gone")?);
+        Self::of(header, bytes)
+    }
+
+    pub(crate) fn of(header: BatchHeader, bytes: Bytes) -> Result<Self, Box<dyn Error>> {
         if !batch::crc_holds(&bytes) {
             return Err(format!("O41: the batch at offset {} has a bad checksum", header.base_offset).into());
         }
         let mut records = Vec::new();
+        let mut keys = Vec::new();
         for record in batch::records(&bytes)? {
             let record = record?;
+            if let Some(key) = record.key
+                && !header.attributes.is_control()
+            {
+                keys.push((key, record.offset.0, record.value.is_none()));
+            }
             records.push((record.offset.0, record.value.unwrap_or_default()));
         }
-        Ok(Self { header, bytes, records })
+        Ok(Self { header, bytes, records, keys })
     }
 }
 

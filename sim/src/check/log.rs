@@ -3,7 +3,7 @@
 use super::dump::LogDump;
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
-use highwater_core::batch::{BatchHeader, HEADER_BYTES};
+use highwater_core::batch::{BatchHeader, Content, HEADER_BYTES};
 use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
 use highwater_core::sorted::SortedMap;
@@ -124,7 +124,22 @@ pub fn producers_match_scan(topic: &str, replica: &Replica, log: &Log) -> Result
         return Ok(()); // it serves nothing, and its last append is not in the log
     }
     let scanned = scan(log).map_err(|error| format!("{topic}: {error}"))?;
-    let start = log.log_start();
+    producers_match(topic, replica, &scanned, log.log_start())
+}
+
+/// O74: a replica with cold records has the producers that a scan of its whole log gives.
+pub fn producers_match_whole_log(topic: &str, replica: &Replica, whole: &LogDump) -> Result<(), String> {
+    if whole.is_tail_unknown {
+        return Ok(());
+    }
+    let mut scanned = Producers::new();
+    for batch in &whole.batches {
+        scanned.observe(&batch.header, Content::of(&batch.header, &batch.bytes));
+    }
+    producers_match(topic, replica, &scanned, Offset(whole.start))
+}
+
+fn producers_match(topic: &str, replica: &Replica, scanned: &Producers, start: Offset) -> Result<(), String> {
     let live: SortedMap<ProducerId, _> = replica.producers().iter().collect();
     for (id, producer) in scanned.iter() {
         let Some(known) = live.get(&id) else {
@@ -201,7 +216,12 @@ mod tests {
             (0..3).for_each(|_| builder.push(Timestamp(1), None, Some(b"v"), &[]));
             let header = BatchHeader::parse(builder.build().bytes()).expect("a batch");
             let header = BatchHeader { base_offset: Offset(base), ..header };
-            std::sync::Arc::new(DumpedBatch { header, bytes: bytes::Bytes::new(), records: Vec::new() })
+            std::sync::Arc::new(DumpedBatch {
+                header,
+                bytes: bytes::Bytes::new(),
+                records: Vec::new(),
+                keys: Vec::new(),
+            })
         };
         let dump = LogDump { end: 9, batches: vec![batch(0), batch(3), batch(6)], ..LogDump::default() };
         let judge = |read: fn(i64) -> i64| {

@@ -42,7 +42,7 @@ impl ReplicaView {
             high_watermark: replica.high_watermark().0,
             start: log.log_start().0,
             // A log that begins inside of a batch which the disk still owes is behind its start: nothing between is left.
-            end: log.settled_end().max(replica.log_start()).0,
+            end: log.settled_end().max(replica.local_start()).0,
             flushed: log.flushed_through().0,
             vouches_for: replica.fetch_position().map(|(_, position)| position.safe_end.0),
             is_online: !matches!(replica.role(), Role::Offline(_)),
@@ -221,7 +221,9 @@ pub fn epochs_match_scan(topic: &str, node: i32, replica: &Replica, dump: &LogDu
     if !rises {
         return Err(format!("{topic}: node {node}'s epoch index is out of order: {entries:?}"));
     }
-    let start = replica.log_start().max(highwater_core::ids::Offset(dump.start));
+    // The epochs of cold records come with the border.
+    let known_from = if replica.border_end().is_some() { replica.log_start() } else { replica.local_start() };
+    let start = known_from.max(highwater_core::ids::Offset(dump.start));
     for batch in dump.batches.iter().filter(|batch| batch.header.next_offset() > start) {
         let offset = batch.header.base_offset.max(start);
         let known = epochs.epoch_of(offset);

@@ -12,7 +12,9 @@ mod outcome;
 mod replicas;
 mod run;
 mod shrink;
+mod store_trouble;
 mod takeover;
+mod tiers;
 mod trouble;
 mod truth;
 
@@ -54,6 +56,9 @@ pub struct Cluster {
     /// Whatever was damaged in this run.
     damaged: Vec<DamagedLog>,
     starts: replicas::LogStarts,
+    local_logs: tiers::LocalLogs,
+    /// The bucket at a drawn moment of the faults.
+    bucket_copy: Option<crate::tier::Objects>,
     /// For nodes that come back elsewhere; none if none does.
     roaming: Option<Rng>,
 }
@@ -72,6 +77,8 @@ impl Cluster {
             budget,
             damaged: Vec::new(),
             starts: replicas::LogStarts::default(),
+            local_logs: tiers::LocalLogs::default(),
+            bucket_copy: None,
             roaming: None,
         }
     }
@@ -234,6 +241,7 @@ impl Cluster {
         if !self.world.history().is_deaf {
             self.truth.look(&self.world, &self.machines, self.min_isr());
             self.starts.look(&self.world, &self.machines);
+            self.look_at_store();
         }
         self.forgive();
     }
@@ -264,6 +272,10 @@ impl Cluster {
     /// Compares all replicas' records.
     pub fn compare(&mut self) {
         if !self.world.history().is_deaf {
+            if self.world.store().is_some() {
+                // Whole logs begin in the pieces of the newest pointers.
+                self.observe();
+            }
             self.truth.compare(&self.world, &self.machines);
         }
     }
@@ -323,6 +335,9 @@ impl Cluster {
         self.world.note("the faults end");
         self.world.calm();
         self.world.net.heal();
+        if let Some(store) = self.world.store() {
+            store.model.lock().calm();
+        }
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
             machine.go_on();

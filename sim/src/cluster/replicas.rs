@@ -12,8 +12,9 @@ use highwater_broker::storage::log::Log;
 use highwater_core::batch;
 use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
 use highwater_core::ids::{LeaderEpoch, Offset};
-use highwater_core::replica::Role;
+use highwater_core::replica::{Replica, Role};
 use highwater_core::sorted::SortedMap;
+use highwater_core::tier::Pointer;
 use highwater_protocol::Uuid;
 
 fn key(partition: &Partition) -> PartitionKey {
@@ -22,7 +23,28 @@ fn key(partition: &Partition) -> PartitionKey {
 
 /// Where the log of each follower began at the last look, by partition, leader epoch and node.
 #[derive(Debug, Default)]
-pub(super) struct LogStarts(SortedMap<(PartitionKey, LeaderEpoch, i32), Offset>);
+pub(super) struct LogStarts(SortedMap<(PartitionKey, LeaderEpoch, i32), Starts>);
+
+/// Where a follower's log begins.
+#[derive(Clone, Copy, Debug)]
+struct Starts {
+    log: Offset,
+    local: Offset,
+    pointer: Pointer,
+}
+
+impl Starts {
+    const fn of(replica: &Replica) -> Self {
+        Self { log: replica.log_start(), local: replica.local_start(), pointer: *replica.pointer() }
+    }
+
+    /// Whether it has deleted records by itself. It may hear of a pointer before its leader: of one that starts later, or of
+    /// one that ends tiering, with which it loses its cold records.
+    fn has_deleted_since(&self, before: &Self) -> bool {
+        let has_ended_tiering = before.log < before.local && !self.pointer.is_tiered();
+        before.log < self.log && self.pointer.start < self.log && !has_ended_tiering
+    }
+}
 
 impl LogStarts {
     /// O13: a follower deletes nothing that its leader still has. What it had deleted before this leader's epoch does not count.
@@ -36,13 +58,16 @@ impl LogStarts {
                         leaders.insert((key(&partition), it.leader_epoch), replica.log_start())
                     }
                     Role::Follower(it) => followers
-                        .insert((key(&partition), it.leader_epoch, machine.id()), replica.log_start()),
+                        .insert((key(&partition), it.leader_epoch, machine.id()), Starts::of(replica))
+                        .map(|starts| starts.log),
                     Role::Offline(_) => None,
                 });
             }
         }
-        for (&(key, epoch, node), start) in &followers {
-            let has_deleted = self.0.get(&(key, epoch, node)).is_some_and(|before| before < start);
+        for (&(key, epoch, node), starts) in &followers {
+            let start = &starts.log;
+            let has_deleted =
+                self.0.get(&(key, epoch, node)).is_some_and(|before| starts.has_deleted_since(before));
             if let Some(leaders_start) = leaders.get(&(key, epoch)).filter(|it| has_deleted && *it < start) {
                 let what = format_args!(
                     "{key:?}: node {node} has deleted up to {start}, and its leader only up to {leaders_start}"

@@ -1,5 +1,6 @@
 //! One run of a cluster: a seed decides its size, its settings, its faults and what clients do.
 
+use super::store_trouble::StoreTrouble;
 use super::trouble::{KINDS, Kind, Trouble};
 use super::{Cluster, Disaster, liveness};
 use crate::ageing;
@@ -12,6 +13,7 @@ use crate::rng::Rng;
 use crate::run::{self, RunResult, Shared};
 use crate::scenario::{Reshape, Scenario, Workload};
 use crate::schemas;
+use crate::store::RunStore;
 use crate::workload::farewell::Leaver;
 use crate::workload::sharing::{SHARERS, Sharer};
 use crate::workload::tools::{self, Tool};
@@ -35,6 +37,9 @@ const DISASTER_PERMILLE: u32 = 400;
 /// Of a thousand runs whose deadlines are audited, in so many a leader is killed for it.
 const TAKEOVER_PERMILLE: u32 = 300;
 
+/// Of a thousand runs that may have an object store, so many do.
+const STORE_PERMILLE: u32 = 500;
+
 /// Tells the draws of what was added later from those of everything else, which stay as they were.
 const SHAPE: u64 = 0x5348_4150_4500_0000;
 const ROAMING: u64 = 0x524f_414d_0000_0000;
@@ -46,6 +51,8 @@ const TOOLS: u64 = 0x544f_4f4c_5300_0000;
 const MIXING: u64 = 0x4d49_5849_4e47_0000;
 const STRAGGLERS: u64 = 0x5354_5241_4700_0000;
 const AUDITS: u64 = 0x4155_4449_5453_0000;
+const STORE: u64 = 0x5354_4f52_4500_0000;
+const STORE_AUDITS: u64 = 0x4255_434b_4554_0000;
 
 /// Records that a member forgets come back soon, and dead members go soon.
 const SHARE_CONFIG: [(&str, &str); 8] = [
@@ -110,6 +117,8 @@ pub struct ClusterPlan {
     pub mixes: bool,
     /// Whether producers and consumers die or stall, and deadlines are audited at the end.
     pub has_stragglers: bool,
+    /// Whether about half of the seeds have an object store.
+    pub has_store: bool,
     /// The run may end with one of these faults beyond the budget.
     pub disasters: Vec<Disaster>,
     /// What is left out, to see whether it matters.
@@ -163,9 +172,17 @@ impl ClusterPlan {
 
     /// The parts that a scenario switches on whether the rest of it is drawn or told.
     fn with_extras_of(scenario: &Scenario) -> Self {
-        let Scenario { has_schemas, has_tools, mixes, has_stragglers, .. } = *scenario;
+        let Scenario { has_schemas, has_tools, mixes, has_stragglers, has_store, .. } = *scenario;
         let disasters = if scenario.has_disasters { Disaster::ALL.into() } else { Vec::new() };
-        Self { has_schemas, has_tools, mixes, has_stragglers, disasters, ..Self::of(scenario.seed) }
+        Self {
+            has_schemas,
+            has_tools,
+            mixes,
+            has_stragglers,
+            has_store,
+            disasters,
+            ..Self::of(scenario.seed)
+        }
     }
 }
 
@@ -200,6 +217,8 @@ pub enum RunPart {
     Stragglers,
     /// Faults beyond the budget.
     Disasters,
+    /// The object store.
+    Store,
     /// Faults of one kind.
     Fault(Kind),
 }
@@ -222,6 +241,7 @@ impl RunPart {
             Self::Mixing,
             Self::Stragglers,
             Self::Disasters,
+            Self::Store,
         ];
         parts.into_iter().chain(KINDS.map(Self::Fault))
     }
@@ -238,6 +258,11 @@ impl RunPart {
 impl ClusterPlan {
     fn has(&self, part: RunPart) -> bool {
         !self.without.contains(&part)
+    }
+
+    /// Whether this run has an object store.
+    pub fn draws_store(&self) -> bool {
+        self.has_store && self.has(RunPart::Store) && Rng::new(!self.seed ^ STORE).happens(STORE_PERMILLE)
     }
 
     /// The environment in which the tests run this again.
@@ -322,6 +347,10 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         let check_ms = ageing::PRODUCER_CHECK_MS.to_string();
         config.insert("producer.id.expiration.check.interval.ms".to_owned(), check_ms);
     }
+    let mut store_rng = Rng::new(plan.seed ^ STORE);
+    if plan.draws_store() {
+        world.add_store(RunStore::draw(&mut store_rng, &mut config));
+    }
     world.note(format_args!(
         "seed {}, {nodes} nodes, durable {is_durable}, resets {reset_permille}, {config:?}",
         plan.seed
@@ -388,11 +417,17 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
     }
     workload::schemas::begin(&world, &clients, &mut schemas_rng, registrants, &mut workload);
     begin_extras(&plan, &world, &clients, &mut workload).await;
+    if plan.draws_store() {
+        workload::tiers::begin(&world, &clients, &mut store_rng, &mut workload).await;
+    }
     let trouble_ms = plan.trouble_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let trouble_ms = trouble_ms.min(plan.trouble_ms_max.unwrap_or(u64::MAX));
     let mut trouble = trouble_of(&plan, rng.fork(), &reshape);
     if plan.ages && plan.faults.is_none() {
         trouble.age(ageing::draw(plan.seed, nodes, (200, trouble_ms)));
+    }
+    if plan.draws_store() {
+        trouble.fail_store(StoreTrouble::draw(store_rng, trouble_ms));
     }
     trouble.make(&mut cluster, trouble_ms).await;
     cluster.heal().await;
@@ -477,6 +512,7 @@ async fn finish(
     }
     world.go_on();
     cluster.await_equality().await;
+    cluster.await_tidy_store().await?;
     cluster.compare();
     cluster.judge_compacted_replicas();
     cluster.judge_compacted_schemas();
@@ -489,6 +525,8 @@ async fn finish(
     let topics = workload.topics.iter().map(|topic| cluster.topic_now(&topic.name)).collect::<Option<_>>()?;
     cluster.watch(clients.spawn(liveness::read_everything(client("fresh"), topics))).await?;
     let mut audits_rng = Rng::new(plan.seed ^ AUDITS);
+    let mut store_rng = Rng::new(plan.seed ^ STORE_AUDITS);
+    cluster.audit_store(clients, &mut store_rng, &orders).await?;
     audit(plan, cluster, clients, &mut audits_rng, &orders).await?;
     if rng.happens(DAYS_PERMILLE) {
         cluster.let_days_pass(clients, rng, &orders).await?;

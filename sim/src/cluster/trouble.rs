@@ -1,6 +1,7 @@
 //! What goes wrong in a cluster: a random subset of the kinds in random order, several at a time, with quiet times between.
 
 use super::Cluster;
+use super::store_trouble::StoreTrouble;
 use crate::ageing::{Ageing, Episode};
 use crate::direct::{Fault, PlannedFault, Profile};
 use crate::disk::{DiskFaults, Operation};
@@ -104,6 +105,7 @@ pub(crate) struct Trouble {
     wrong_clocks: Vec<Episode>,
     /// No operator restarts a node before this time.
     next_restart_ms: u64,
+    store: Option<StoreTrouble>,
 }
 
 impl Trouble {
@@ -122,6 +124,11 @@ impl Trouble {
     pub(crate) fn damage_logs(&mut self, mut rng: Rng) {
         let first_at = rng.within(500, 4000);
         self.damage = Some((rng, first_at));
+    }
+
+    /// From now on the object store fails, too.
+    pub(super) fn fail_store(&mut self, trouble: StoreTrouble) {
+        self.store = Some(trouble);
     }
 
     /// Draws no more faults of these kinds.
@@ -145,6 +152,7 @@ impl Trouble {
             ageing: Vec::new(),
             wrong_clocks: Vec::new(),
             next_restart_ms: 0,
+            store: None,
         }
     }
 
@@ -162,6 +170,9 @@ impl Trouble {
             }
             self.damage_if_due(cluster);
             self.age_if_due(cluster);
+            if let Some(store) = &mut self.store {
+                store.step(cluster, self.now_ms);
+            }
             self.restart_if_wanted(cluster).await;
             if self.now_ms >= next_at && !self.kinds.is_empty() {
                 if self.ongoing.len() < 3 {

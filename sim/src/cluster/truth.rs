@@ -153,6 +153,11 @@ impl Truth {
         look_at_acks(world, machines, &seen, &before, &damaged, min_isr);
     }
 
+    /// The newest metadata that any node had applied so far.
+    pub(crate) fn newest(&self) -> Option<&MetadataImage> {
+        self.newest.as_deref()
+    }
+
     fn look_at_metadata(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let images: Vec<_> = sound(machines).map(|(machine, node)| (machine.id(), node.image())).collect();
         for (node, image) in &images {
@@ -359,7 +364,8 @@ impl Truth {
                             );
                             world.history().judge("O16", verdict);
                         }
-                        dumps.entry(key(&partition)).or_default().push((view, dump));
+                        let whole = with_cold_records(world, machine.id(), &partition, dump);
+                        dumps.entry(key(&partition)).or_default().push((view, whole));
                     }
                     Err(what) => world.history().complain("O41", what),
                 }
@@ -412,6 +418,24 @@ impl Truth {
         }
         history.partitions.insert(key, known);
     }
+}
+
+/// A replica's whole log. O74: once it has its border, it has the epochs and producers of all of it.
+fn with_cold_records(world: &World, node: i32, partition: &Partition, local: LogDump) -> LogDump {
+    let Some(store) = world.store() else { return local };
+    let (whole, topic) = (store.whole_log(world, partition, &local), partition.topic());
+    let verdict = partition.inspect(|replica, _| {
+        if whole.start == local.start
+            || replica.border_end().is_none()
+            || local.start != replica.local_start().0
+        {
+            return Ok(());
+        }
+        replication::epochs_match_scan(topic, node, replica, &whole)?;
+        log::producers_match_whole_log(topic, replica, &whole).map_err(|what| format!("node {node}: {what}"))
+    });
+    world.history().judge("O74", verdict.unwrap_or(Ok(())));
+    whole
 }
 
 fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {

@@ -39,9 +39,14 @@ pub async fn create(
     create_as(client, topic, partitions).await
 }
 
-/// As [`create`], with everything said.
-pub async fn create_as(client: &mut Client, topic: CreatableTopic, partitions: i32) -> Option<TopicInfo> {
+/// As [`create`], with everything said. A run with an object store adds the settings of tiering that it has drawn.
+pub async fn create_as(client: &mut Client, mut topic: CreatableTopic, partitions: i32) -> Option<TopicInfo> {
     let name = topic.name.clone();
+    for (setting, value) in client.world.store().map_or(&[][..], |store| store.settings_of(&name)) {
+        topic
+            .configs
+            .push(CreatableTopicConfig { name: (*setting).to_owned(), value: Some((*value).to_owned()) });
+    }
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
     while !client.world.is_stopping() {
         let Some(answer) = client.ask(To::Controller, &request).await else { continue };

@@ -23,6 +23,7 @@ pub(crate) mod schemas;
 pub mod sharing;
 mod steward;
 mod survey;
+pub(crate) mod tiers;
 pub mod told;
 pub mod tools;
 pub mod transacting;

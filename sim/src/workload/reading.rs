@@ -11,6 +11,14 @@ use highwater_protocol::messages::{
 pub const EARLIEST: i64 = -2;
 /// The offset behind the last readable record.
 pub const LATEST: i64 = -1;
+/// The first record with the largest timestamp (KIP-734).
+pub const MAX_TIMESTAMP: i64 = -3;
+/// The first offset on the leader's disk (KIP-405).
+pub const EARLIEST_LOCAL: i64 = -4;
+/// The last offset in the object store (KIP-1005).
+pub const LATEST_TIERED: i64 = -5;
+/// The first offset that is still to be uploaded (KIP-1023).
+pub const EARLIEST_PENDING: i64 = -6;
 
 /// What a fetch got of one partition.
 #[derive(Clone, Debug)]
@@ -32,7 +40,7 @@ pub struct Listed {
     pub leader_epoch: i32,
 }
 
-/// The offset of one of the two kinds above; nothing if the answer does not come or is an error.
+/// The offset of one of the kinds above; nothing if the answer does not come or is an error.
 pub async fn list_offset(
     client: &mut Client,
     topic: &TopicInfo,
