@@ -9,11 +9,13 @@ use crate::client::Client;
 use crate::history::PartitionKey;
 use crate::machine::{End, Machine};
 use crate::rng::Rng;
+use crate::tier::{Outage, StoredList};
 use crate::workload::salvage::{Remains, Salvager};
 use highwater_broker::partition::Partition;
 use highwater_core::batch::HEADER_BYTES;
 use highwater_core::coordinator::partition_for;
 use highwater_core::metadata::PartitionState;
+use highwater_core::tier::Pointer;
 use highwater_protocol::Uuid;
 use highwater_protocol::topics::TopicRef;
 use madsim::runtime::NodeHandle;
@@ -79,6 +81,14 @@ impl Cluster {
         self.world.history().totals.disasters += 1;
         Some(())
     }
+
+    /// Somebody deletes a piece that no disk has any more.
+    pub(super) async fn lose_piece(&mut self, clients: &NodeHandle, rng: Rng) -> Option<()> {
+        self.world.note("a disaster: a piece is lost");
+        Scene { cluster: self, clients, rng }.lose_piece().await?;
+        self.world.history().totals.disasters += 1;
+        Some(())
+    }
 }
 
 impl Scene<'_> {
@@ -113,6 +123,24 @@ impl Scene<'_> {
 
     fn state(&self, key: PartitionKey) -> Option<PartitionState> {
         truth::state_of(&*self.cluster.newest_image()?, key).cloned()
+    }
+
+    /// The partition's pointer, if its replicas rely on the store.
+    fn tiered_pointer(&self, key: PartitionKey) -> Option<Pointer> {
+        self.cluster.newest_image()?.pointer(truth::id_of(key)).copied().filter(Pointer::is_tiered)
+    }
+
+    /// In a run with a store, leaves time for some of the records to be uploaded.
+    async fn let_upload(&mut self) {
+        if self.cluster.world.store().is_some() {
+            self.cluster.pass(self.rng.within(0, 900)).await;
+        }
+    }
+
+    fn set_store_outage(&self, outage: Option<Outage>) {
+        if let Some(store) = self.cluster.world.store() {
+            store.model.lock().set_outage(None, outage);
+        }
     }
 
     /// Flips a bit of the batch at `offset`, and restarts the node so that it reads the device. Returns the offsets that may be lost:
@@ -161,9 +189,43 @@ impl Scene<'_> {
         self.expect(lost.iter().any(|(id, _)| *id == partition.id()), what)
     }
 
+    /// As [`Scene::expect_rest`], and a reader is told of each record that it does not get.
+    async fn expect_loss_told(&mut self, salvager: Salvager, may_be_lost: &Range<i64>) -> Option<Salvager> {
+        let (salvager, remains) = self.run(salvager.read()).await?;
+        self.expect_rest(&salvager, &remains, may_be_lost)?;
+        let is_told = |offset: &i64| {
+            remains.values.contains_key(offset) || remains.lost.iter().any(|lost| lost.contains(offset))
+        };
+        self.expect(salvager.acked.keys().all(is_told), "a reader passes a lost record, and is not told")?;
+        Some(salvager)
+    }
+
+    /// Readers are told which offsets are lost, and get all others. The partition goes on uploading.
+    async fn lose_piece(&mut self) -> Option<()> {
+        let (salvager, _) = self.begin(self.cluster.len().min(3), false).await?;
+        let salvager = self.run(salvager.write(30)).await?;
+        self.cluster.pass(1500).await;
+        let (world, key) = (self.cluster.world.clone(), salvager.topic.key(0));
+        let (id, pointer) = (truth::id_of(key), self.tiered_pointer(key)?);
+        let lost = {
+            let mut model = world.store()?.model.lock();
+            let piece = *self.rng.pick(&StoredList::read(model.objects(), id, &pointer).ok()?.pieces);
+            model.destroy(&piece.name(id).to_string());
+            piece.start.0..piece.end.0
+        };
+        let salvager = self.run(salvager.write(10)).await?;
+        let salvager = self.expect_loss_told(salvager, &lost).await?;
+        self.cluster.pass(1500).await;
+        let end = self.tiered_pointer(key)?.end.0;
+        let is_uploaded = salvager.acked.keys().all(|offset| *offset < end);
+        self.expect(is_uploaded, format_args!("offsets {lost:?} are lost, and the upload stops at {end}"))
+    }
+
     /// Where the cluster has room for it, a second replica is away meanwhile. It has the damaged batch, and brings it back.
     async fn damage_records(&mut self) -> Option<()> {
         let replicas = if self.cluster.can_lose_a_node() && self.rng.happens(500) { 2 } else { 1 };
+        // The damage is to meet the upload, so the records must stay on the disk.
+        self.set_store_outage(Some(Outage::Away));
         let (salvager, places) = self.begin(replicas, true).await?;
         let key = salvager.topic.key(0);
         let offset = *self.rng.pick(&salvager.acked.keys().copied().collect::<Vec<_>>());
@@ -176,13 +238,13 @@ impl Scene<'_> {
         let may_be_lost = self.damage(places[0], key, offset, hits_header).await?;
 
         let salvager = self.run(salvager.write(3)).await?;
-        let (salvager, remains) = self.run(salvager.read()).await?;
-        self.expect_rest(&salvager, &remains, &may_be_lost)?;
-        let is_told = |offset: &i64| {
-            remains.values.contains_key(offset) || remains.lost.iter().any(|lost| lost.contains(offset))
-        };
-        self.expect(salvager.acked.keys().all(is_told), "a reader passes a lost record, and is not told")?;
+        let mut salvager = self.expect_loss_told(salvager, &may_be_lost).await?;
         self.expect_damage_reported(places[0], key)?;
+        if self.cluster.world.store().is_some() {
+            self.set_store_outage(None);
+            self.cluster.pass(1500).await;
+            salvager = self.expect_loss_told(salvager, &may_be_lost).await?;
+        }
 
         let Some(&follower) = places.get(1) else { return Some(()) };
         // The rest of a damaged segment may be newer than the follower's log.
@@ -234,6 +296,7 @@ impl Scene<'_> {
         let copied = salvager.acked.last_key_value()?.0 + 1;
         self.cluster.stop(follower).await;
         let mut salvager = self.run(salvager.write(5)).await?;
+        self.let_upload().await;
         self.cluster.end(leader, End::Kill);
         self.cluster.start(follower).await;
         self.cluster.pass(5000).await;
@@ -251,7 +314,9 @@ impl Scene<'_> {
         if self.rng.happens(500) {
             salvager = self.run(salvager.unregister(self.cluster.machines[leader].id())).await?;
         }
-        salvager.acked.split_off(&copied);
+        // What the store has is not lost.
+        let uploaded = self.tiered_pointer(key).map_or(0, |pointer| pointer.end.0);
+        salvager.acked.split_off(&copied.max(uploaded));
         let salvager = self.run(salvager.elect_unclean()).await?;
         self.expect(self.unclean_elections() > counted, "no node has counted an unclean election")?;
         let salvager = self.run(salvager.write(3)).await?;
@@ -281,7 +346,9 @@ impl Scene<'_> {
     async fn blackout(&mut self) -> Option<()> {
         let (mut salvager, _) = self.begin(self.cluster.len().min(3), false).await?;
         let key = salvager.topic.key(0);
+        self.let_upload().await;
         let epoch = self.state(key)?.leader_epoch;
+        let uploaded = self.tiered_pointer(key).map_or(0, |pointer| pointer.end.0);
         self.cluster.world.history().is_over_budget = true;
         for at in 0..self.cluster.len() {
             self.cluster.end(at, End::PowerCut);
@@ -293,6 +360,10 @@ impl Scene<'_> {
         let acked = std::mem::take(&mut salvager.acked);
         let (mut salvager, remains) = self.run(salvager.read()).await?;
         let end = remains.values.last_key_value().map_or(0, |(offset, _)| offset + 1);
+        self.expect(
+            end >= uploaded,
+            format_args!("the store has the records up to {uploaded}, and the log ends at {end}"),
+        )?;
         salvager.acked = acked;
         let lost = salvager.acked.split_off(&end);
         self.expect(

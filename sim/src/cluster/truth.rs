@@ -492,7 +492,7 @@ pub(crate) fn state_of(image: &MetadataImage, key: PartitionKey) -> Option<&Part
     image.partition(id_of(key))
 }
 
-const fn id_of(key: PartitionKey) -> TopicPartition {
+pub(crate) const fn id_of(key: PartitionKey) -> TopicPartition {
     TopicPartition { topic_id: TopicId(key.0.0), partition: PartitionIndex(key.1) }
 }
 

@@ -7,7 +7,7 @@ use super::topics::{assigned, deleted};
 use super::{OK, Tool};
 use crate::client::{To, TopicInfo};
 use crate::machine::rack;
-use crate::workload::reading::LATEST;
+use crate::workload::reading::{LATEST, MAX_TIMESTAMP};
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{Builder, Codec};
@@ -28,8 +28,6 @@ const SECOND_MOVE_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from
 
 /// Long enough for a healthy cluster to act on new metadata.
 const SETTLING_MS: u64 = 400;
-
-const MAX_TIMESTAMP: i64 = -3;
 
 /// All partitions of a large transaction are known to its coordinator, and all get their marker.
 pub(super) async fn large_transaction(tool: &mut Tool) -> Option<()> {
