@@ -278,6 +278,8 @@ pub struct History {
     pub settings: SortedMap<(Uuid, String), Setting>,
     /// Topics whose deletion was acknowledged.
     pub deleted: SortedSet<Uuid>,
+    /// Partitions that are deleted, and come back under their id with what the object store has.
+    pub restored: SortedSet<PartitionKey>,
     /// Who leads the partitions that clients write to, as of the last look.
     pub reigns: SortedMap<PartitionKey, Reign>,
     /// The nodes that have started, by id.
@@ -347,6 +349,12 @@ impl History {
         let known = self.partition(topic.key(0));
         known.topic.clone_from(&topic.name);
         known.sent.insert(value.to_owned().into());
+    }
+
+    /// Whether a partition may lose records that were committed.
+    pub fn may_lose_records(&self, key: PartitionKey) -> bool {
+        let is_expendable = self.partitions.get(&key).is_some_and(|known| known.is_expendable);
+        self.is_over_budget || is_expendable || self.restored.contains(&key)
     }
 
     /// A partition's history.

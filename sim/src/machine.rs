@@ -212,6 +212,11 @@ impl Machine {
         self.note(format_args!("moves to port {}", self.peer_port));
     }
 
+    /// The next life of its node listens where the configurations say.
+    pub const fn move_back(&mut self) {
+        self.peer_port = PEER_PORT;
+    }
+
     /// The node, if it runs.
     pub const fn node(&self) -> Option<&Arc<Node>> {
         self.node.as_ref()

@@ -102,6 +102,8 @@ pub struct KnownTopics {
     by_id: SortedMap<TopicId, KnownTopic>,
     /// Images of these offsets were looked at; those of one offset are equal (O37).
     judged: SortedSet<Offset>,
+    /// Topics that an operator restores. They come back under their id.
+    pub restored: SortedSet<TopicId>,
 }
 
 /// O12: a topic id is of one topic, and once that is deleted it is never there again: a topic made anew under its name
@@ -111,7 +113,7 @@ pub fn topic_ids_are_used_once(image: &MetadataImage, known: &mut KnownTopics) -
     if !known.judged.insert(at) {
         return Ok(());
     }
-    for topic in image.topics() {
+    for topic in image.topics().filter(|topic| !known.restored.contains(&topic.id)) {
         let first = || KnownTopic { name: topic.name.to_string(), since: at, gone_at: None };
         let seen = known.by_id.entry(topic.id).or_insert_with(first);
         seen.since = seen.since.min(at);

@@ -10,6 +10,7 @@ mod disaster;
 mod liveness;
 mod outcome;
 mod replicas;
+mod restore;
 mod run;
 mod shrink;
 mod store_trouble;

@@ -528,6 +528,14 @@ async fn finish(
     let mut store_rng = Rng::new(plan.seed ^ STORE_AUDITS);
     cluster.audit_store(clients, &mut store_rng, &orders).await?;
     audit(plan, cluster, clients, &mut audits_rng, &orders).await?;
+    if plan.draws_store() {
+        match store_rng.below(10) {
+            0..=2 => return cluster.restore_from_copy(clients, store_rng).await,
+            3 | 4 => return cluster.restore_deleted_topic(clients, store_rng).await,
+            5 if !plan.disasters.is_empty() => return cluster.lose_piece(clients, store_rng).await,
+            _ => {}
+        }
+    }
     if rng.happens(DAYS_PERMILLE) {
         cluster.let_days_pass(clients, rng, &orders).await?;
     } else if !plan.disasters.is_empty() && audits_rng.happens(DISASTER_PERMILLE) {

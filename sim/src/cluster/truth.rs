@@ -158,6 +158,11 @@ impl Truth {
         self.newest.as_deref()
     }
 
+    /// A topic will be deleted, and come back under its id.
+    pub(crate) fn expect_restore(&mut self, topic: Uuid) {
+        self.topics.restored.insert(TopicId(topic.0));
+    }
+
     fn look_at_metadata(&mut self, world: &World, machines: &[Machine], min_isr: usize) {
         let images: Vec<_> = sound(machines).map(|(machine, node)| (machine.id(), node.image())).collect();
         for (node, image) in &images {
@@ -440,8 +445,6 @@ fn with_cold_records(world: &World, node: i32, partition: &Partition, local: Log
 
 fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
     let history = world.history();
-    let is_expendable =
-        |key| history.is_over_budget || history.partitions.get(&key).is_some_and(|known| known.is_expendable);
     let mut seen: SortedMap<PartitionKey, Seen> = SortedMap::new();
     for (machine, node) in sound(machines) {
         for partition in node.registry().all().iter().filter(|partition| &**partition.topic() != COMPACTED) {
@@ -449,7 +452,7 @@ fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
             let topic = || Seen {
                 topic: partition.topic().clone(),
                 views: Vec::new(),
-                is_expendable: is_expendable(key(partition)),
+                is_expendable: history.may_lose_records(key(partition)),
             };
             seen.entry(key(partition)).or_insert_with(topic).views.push(view);
         }

@@ -92,11 +92,17 @@ impl RunStore {
         self.stored.lock()
     }
 
+    /// The cluster is lost. Returns what it had committed.
+    pub(crate) fn forget_cluster(&self) -> SortedMap<PartitionKey, CommittedLog> {
+        *self.stored() = StoredLogs::default();
+        std::mem::take(&mut self.committed())
+    }
+
     /// Copies what a replica has committed since anybody looked. The node's disk must not be frozen.
     pub(crate) fn learn(&self, world: &World, node: i32, partition: &Partition) {
         let key = key_of(partition.id());
         let mut history = world.history();
-        if history.is_over_budget || history.partitions.get(&key).is_some_and(|known| known.is_expendable) {
+        if history.may_lose_records(key) {
             self.committed().remove(&key);
             return;
         }

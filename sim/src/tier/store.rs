@@ -120,6 +120,12 @@ impl SimStore {
         }
     }
 
+    /// The same with the objects of a lost cluster. Like all that is written before the faults end, they must not stay for ever.
+    #[must_use]
+    pub fn with_objects(self, objects: Objects) -> Self {
+        Self { of_faulty_time: objects.keys().cloned().collect(), objects, ..self }
+    }
+
     /// Begins or ends an outage for one node, or with `None` one for all nodes.
     pub fn set_outage(&mut self, node: Option<usize>, outage: Option<Outage>) {
         match outage {

@@ -1,10 +1,12 @@
-//! What clients do in a run with an object store: late readers, and an operator who changes how topics are tiered.
+//! What clients do in a run with an object store: late readers, an operator who changes how topics are tiered, and one who restores.
 
 mod late_reader;
 mod model;
 mod operator;
+mod restorer;
 
 pub(crate) use late_reader::LateReader;
+pub(crate) use restorer::Restorer;
 
 use super::producer::Producer;
 use super::{Workload, admin, name_topics};
