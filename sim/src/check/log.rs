@@ -92,6 +92,8 @@ pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Of
         from_follower: false,
     };
     match partition.fetch(from, 1, true) {
+        // The disk still has a segment that is being deleted.
+        Ok(fetched) if fetched.cold.is_some() => Ok(None),
         Ok(fetched) => {
             first_batch(&fetched.plan)?.map(Some).ok_or(format!("nothing is read at offset {offset}"))
         }

@@ -17,6 +17,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_tier::backup::BACKUPS;
 use highwater_tier::restore::{PartitionEnd, Plan};
 use madsim::runtime::NodeHandle;
+use madsim::task::{JoinHandle, spawn_local};
 
 /// The topics that are read after a restore, as far as the run has them.
 const CHECKED: [&str; 7] = ["orders", "retained", ARCHIVE, PAYMENTS, RECEIPTS, PLACES, COMMONS];
@@ -43,7 +44,7 @@ impl Cluster {
             self.start(at).await;
         }
         let restorer = Restorer::new(Client::new(&world, rng.fork(), "restorer"));
-        let plan = self.watch(clients.spawn(restorer.restore_cluster())).await??;
+        let plan = self.watch(spawn_unsendable(clients, move || restorer.restore_cluster())).await??;
         if rng.happens(500) {
             // A download is cut short.
             self.pass(rng.within(0, 200)).await;
@@ -63,7 +64,9 @@ impl Cluster {
         // The backup of the metadata is to have all that was changed and uploaded so far.
         self.await_tidy_store().await?;
         let (world, image) = (self.world.clone(), self.newest_image()?);
-        let topic = self.topic_now(&image.topic(rng.pick(&CHECKED))?.name)?;
+        let present: Vec<&str> = CHECKED.into_iter().filter(|name| image.topic(name).is_some()).collect();
+        let old_name: &str = present[rng.below(present.len() as u64) as usize];
+        let topic = self.topic_now(old_name)?;
         let name = if rng.happens(500) || COMPACTED.contains(&&*topic.name) || topic.name == PAYMENTS {
             topic.name.clone()
         } else {
@@ -86,7 +89,10 @@ impl Cluster {
             history.restored.insert(key);
         }
         let restorer = Restorer::new(Client::new(&world, rng.fork(), "restorer"));
-        let plan = self.watch(clients.spawn(restorer.delete_and_restore(topic, name.clone()))).await??;
+        let new_name = name.clone();
+        let plan = self
+            .watch(spawn_unsendable(clients, move || restorer.delete_and_restore(topic, new_name)))
+            .await??;
         self.pass(100).await;
         self.start(absent).await;
         self.check_restored(clients, &mut rng, &plan, &lost).await?;
@@ -186,4 +192,15 @@ fn sent_only(before: PartitionHistory) -> PartitionHistory {
         is_retained: true,
         ..PartitionHistory::default()
     }
+}
+
+/// Runs the steps of a restore on the clients' machine. They are written for a command with one thread.
+fn spawn_unsendable<F: Future<Output = Option<Plan>> + 'static>(
+    clients: &NodeHandle,
+    begin: impl FnOnce() -> F + Send + 'static,
+) -> JoinHandle<Option<Plan>> {
+    clients.spawn(async move {
+        let steps = spawn_local(begin());
+        steps.await.ok()?
+    })
 }

@@ -1,8 +1,9 @@
-//! The oracles that hold replicas against the object store: all the time (O71, O72), and once the faults are over (O73, O76).
+//! The oracles that hold replicas against the object store: all the time (O71, O72, O76), and once the faults are over (O73).
 
 use super::Cluster;
 use crate::client::{Client, TopicInfo};
 use crate::history::PartitionKey;
+use crate::machine::Machine;
 use crate::rng::Rng;
 use crate::store::{RunStore, key_of};
 use crate::tier::{Outage, StoreClock, leftovers};
@@ -31,7 +32,7 @@ const WARM_TIME_MAX: Duration = Duration::from_millis(400);
 
 const COLD_READERS: usize = 6;
 
-/// The largest batch that a producer of `retained` sends.
+/// The largest batch that a producer sends to a tiered topic.
 const BATCH_BYTES_MAX: u64 = 1000;
 
 /// Where each replica's disk began and ended at the last look, by node.
@@ -62,6 +63,7 @@ impl Cluster {
             store.follow_image(&world, image);
         }
         store.judge_deletions(&world);
+        self.look_at_read_memory(store);
     }
 
     /// O71: the replica's pointer names all that its disk lacks.
@@ -156,7 +158,6 @@ impl Cluster {
             .map(|topic| clients.spawn(LateReader::new(client("cold")).fetch_first(topic.clone(), 0)))
             .collect();
         self.watch(clients.spawn(time_warm_records(client("warm"), orders.clone()))).await?;
-        self.judge_read_memory();
         for reader in cold {
             let code = self.watch(reader).await?.map_or(ErrorCode::None, |(code, _)| code);
             if code.is_error() && !code.is_retriable() && code != ErrorCode::OffsetOutOfRange {
@@ -174,8 +175,20 @@ impl Cluster {
         self.await_tidy_store().await
     }
 
-    /// O76: the reads of a node stay within their memory.
-    fn judge_read_memory(&self) {}
+    /// O76: the cold reads of each node stay within their memory. Only a block that is larger may exceed it.
+    fn look_at_read_memory(&self, store: &RunStore) {
+        let limit = store.read_memory_bytes.max(store.block_bytes + BATCH_BYTES_MAX);
+        for node in self.machines.iter().filter_map(Machine::node) {
+            let used = node.shell().cold.figures().memory_bytes as u64;
+            if used > limit {
+                let what = format_args!(
+                    "the cold reads of node {} have {used} bytes, and may have {limit}",
+                    node.id()
+                );
+                self.world.history().complain("O76", what);
+            }
+        }
+    }
 }
 
 /// The store has all that is stable, and a replica with cold records has their epochs and producers.

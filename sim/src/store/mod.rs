@@ -49,6 +49,10 @@ pub(crate) struct RunStore {
     /// The bucket, with its faults.
     pub(crate) model: SharedStore,
     pub(crate) clock: Arc<SimClock>,
+    /// `highwater.tiering.read.memory.bytes`
+    pub(crate) read_memory_bytes: u64,
+    /// `highwater.tiering.block.bytes`
+    pub(crate) block_bytes: u64,
     topics: SortedMap<&'static str, Settings>,
     committed: Mutex<SortedMap<PartitionKey, CommittedLog>>,
     stored: Mutex<StoredLogs>,
@@ -67,10 +71,13 @@ impl RunStore {
                 topics.insert(name, draw_tiering(rng));
             }
         }
+        let size = |name: &str| config[name].parse().expect("a size is a number");
         let faults = StoreFaults::draw(rng);
         Self {
             model: Arc::new(Mutex::new(SimStore::new(rng.fork(), faults))),
             clock: Arc::new(SimClock::start()),
+            read_memory_bytes: size("highwater.tiering.read.memory.bytes"),
+            block_bytes: size("highwater.tiering.block.bytes"),
             topics,
             committed: Mutex::default(),
             stored: Mutex::default(),
@@ -95,7 +102,8 @@ impl RunStore {
     /// The cluster is lost. Returns what it had committed.
     pub(crate) fn forget_cluster(&self) -> SortedMap<PartitionKey, CommittedLog> {
         *self.stored() = StoredLogs::default();
-        std::mem::take(&mut self.committed())
+        let mut logs = self.committed();
+        std::mem::take(&mut *logs)
     }
 
     /// Copies what a replica has committed since anybody looked. The node's disk must not be frozen.

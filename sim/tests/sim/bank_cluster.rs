@@ -8,7 +8,8 @@
 use highwater_core::guard::Guard;
 use highwater_sim::cluster::{ClusterPlan, Disaster, run};
 use highwater_sim::direct::{Fault, PlannedFault, Profile};
-use highwater_sim::scenario::Workload;
+use highwater_sim::history::{TierTotals, Totals};
+use highwater_sim::scenario::{Reshape, Workload};
 use highwater_sim::sweep::Sweep;
 
 /// Far more than any bug needs, so that a change of the node, which shifts what seeds do, fails no test.
@@ -39,6 +40,9 @@ fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
     let mut others = Vec::new();
     for seed in seeds.clone() {
         let planted = ClusterPlan { seed, off: vec![guard(removed)], ..base.clone() };
+        if base.has_store && !planted.draws_store() {
+            continue;
+        }
         let outcome = run(&planted);
         let Some(complaint) = outcome.complaint else { continue };
         if !expect.contains(&complaint.oracle) {
@@ -326,4 +330,56 @@ fn the_topic_of_schemas_is_compacted_while_leaders_change() {
         outcome.totals.schemas > 0 && outcome.totals.schemas_compacted > 0
     };
     assert!((0..SEEDS_MAX).any(is_compacted));
+}
+
+fn with_store(profile: Profile, seconds: u64) -> ClusterPlan {
+    ClusterPlan { has_store: true, ..plan(profile, seconds) }
+}
+
+/// While the store is away, the cleaner removes a tombstone whose key the backup still has.
+#[test]
+fn a_backup_that_goes_on_behind_the_cleaner_is_noticed() {
+    let base = ClusterPlan { keeps: true, ages: true, nodes: Some(1), ..with_store(Profile::None, 6) };
+    found_by("CleanedLogUploadedAnew", &base, &["O75"]);
+}
+
+/// Without this, the oracles of the store could pass on runs that never use it.
+#[test]
+fn runs_with_a_store_upload_delete_read_start_over_sweep_and_restore() {
+    let mut totals = Totals::default();
+    let has_done_all = |seed| {
+        let base = ClusterPlan {
+            nodes: Some(4),
+            reshape: Some(vec![Reshape::Replicas]),
+            ..with_store(Profile::None, 3)
+        };
+        let plan = ClusterPlan { seed, ..base };
+        if plan.draws_store() {
+            let outcome = run(&plan);
+            assert_eq!(outcome.complaint, None, "{}", outcome.report());
+            totals.add(&outcome.totals);
+        }
+        let TierTotals {
+            pointers,
+            deleted_locally,
+            cold_reads,
+            cold_searches,
+            started_over,
+            swept,
+            restored_clusters,
+            restored_topics,
+        } = totals.store;
+        ![
+            pointers,
+            deleted_locally,
+            cold_reads,
+            cold_searches,
+            started_over,
+            swept,
+            restored_clusters,
+            restored_topics,
+        ]
+        .contains(&0)
+    };
+    assert!((0..SEEDS_MAX).any(has_done_all), "{totals:?}");
 }
