@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::field::Format;
-use highwater_protocol::messages::SchemaRegistryRequest;
+use highwater_protocol::messages::{RestoreRequest, SchemaRegistryRequest};
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
 
@@ -43,8 +43,9 @@ impl Census {
         while frames.remaining() > 0 {
             let length = frames.length(Length::Int)?.unwrap_or(0);
             let frame = frames.take_shared(length)?;
-            // Our own request is not among Kafka's APIs. It has one version, and no optional field.
-            if frame.starts_with(&SchemaRegistryRequest::KEY.to_be_bytes()) {
+            // Our own requests are not among Kafka's APIs. They have one version, and no optional field.
+            let own_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY];
+            if own_keys.iter().any(|key| frame.starts_with(&key.to_be_bytes())) {
                 continue;
             }
             let mut r = Reader::new(&frame);

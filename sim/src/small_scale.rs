@@ -27,7 +27,7 @@ pub(crate) const SMALL_STORE: [(&str, &[&str]); 20] = [
     ("highwater.tiering.url", &["sim://bucket"]),
     ("highwater.tiering.backup", &["false", "false", "true"]),
     ("highwater.tiering.piece.bytes", &["1500", "5000", "20000"]),
-    ("highwater.tiering.block.bytes", &["400", "1500", "8000"]),
+    ("highwater.tiering.block.bytes", &["900", "3000", "8000"]),
     ("highwater.tiering.page.entries", &["2", "3", "16"]),
     ("highwater.tiering.interval.ms", &["150", "600"]),
     ("highwater.tiering.metadata.interval.ms", &["200", "500"]),

@@ -3,9 +3,8 @@
 use crate::check::dump::DumpedBatch;
 use crate::check::records::{self, ProducerOrder};
 use crate::history::{History, PartitionKey};
-use crate::machine::COMPACTED;
 use crate::tier::{CommittedBatch, Ledger};
-use crate::transactions::PAYMENTS;
+use crate::workload::tiers::ARCHIVE;
 use highwater_broker::storage::log::Log;
 use highwater_core::batch::{self, Content, Marker, Record};
 use highwater_core::ids::{Offset, ProducerId};
@@ -13,6 +12,9 @@ use highwater_core::replica::Replica;
 use highwater_core::sorted::SortedMap;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// The topics whose producers number their records. The others have oracles of their own.
+const NUMBERED: [&str; 3] = ["orders", "retained", ARCHIVE];
 
 /// The committed batches of one partition.
 ///
@@ -80,7 +82,7 @@ impl CommittedLog {
     /// O3, O4, O17 over the whole log. No disk shows a retry that was stored twice if the first copy lies in the store.
     pub(super) fn judge_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut History) {
         let new = &self.batches[std::mem::replace(&mut self.judged, self.batches.len())..];
-        if new.is_empty() || COMPACTED.contains(&topic) || topic == PAYMENTS {
+        if new.is_empty() || !NUMBERED.contains(&topic) {
             return;
         }
         let Some(known) = history.partitions.get(&key) else { return };

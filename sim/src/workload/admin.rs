@@ -255,12 +255,14 @@ impl Operator {
         let topic = create(&mut self.client, "comes-and-goes", 1, &[]).await?;
         let value = format!("round {}", self.round);
         let losses = self.client.world.history().losses;
-        self.write(&topic, &value).await?;
-        self.read(&topic, losses, &value).await?;
+        let offset = self.write(&topic, &value).await?;
+        // A fetch of cold records brings only one block.
+        let from = if self.client.world.store().is_some() { offset } else { 0 };
+        self.read(&topic, from, losses, &value).await?;
         self.delete(&topic).await
     }
 
-    async fn write(&mut self, topic: &TopicInfo, value: &str) -> Option<()> {
+    async fn write(&mut self, topic: &TopicInfo, value: &str) -> Option<i64> {
         let mut builder = Builder::new(Codec::None);
         builder.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(value.as_bytes()), &[]);
         // Whatever else lies in this topic is of another one of its name (O12, O17).
@@ -279,12 +281,11 @@ impl Operator {
         let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
         let answer = answer.responses.first()?.partition_responses.first()?;
         self.client.heed(answer.error_code);
-        (answer.error_code == ErrorCode::None).then_some(())
+        (answer.error_code == ErrorCode::None).then_some(answer.base_offset)
     }
 
-    async fn read(&mut self, topic: &TopicInfo, losses: u64, value: &str) -> Option<()> {
-        let partition =
-            FetchPartition { fetch_offset: 0, partition_max_bytes: 1 << 20, ..Default::default() };
+    async fn read(&mut self, topic: &TopicInfo, fetch_offset: i64, losses: u64, value: &str) -> Option<()> {
+        let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
         let request = FetchRequest {
             max_wait_ms: 100,
             min_bytes: 1,
@@ -299,11 +300,14 @@ impl Operator {
         let answer = self.client.ask(To::Leader(topic.key(0)), &request).await?;
         let data = answer.responses.first()?.partitions.first()?;
         // A leader that has just been elected may not know yet what is committed.
-        if data.error_code.is_error() || data.high_watermark <= 0 {
+        if data.error_code.is_error() || data.high_watermark <= fetch_offset {
             self.client.heed(data.error_code);
             return None;
         }
         let records = data.records.clone().unwrap_or_default();
+        if records.is_empty() && self.client.world.store().is_some() {
+            return None; // the record is cold already, and the store is slow
+        }
         let is_there = records.windows(value.len()).any(|window| window == value.as_bytes());
         let mut history = self.client.world.history();
         if history.losses == losses && !is_there {

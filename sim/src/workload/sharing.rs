@@ -401,11 +401,18 @@ impl Sharer {
     pub async fn drain(mut self) {
         self.is_draining = true;
         let mut letters = Letters::of(LETTERS);
-        for _ in 0..DRAIN_STEPS_MAX {
+        let mut steps = 0;
+        while steps < DRAIN_STEPS_MAX {
             if self.client.world.is_stopping() {
                 return;
             }
+            let shared = self.client.world.history().totals.shared;
             let _ = self.turn().await;
+            // A fetch of cold records brings only one small block, so a turn that gets on does not count.
+            if self.client.world.store().is_some() && self.client.world.history().totals.shared > shared {
+                continue;
+            }
+            steps += 1;
             if self.unfinished(&letters.about).is_none() && self.has_no_lag().await {
                 return;
             }
