@@ -203,7 +203,7 @@ impl cell::Log for Storage {
                 self.report_cut(before, end, reason);
                 LogResult::Done((end, producers))
             }
-            Err(OpenError::Log(error @ LogError::Corrupt(_))) => {
+            Err(error) if error.is_corruption() => {
                 self.log.retire(&error.to_string());
                 self.is_damage_untold = true;
                 self.failed(&error, "records are damaged where the log is cut; it is fetched anew")

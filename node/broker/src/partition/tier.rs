@@ -166,7 +166,8 @@ impl Partition {
         storage.tier.mark(replica, now.mono);
         if let Task::Rest(rest) = &task {
             storage.tier.after_bytes = rest.after_bytes;
-            storage.tier.was_idle = rest.after_bytes == Some(1) && first_pending(replica) >= replica.log_end();
+            storage.tier.was_idle =
+                rest.after_bytes == Some(1) && first_pending(replica) >= replica.log_end();
         }
         Ok(task)
     }
