@@ -106,6 +106,7 @@ impl Broker {
             // It has ended, or panicked and said so.
             let _ = accepting.await;
         }
+        self.node.end_store_tasks().await;
         wait_for_disk(&self.node).await;
         self.node.shutdown()
     }

@@ -34,7 +34,9 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
-use crate::tiering::{Bucket, ColdReader, Duties, OpenStore, UploadTurns, Uploads, run_cold_reads};
+use crate::tiering::{
+    Bucket, ColdReader, Duties, OpenStore, StoreTasks, UploadTurns, Uploads, run_cold_reads,
+};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::housekeeping::{House, Housekeeper};
 use crate::upkeep::scrubbing::Scrubber;
@@ -86,6 +88,7 @@ pub struct Node {
     /// Why the node must end, once something says so.
     halted: watch::Sender<Option<String>>,
     timers_tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
+    store_tasks: Arc<StoreTasks>,
 }
 
 impl fmt::Debug for Node {
@@ -226,6 +229,7 @@ impl Node {
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
                 timers_tasks: Mutex::default(),
+                store_tasks: Arc::default(),
                 config,
                 shell,
                 view,
@@ -274,7 +278,7 @@ impl Node {
         let running = shell.workers.start(&shell.clock, "hw-uploads", worker, bell);
         self.workers.lock().push(running);
         let seed = random::mix(!self.random.load(Ordering::Relaxed));
-        self.timers_tasks.lock().push(tokio::spawn(uploads.run(seed)));
+        self.store_tasks.add([tokio::spawn(uploads.run(seed, self.store_tasks.clone()))]);
     }
 
     fn start_workers(&self, control: &tokio::runtime::Handle) {
@@ -329,7 +333,7 @@ impl Node {
                 controller: self.controller.clone(),
                 jobs: jobs.clone(),
             };
-            self.timers_tasks.lock().extend(duties.start(self.random_u64()));
+            self.store_tasks.add(duties.start(self.random_u64()));
         }
     }
 
@@ -581,6 +585,11 @@ impl Node {
         }
     }
 
+    /// Ends uploads, backups and sweeps, and waits until they have let go of the data directory.
+    pub(crate) async fn end_store_tasks(&self) {
+        self.store_tasks.end().await;
+    }
+
     /// The orderly end: everyone who waits is answered, everything is flushed, checkpoints are written, and the
     /// directory is marked clean. Blocks. Clients must be gone, or going.
     pub fn shutdown(&self) -> Result<(), LogError> {
@@ -594,6 +603,7 @@ impl Node {
         for worker in self.workers.lock().drain(..) {
             worker.stop();
         }
+        drop(self.store_tasks.abort());
         for task in self.timers_tasks.lock().drain(..) {
             task.abort();
         }

@@ -3,6 +3,7 @@
 //! A partition enters one list when its uploader wants a turn. Only an uploader that has work gets a task, which ends when it
 //! rests. All of them share the memory for pieces, the rate of uploads, and one worker for the disk. No producer waits for any of it.
 
+use super::tasks::StoreTasks;
 use super::turns::{Allowance, Turns};
 use crate::partition::{Partition, Shell, Surroundings};
 use crate::registration::Membership;
@@ -34,7 +35,6 @@ pub(crate) struct Uploads {
     disk_jobs: Arc<Jobs>,
     allowance: Allowance,
     is_disk_short: AtomicBool,
-    is_stopped: AtomicBool,
 }
 
 impl Uploads {
@@ -53,7 +53,6 @@ impl Uploads {
             disk_jobs: Arc::new(Jobs::new()),
             allowance: Allowance::new(),
             is_disk_short: AtomicBool::new(false),
-            is_stopped: AtomicBool::new(false),
         })
     }
 
@@ -66,11 +65,10 @@ impl Uploads {
         &self.shell.upload_turns
     }
 
-    /// Gives out turns until the task is aborted, which ends those that run, too.
-    pub(crate) async fn run(self: Arc<Self>, seed: u64) {
+    /// Gives out turns until the task is aborted. Those that have work join `tasks`.
+    pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);
-        let mut running = Running(self.clone(), Vec::new());
         let mut claims = self.shell.bucket.changed();
         let mut round_at = clock.mono();
         loop {
@@ -80,10 +78,8 @@ impl Uploads {
             }
             let (listed, next_alarm) = self.turns().take(clock.mono(), TURNS_IN_A_ROW);
             let is_idle = listed.is_empty();
-            running.1.retain(|task| !task.is_finished());
-            running
-                .1
-                .extend(listed.into_iter().filter_map(|partition| self.begin(partition, seeds.next_u64())));
+            let begun = listed.into_iter().filter_map(|partition| self.begin(partition, seeds.next_u64()));
+            tasks.add(begun.collect::<Vec<_>>());
             if !is_idle {
                 tokio::task::yield_now().await;
                 continue;
@@ -152,7 +148,7 @@ impl Uploads {
             ageing_time: self.shell.clock.ageing_time(),
             is_disk_short: self.is_disk_short.load(Ordering::Relaxed),
         };
-        partition.next_task(uploader, &around).ok().filter(|_| !self.is_stopped.load(Ordering::Relaxed))
+        partition.next_task(uploader, &around).ok()
     }
 
     fn rest(&self, partition: &Arc<Partition>, uploader: Box<Uploader>, until: Option<Instant>) {
@@ -273,15 +269,5 @@ impl Uploads {
             self.shell.bucket.count_damage();
         }
         tracing::error!(%topic, partition = number, "tiering cannot go on, and is tried again: {failure}");
-    }
-}
-
-/// The turns that are under way. They end with the loop that began them.
-struct Running(Arc<Uploads>, Vec<tokio::task::JoinHandle<()>>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.is_stopped.store(true, Ordering::Relaxed);
-        self.1.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }
