@@ -7,6 +7,7 @@
 mod bank;
 mod machines;
 mod storage;
+mod tier;
 
 use highwater_core::guard::{Guard, run as guards};
 use std::panic::catch_unwind;
@@ -22,7 +23,7 @@ const REASONS: &[(Guard, &str)] = &[(
 )];
 
 fn proofs() -> impl Iterator<Item = &'static Proof> {
-    machines::PROOFS.iter().chain(storage::PROOFS)
+    machines::PROOFS.iter().chain(storage::PROOFS).chain(tier::PROOFS)
 }
 
 #[test]

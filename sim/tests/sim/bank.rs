@@ -6,6 +6,7 @@ use highwater_core::guard::Guard;
 use highwater_core::sorted::SortedSet;
 use highwater_sim::direct::{Fault, NetworkFaults, Options, PlannedFault, Profile, run, silence};
 use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
+use highwater_sim::tier::StoreFaults;
 use std::path::Path;
 
 /// Runs seeds with a guard removed until one of the expected oracles complains.
@@ -101,6 +102,7 @@ fn every_guard_rejects_or_has_a_reason() {
             transacts: true,
             migrates: true,
             has_schemas: true,
+            has_store: true,
             ..base
         };
         let outcome = run(&run_of, Options::default()).expect("nothing is removed");
@@ -427,4 +429,66 @@ fn a_deposed_registry_that_answers_from_its_old_state_is_noticed() {
 #[test]
 fn two_versions_that_were_checked_against_the_same_predecessor_are_noticed() {
     found_by("SchemaPlanCurrent", &registry(Profile::None), &["O69"], 50);
+}
+
+/// Every seed has an object store whose requests do not fail, and no clients that have nothing to do with it.
+fn tiering(profile: Profile) -> Scenario {
+    let workload =
+        Workload { groups: 0, churn_permille: 0, leader_moves_permille: 100, ..Workload::default() };
+    Scenario { store: Some(StoreFaults::default()), workload: Some(workload), ..scenario(profile) }
+}
+
+/// The same with transactions, of which some stay open for long.
+fn tiering_transactions() -> Scenario {
+    Scenario { store: Some(StoreFaults::default()), varies: true, ..transacting(Profile::None) }
+}
+
+/// The leader deletes its segments after the PUT, and the controller may never take the pointer.
+#[test]
+fn a_local_deletion_before_the_pointer_is_committed_is_noticed() {
+    found_by("LocalDeletionBelowPointer", &tiering(Profile::None), &["O71"], 10);
+}
+
+/// A leader stands still between its upload and its proposal, and is deposed meanwhile.
+#[test]
+fn a_pointer_from_a_deposed_leader_is_noticed() {
+    found_by("PointerLeaderEpoch", &tiering(Profile::Zombie), &["O72"], 100);
+}
+
+/// A copy of an old proposal arrives behind a newer one.
+#[test]
+fn a_pointer_that_goes_back_is_noticed() {
+    found_by("PointerVersion", &tiering(Profile::LostAnswers), &["O72"], 100);
+}
+
+#[test]
+fn a_piece_with_an_open_transaction_is_noticed() {
+    found_by("UploadBelowStable", &tiering_transactions(), &["O70"], 10);
+}
+
+#[test]
+fn a_piece_without_its_aborted_transactions_is_noticed() {
+    found_by("PieceHasAborted", &tiering_transactions(), &["O70"], 10);
+}
+
+#[test]
+fn a_sweep_that_takes_a_piece_on_its_way_is_noticed() {
+    found_by("SweepSparesUploads", &tiering(Profile::None), &["O72"], 20);
+}
+
+/// It takes an unclean election.
+#[test]
+fn a_leader_that_lacks_what_the_store_has_is_noticed() {
+    let base = Scenario { reshape: vec![Reshape::Unclean], ..tiering(Profile::FastElections) };
+    found_by("StoreWins", &base, &["O72"], 300);
+}
+
+#[test]
+fn a_replica_that_forgets_the_producers_in_the_store_is_noticed() {
+    found_by("BorderHasProducers", &tiering(Profile::FastElections), &["O74"], 20);
+}
+
+#[test]
+fn a_deletion_that_the_pointer_does_not_have_is_noticed() {
+    found_by("DeletionWaitsForPointer", &tiering(Profile::None), &["O13"], 20);
 }

@@ -3,8 +3,11 @@
 //! Only the optimised build of `cargo sim` runs these: they take minutes in the other.
 #![cfg(madsim)]
 
-use highwater_sim::direct::{FetchTotals, Options, Profile, RunResult, Verdict, run};
+use highwater_sim::direct::{
+    Fault, FetchTotals, Options, PlannedFault, Profile, RunResult, TierTotals, Verdict, run,
+};
 use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
+use highwater_sim::tier::{Outage, StoreFaults};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -69,6 +72,48 @@ fn the_mixed_workload_is_sound_and_does_something() {
     let FetchTotals { sessionless, incremental, forgotten, sessions_lost, filled, expired, short } = fetches;
     let counts = [sessionless, incremental, forgotten, sessions_lost, filled, expired, short];
     assert!(counts.iter().all(|count| *count > 10), "{fetches:?}");
+}
+
+#[test]
+fn runs_with_a_store_are_sound_and_use_all_of_it() {
+    let mut sum = TierTotals::default();
+    for seed in 0..24 {
+        sum += is_sound(&Scenario::swept(), seed).totals.tier;
+    }
+    let counts = serde_json::to_value(sum).expect("counters are numbers");
+    let mut counts = counts.as_object().expect("each has a name").values();
+    assert!(counts.all(|count| count.as_u64() > Some(5)), "{sum:?}");
+}
+
+/// O76. The clocks are simulated, so a request that waited for the store would show in the counts.
+#[test]
+fn a_store_that_hangs_holds_up_no_producer_and_no_reader_of_new_records() {
+    // Members of a group read at the end of the log, and consumers without one go back.
+    let workload = Workload { consumers: 0, churn_permille: 0, ..Workload::default() };
+    let with = |faults| Scenario {
+        store: Some(StoreFaults::default()),
+        workload: Some(workload.clone()),
+        profile: Profile::None,
+        faults: Some(faults),
+        ..Scenario::default()
+    };
+    let hangs =
+        PlannedFault { at_ms: 4000, fault: Fault::StoreOutage { node: None, outage: Some(Outage::Hangs) } };
+    for seed in 0..3 {
+        let (well, hung) =
+            (is_sound(&with(Vec::new()), seed).totals, is_sound(&with(vec![hangs.clone()]), seed).totals);
+        assert!(
+            hung.tier.local_deletions < well.tier.local_deletions,
+            "seed {seed}: the store does not hang"
+        );
+        assert!(hung.acked * 100 >= well.acked * 95, "seed {seed}: {} of {} records", hung.acked, well.acked);
+        assert!(
+            hung.commits * 100 >= well.commits * 90,
+            "seed {seed}: {} of {} commits",
+            hung.commits,
+            well.commits
+        );
+    }
 }
 
 /// Point by point interleavings of messages, time-outs, crashes and lost flushes over five voters and one partition of
