@@ -104,16 +104,22 @@ impl Disk<'_> {
             return LogResult::Owed;
         }
         let header = batch.header;
-        // A leader has no epochs of deleted records, so a follower may keep other ones until it hears of the new start.
-        let known = self.env.truth.partitions.get_mut(&self.storage.id);
-        if let Some(known) = known.filter(|known| header.base_offset <= known.log_start)
-            && let Some(chain) = known.chain_to_start_at(header.base_offset)
-        {
-            self.storage.log.rebase(chain);
-        }
+        self.forget_deleted_history();
         let chain = self.storage.log.append(batch);
         self.env.truth.placed(self.storage.id, &header, chain);
         LogResult::Done(self.storage.log.end())
+    }
+
+    /// Gives a log that has only deleted records the hash of the committed ones. A leader has no epochs of deleted records,
+    /// so it cannot tell a follower that it has other ones there.
+    fn forget_deleted_history(&mut self) {
+        let end = self.storage.log.end();
+        let known = self.env.truth.partitions.get_mut(&self.storage.id);
+        if let Some(known) = known.filter(|known| end <= known.log_start)
+            && let Some(chain) = known.chain_to_start_at(end)
+        {
+            self.storage.log.rebase(chain);
+        }
     }
 
     /// A cut of the log: false if the process died before it.
@@ -180,6 +186,7 @@ impl Log for Disk<'_> {
             self.env.hooks.push(Hook::LeftDisk { node: self.env.here.node, partition, to });
         }
         self.storage.log.advance_start(to);
+        self.forget_deleted_history();
         LogResult::Done(true)
     }
 
