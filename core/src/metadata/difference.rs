@@ -1,14 +1,34 @@
 //! The difference between two images, as records, for code that follows records and missed some that a snapshot
 //! replaced.
 
+use super::PartitionState;
 use super::image::{MetadataImage, Topic};
 use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, at};
 use crate::ids::BrokerId;
 use crate::sorted::SortedSet;
 
+/// An election raises the partition epoch, too. Only a restore puts the leader epoch ahead by this much: half of its leap.
+const RESTORED_EPOCH_LEAD: i64 = 50_000;
+
 impl MetadataImage {
     /// Records that lead from `before` to this image, whatever really happened in between.
     pub fn changes_since(&self, before: &Self) -> Vec<Record> {
+        let is_later = self.offset() > before.offset();
+        let was_restored = |known: &Topic| {
+            is_later && self.topic_by_id(known.id).is_some_and(|now| is_restored_since(now, known))
+        };
+        let restored = before.topics().filter(|known| was_restored(known));
+        let mut records: Vec<Record> = restored.map(|known| Record::RemoveTopic { id: known.id }).collect();
+        if records.is_empty() {
+            return self.plain_changes_since(before);
+        }
+        let rest = self.plain_changes_since(&before.replayed(&records));
+        records.extend(rest);
+        records
+    }
+
+    /// As [`MetadataImage::changes_since`], where no topic has been deleted and restored.
+    fn plain_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let Some(id) = self.cluster_id().filter(|id| before.cluster_id() != Some(*id)) {
             records.push(Record::Cluster { id: id.to_owned() });
@@ -123,6 +143,19 @@ impl MetadataImage {
     }
 }
 
+/// Whether a topic was deleted, and has come back from a backup under its id. No other change leads from `before` to `now`.
+fn is_restored_since(now: &Topic, before: &Topic) -> bool {
+    let continues = |known: &PartitionState, state: &PartitionState| {
+        let elections = i64::from(state.leader_epoch.0) - i64::from(known.leader_epoch.0);
+        let changes = i64::from(state.partition_epoch.0) - i64::from(known.partition_epoch.0);
+        state == known || (changes > 0 && (0..changes + RESTORED_EPOCH_LEAD).contains(&elections))
+    };
+    let mut partitions = before.partitions.iter();
+    let all_continue = partitions
+        .all(|(index, known)| now.partitions.get(index).is_some_and(|state| continues(known, state)));
+    now.name != before.name || !all_continue
+}
+
 fn topic_changes(now: &Topic, before: Option<&Topic>, records: &mut Vec<Record>) {
     if before.is_none() {
         records.push(Record::Topic { id: now.id, name: now.name.to_string() });
@@ -140,8 +173,8 @@ fn topic_changes(now: &Topic, before: Option<&Topic>, records: &mut Vec<Record>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{BrokerEpoch, ProducerId, TopicId};
-    use crate::metadata::{PartitionState, QuotaEntity};
+    use crate::ids::{BrokerEpoch, LeaderEpoch, ProducerId, TopicId};
+    use crate::metadata::QuotaEntity;
 
     fn registration(epoch: i64) -> BrokerRegistration {
         BrokerRegistration {
@@ -233,6 +266,25 @@ mod tests {
     fn config(topic: TopicId, value: Option<&str>) -> Record {
         let (resource, name) = (ConfigResource::Topic(topic), "retention.ms".to_owned());
         Record::Config { resource, name, value: value.map(str::to_owned) }
+    }
+
+    #[test]
+    fn a_topic_that_was_deleted_and_restored_is_removed_first() {
+        let (id, one) = (TopicId([1; 16]), BrokerId(1));
+        let first = PartitionState::new(vec![one], vec![one]);
+        let created = |name: &str, state: &PartitionState| {
+            let partition = Record::Partition { partition: at(id, 0), state: state.clone() };
+            [Record::Topic { id, name: name.to_owned() }, partition, config(id, Some("1"))]
+        };
+        let before = MetadataImage::default().replayed(&created("t", &first));
+        let leaped = PartitionState { leader_epoch: LeaderEpoch(100_001), ..first.clone() };
+        for (name, state) in [("t", leaped.clone()), ("t", leaped.elect(one)), ("other", first.clone())] {
+            let after = before.replayed([&Record::RemoveTopic { id }]).replayed(&created(name, &state));
+            let expected = [&[Record::RemoveTopic { id }][..], &created(name, &state)].concat();
+            assert_eq!(after.changes_since(&before), expected);
+        }
+        let elected = Record::PartitionChange { partition: at(id, 0), state: first.elect(one) };
+        assert_eq!(before.replayed([&elected]).changes_since(&before), [elected]);
     }
 
     #[test]
