@@ -19,6 +19,7 @@ use highwater_core::metadata::{
     BrokerState, ConfigResource, METADATA_TOPIC, MetadataImage, PartitionState, is_internal,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::PointerKind;
 use highwater_protocol::Uuid;
 use std::sync::Arc;
 
@@ -319,6 +320,11 @@ impl Truth {
                 history.judge("O10", verdict);
             }
             let Some(committed) = self.committed.get(key) else { continue };
+            // A restored partition begins with empty replicas in sync. Whichever leads takes these records from the store first.
+            let pointer = image.pointer(id_of(*key)).filter(|pointer| pointer.kind != PointerKind::Saved);
+            if image.restored_generation() > 0 && pointer.is_some_and(|pointer| *committed <= pointer.end.0) {
+                continue;
+            }
             for view in views {
                 let member = BrokerId(view.node);
                 let is_member = state.isr.contains(&member) || state.elr.contains(&member);

@@ -101,7 +101,7 @@ impl RunStore {
 
     /// The cluster is lost. Returns what it had committed.
     pub(crate) fn forget_cluster(&self) -> SortedMap<PartitionKey, CommittedLog> {
-        *self.stored() = StoredLogs::default();
+        *self.stored() = StoredLogs::of_restored_cluster();
         let mut logs = self.committed();
         std::mem::take(&mut *logs)
     }

@@ -20,11 +20,18 @@ type Batches = Vec<(Arc<DumpedBatch>, bool)>;
 #[derive(Debug, Default)]
 pub(crate) struct StoredLogs {
     audit: Audit,
+    /// The first pointer of each partition names pieces of a lost cluster.
+    is_restored: bool,
     /// The pieces of each partition's newest pointer, by their first offset.
     pieces: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), Batches>>,
 }
 
 impl StoredLogs {
+    /// Those of a cluster that is still to be restored.
+    pub(super) fn of_restored_cluster() -> Self {
+        Self { is_restored: true, ..Self::default() }
+    }
+
     /// The newest pointer that any node was seen to have.
     pub(crate) fn pointer(&self, id: TopicPartition) -> Pointer {
         self.audit.seen(id).copied().unwrap_or(Pointer::NONE)
@@ -104,6 +111,8 @@ impl RunStore {
         let (log, is_compacted) = (logs.get(&key_of(id)), COMPACTED.contains(&topic));
         // New pieces lie behind the old ones, or replace them from the log start on.
         let compared_from = stored.pointer(id).end.0;
+        let is_of_lost_cluster = stored.is_restored && stored.pointer(id).version == 0;
+        let log = if is_of_lost_cluster { None } else { log };
         let ledger =
             log.filter(|log| !is_compacted && log.whole_from <= compared_from).map(|log| log.ledger());
         let Some(list) = stored.audit.pointer(model.objects(), id, pointer, ledger)? else { return Ok(()) };
