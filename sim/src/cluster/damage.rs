@@ -23,6 +23,8 @@ pub(super) struct DamagedLog {
     pub(super) node: i32,
     key: PartitionKey,
     place: Damage,
+    path: PathBuf,
+    byte: u64,
 }
 
 /// A finished segment whose records are committed and on the device.
@@ -62,7 +64,7 @@ impl Cluster {
         let id = self.machines[at].id();
         let place = self.machines[at].disk().rot(path, byte, bit).ok()?;
         self.world.note(format_args!("node {id}: byte {byte} of {} is damaged", path.display()));
-        self.damaged.push(DamagedLog { node: id, key, place });
+        self.damaged.push(DamagedLog { node: id, key, place, path: path.to_owned(), byte });
         self.budget.failed_disk(id);
         Some(())
     }
@@ -110,6 +112,18 @@ impl Cluster {
 
     /// Damage that nobody has found, or done anything about.
     pub(super) fn unnoticed_damage(&self) -> Option<String> {
-        self.damaged_logs().next().map(|log| format!("a damaged log is still in use: {log:?}"))
+        let unnoticed = self.damaged_logs().find(|log| self.is_before_start(log) != Some(true))?;
+        Some(format!("a damaged log is still in use: {unnoticed:?}"))
+    }
+
+    /// Whether the damage lies in records that were deleted. Their segment stays for its later ones, and needs no repair.
+    fn is_before_start(&self, damaged: &DamagedLog) -> Option<bool> {
+        let node = self.machines.iter().find(|machine| machine.id() == damaged.node)?.node()?;
+        let is_before = |_: &Replica, log: &Log| {
+            let first = log.batches_from(log.log_start()).next()?.ok()?;
+            let segment = log.segments().rfind(|segment| segment.base <= first.header.base_offset)?;
+            Some(segment_path(log, segment.base) == damaged.path && damaged.byte < first.position)
+        };
+        node.registry().get(truth::id_of(damaged.key))?.inspect(is_before).ok()?
     }
 }
