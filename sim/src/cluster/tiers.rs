@@ -5,6 +5,7 @@ use crate::client::{Client, TopicInfo};
 use crate::history::PartitionKey;
 use crate::machine::Machine;
 use crate::rng::Rng;
+use crate::store::committed::CommittedLog;
 use crate::store::{RunStore, key_of};
 use crate::tier::{Outage, StoreClock, leftovers};
 use crate::workload::reading::read_from;
@@ -226,7 +227,9 @@ fn retains_by_size(
     piece_bytes: u64,
 ) -> Result<(), String> {
     let (logs, start) = (store.committed(), replica.log_start().0);
-    let log = logs.get(&key_of(replica.partition())).filter(|log| log.whole_from <= start);
+    // Of a restored log, the oracles have only what was on a disk.
+    let is_known = |log: &&CommittedLog| log.whole_from <= start && log.end == replica.high_watermark().0;
+    let log = logs.get(&key_of(replica.partition())).filter(is_known);
     let (Some(log), Some(limit)) = (log, config.retention_bytes.and_then(|limit| u64::try_from(limit).ok()))
     else {
         return Ok(());
