@@ -12,13 +12,12 @@ import tempfile
 import time
 from pathlib import Path
 
+import wire
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, OffsetSpec
 
 TOPIC = "pieces"
 STARTS = 5
 WAIT_SECONDS_MAX = 900
-LATEST_TIERED = -5
 SETTINGS = [
     "highwater.tiering.piece.bytes=1",
     "highwater.tiering.interval.ms=1",
@@ -71,19 +70,18 @@ def fill(node: Node, first: int, end: int) -> None:
         if number % 10_000 == 0:
             producer.flush(WAIT_SECONDS_MAX)
     producer.flush(WAIT_SECONDS_MAX)
-    admin = AdminClient({"bootstrap.servers": node.address})
     deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while last_uploaded(admin) < end - 1:
+    while last_uploaded(node) < end - 1:
         if time.monotonic() > deadline:
-            raise SystemExit(f"only offset {last_uploaded(admin)} is uploaded")
+            raise SystemExit(f"only offset {last_uploaded(node)} is uploaded")
         time.sleep(1)
     # For the backup of the metadata.
     time.sleep(3)
 
 
-def last_uploaded(admin: AdminClient) -> int:
-    asked = admin.list_offsets({TopicPartition(TOPIC, 0): OffsetSpec.for_timestamp(LATEST_TIERED)})
-    return int(next(iter(asked.values())).result().offset)
+def last_uploaded(node: Node) -> int:
+    with wire.connect(node.address) as connection:
+        return connection.offset(TOPIC, 0, wire.LATEST_TIERED)
 
 
 def read_cold(node: Node, offset: int) -> None:
