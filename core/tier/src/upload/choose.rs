@@ -6,7 +6,7 @@ use super::expiry::{self, Expiry};
 use super::pieces::{Upload, UploadPlan};
 use super::proposal::{Author, Proposal};
 use super::{DISK_PAUSE, Job, Kind, Local, Pause, Rest, first_pending};
-use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::planted;
 use highwater_core::random::SplitMix64;
 use highwater_core::replica::{HighWatermark, Input, Replica, Role, TierNeed};
@@ -83,12 +83,11 @@ impl Choice<'_> {
         // A node that cannot reach its store may be set up wrongly. That must not end a backup.
         let drops_backup = pointer.has_records() && !rules.keeps_objects && generation.is_some();
         let next = match pointer.kind {
-            PointerKind::Restoring => {
-                // By then every replica in sync has what was downloaded.
-                self.settled_epoch()?;
-                Pointer { version, kind: PointerKind::Saved, ..pointer }
+            PointerKind::Restoring if !self.can_do_without_store() => return None,
+            PointerKind::Restoring => Pointer { version, kind: PointerKind::Saved, ..pointer },
+            PointerKind::Tiered if rules.leaves_tier && self.can_do_without_store() => {
+                nothing(PointerKind::Saved, replica.local_start())
             }
-            PointerKind::Tiered if rules.leaves_tier => nothing(PointerKind::Saved, replica.local_start()),
             PointerKind::Saved if drops_backup => nothing(PointerKind::Saved, start),
             kind if follows_start && start > pointer.start && start >= pointer.end => nothing(kind, start),
             _ if follows_start && start > pointer.start => Pointer { version, start, ..pointer },
@@ -98,6 +97,26 @@ impl Choice<'_> {
             _ => return None,
         };
         Some(Box::new(Proposal::new(leader_epoch, next)))
+    }
+
+    /// Whether every replica that may be elected has come as far as the pointer. Until then, only the pointer keeps such a replica
+    /// from giving the store's offsets to other records.
+    ///
+    /// The high watermark does not tell: a leader that has started over knows it before any follower has fetched.
+    fn can_do_without_store(&mut self) -> bool {
+        let replica = self.local.replica;
+        let Role::Leader(leader) = replica.role() else { return false };
+        let needed = replica.pointer().end.min(leader.epoch_start);
+        let is_there =
+            |(broker, end): &(BrokerId, Offset)| *end >= needed && leader.maximal_isr().contains(broker);
+        let have_all_come = leader.follower_ends().filter(is_there).count() + 1 == leader.maximal_isr().len();
+        // Below the minimum, replicas outside of the ISR may be elected.
+        let has_min_isr = leader.isr().len() >= replica.settings().min_isr.min(leader.replicas().len());
+        let can = have_all_come && has_min_isr;
+        if !can {
+            self.look_again_soon();
+        }
+        can
     }
 
     /// Whether replicas can rely on the backup as it is. For a log that was compacted once, see [`UploadPlan::kind`].

@@ -8,9 +8,10 @@ use crate::names::ObjectName;
 use crate::store::Store;
 use highwater_core::batch::Marker;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token};
+use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use highwater_core::replica::{
-    Input, Isolation, ListedOffset, LostRange, Replicated, ReplicatedOutcome, Reply,
+    FetchPosition, FollowerFetch, Input, Isolation, Leadership, ListedOffset, LostRange, Replicated,
+    ReplicatedOutcome, Reply,
 };
 use highwater_core::retention::RetentionLimits;
 use highwater_core::tier::{Pointer, PointerKind};
@@ -126,7 +127,7 @@ fn an_open_transaction_holds_the_upload_back_and_its_pieces_say_that_it_was_abor
     let mut rig = Rig::leader(tiered());
     rig.fill(2);
     (0..4).for_each(|sequence| drop(rig.produce(transactional(7, sequence))));
-    rig.run();
+    assert_eq!(rig.run().after_bytes, Some(2 * batch_bytes() as u64), "not a turn for every batch");
     assert_eq!(rig.pointer().end, Offset(2));
 
     rig.produce(marker(7, Marker::Abort));
@@ -225,6 +226,9 @@ fn delete_records_waits_for_the_pointer_but_not_for_the_store() {
     rig.pass(2);
     rig.run();
     assert_eq!(rig.uploaded(), offsets(2..10));
+    rig.input(Input::DeleteRecords { token: Token(1), before: Offset(4) });
+    rig.run();
+    assert_eq!(rig.uploaded(), offsets(4..10), "a piece goes with its last record");
     rig.fill(1);
     rig.input(Input::DeleteRecords { token: Token(1), before: Offset(11) });
     rig.fill(1);
@@ -303,6 +307,21 @@ fn clean(rig: &mut Rig, kept: &[i64]) {
 }
 
 #[test]
+fn a_log_that_was_compacted_becomes_a_tier_once_all_of_it_is_uploaded() {
+    let kind_with_pending = |records| {
+        let mut rig = Rig::leader(saved());
+        rig.fill(10);
+        rig.run();
+        clean(&mut rig, &[1, 3, 5, 7, 8, 9]);
+        rig.fill(records);
+        rig.rules = Rules { uploads: false, ..tiered() };
+        rig.run();
+        rig.pointer().kind
+    };
+    assert_eq!([0, 1].map(kind_with_pending), [PointerKind::Tiered, PointerKind::Saved]);
+}
+
+#[test]
 fn a_compacted_log_is_uploaded_anew_when_it_has_halved() {
     let mut rig = Rig::leader(saved());
     rig.fill(10);
@@ -376,6 +395,24 @@ fn a_restored_backup_is_downloaded_before_its_replica_leads() {
         (restarted.replica.leader_epoch(), restarted.pointer().kind),
         (Some(LeaderEpoch(101)), PointerKind::Saved)
     );
+}
+
+#[test]
+fn an_empty_restored_log_stays_restoring_until_its_followers_have_its_start() {
+    let mut rig = Rig::leader(saved()).beside(MemoryLog::default());
+    rig.input(Input::Pointer(Pointer::empty(1, PointerKind::Restoring, Offset(29))));
+    let (leader_epoch, replicas) = (LeaderEpoch(100), vec![BrokerId(1), BrokerId(2)]);
+    let (partition_epoch, isr) = (PartitionEpoch(0), replicas.clone());
+    rig.input(Input::Lead(Leadership { leader_epoch, partition_epoch, replicas, isr }));
+    assert!(rig.run().until.is_some());
+    assert_eq!((rig.replica.log_end(), rig.pointer().kind), (Offset(29), PointerKind::Restoring));
+
+    let (offset, last_epoch) = (Offset(29), LeaderEpoch::NONE);
+    let position = FetchPosition { leader_epoch, offset, safe_end: offset, last_epoch, log_start: offset };
+    let fetch = FollowerFetch { broker: BrokerId(2), broker_epoch: BrokerEpoch(1), position };
+    rig.input(Input::FollowerFetched(fetch));
+    rig.run();
+    assert_eq!(rig.pointer().kind, PointerKind::Saved);
 }
 
 #[test]
