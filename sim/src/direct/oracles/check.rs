@@ -34,9 +34,9 @@ pub(crate) fn after_step(env: &mut Env, cell: &mut Cell) {
         |hook: &Hook| matches!(hook, Hook::Committed { partition, .. } if *partition == cell.id());
     if has_moved && matches!(cell.replica().role(), Role::Leader(_)) {
         env.hooks.push(Hook::Committed { node: env.here.node, partition: cell.id() });
-    } else if is_damaged && (has_moved || env.hooks.iter().any(is_its_commit)) {
-        // A leader commits with the replica that takes over, or its commit wakes a fetch that meets the damage. It gives way
-        // in the same step, so its cell is gone before the hooks are looked at.
+    } else if cell.core().has_failed() && (has_moved || env.hooks.iter().any(is_its_commit)) {
+        // A leader commits with the replica that takes over, or its commit wakes a fetch that meets the damage, or the next
+        // append fails. It gives way in the same step, so it leads no more when the hooks are looked at.
         env.truth.committed(cell.id(), env.here.broker(), cell.log(), high_watermark);
     }
 }
