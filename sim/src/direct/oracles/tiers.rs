@@ -277,7 +277,12 @@ impl World {
         let truth = &mut self.env.truth;
         for name in store.take_deleted() {
             truth.judge_pair(truth.tiers.audit.deleted(&name));
-            if BackupName::parse(&name).is_some_and(|it| truth.tiers.is_kept(it) && !it.is_from_future(now)) {
+            let Some(backup) = BackupName::parse(&name) else { continue };
+            // A controller with a slow clock writes the same metadata again, and takes the first copy for misdated.
+            let is_copy =
+                |other: BackupName| (other.generation, other.offset) == (backup.generation, backup.offset);
+            let has_copy = store.objects().keys().filter_map(|name| BackupName::parse(name)).any(is_copy);
+            if truth.tiers.is_kept(backup) && !backup.is_from_future(now) && !has_copy {
                 truth.complain(
                     "O72",
                     format_args!("{name} is deleted, and no later backup is older than the delay"),
@@ -339,7 +344,14 @@ impl World {
         }
         let Some(limits) = tier.rules.local_retention else { return Ok(()) };
         let (segments, now) = (cell.log().segments.all(), self.env.right_clock().wall);
-        match retention(segments, replica.local_start(), replica.high_watermark(), now, limits) {
+        // A copy lag goes by the leader's segments, and a follower's end elsewhere. The leader answers for the upload.
+        let waits_for_leader = tier.rules.copy_lag.is_some() && replica.leader_epoch().is_none();
+        let bound = if waits_for_leader {
+            pointer.end.min(replica.high_watermark())
+        } else {
+            replica.high_watermark()
+        };
+        match retention(segments, replica.local_start(), bound, now, limits) {
             Some(cut) if cut.log_start > replica.local_start() => Err(format!(
                 "the disk keeps {segments:?} in spite of {limits:?}, and the store has {pointer:?}"
             )),
