@@ -120,13 +120,17 @@ impl Cluster {
             let (topic, config) = (partition.topic(), partition.config());
             let tiering = node.image().broker_config(node.id(), node.fixed()).tiering;
             let is_saved = config.tiering.is_enabled || tiering.backs_up_all || is_internal(topic);
+            let is_restored = node.image().restored_generation() > 0
+                || self.world.history().restored.contains(&key_of(partition.id()));
             let verdict = partition.inspect(|replica, log| {
                 if is_saved && !config.tiering.is_copy_disabled && config.tiering.copy_lag.is_none() {
                     is_uploaded(replica)?;
                     keeps_little(&config, replica, log)?;
                 }
                 match &**topic {
-                    "retained" => retains_by_size(store, &config, replica, tiering.piece_bytes as u64),
+                    "retained" => {
+                        retains_by_size(store, &config, replica, tiering.piece_bytes as u64, is_restored)
+                    }
                     _ => Ok(()),
                 }
             });
@@ -225,6 +229,7 @@ fn retains_by_size(
     config: &TopicConfig,
     replica: &Replica,
     piece_bytes: u64,
+    is_restored: bool,
 ) -> Result<(), String> {
     let (logs, start) = (store.committed(), replica.log_start().0);
     // Of a restored log, the oracles have only what was on a disk.
@@ -235,7 +240,8 @@ fn retains_by_size(
         return Ok(());
     };
     let kept: u64 = log.within(start..log.end).iter().map(|batch| batch.bytes.len() as u64).sum();
-    let kept_min = if start == 0 { 0 } else { limit };
+    // Retention had counted the end of the log, too, which was not uploaded and is lost in a restore.
+    let kept_min = if start == 0 || is_restored { 0 } else { limit };
     let kept_max = limit + piece_bytes.max(config.segment_bytes as u64) + BATCH_BYTES_MAX;
     if !(kept_min..=kept_max).contains(&kept) {
         return Err(format!("it has {kept} bytes from offset {start} on, and retention.bytes is {limit}"));
