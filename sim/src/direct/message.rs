@@ -251,7 +251,7 @@ pub(crate) enum CellDue {
     /// A flush that covers what was there when it began.
     Flushed { through: Offset, cell_number: u64, truncations: u32 },
     /// The outcome of an append that took its time.
-    Appended,
+    Appended { cell_number: u64 },
     /// The end of a coordinator's reading of its log.
     Loaded(Reading),
     /// The log was read again in the background.

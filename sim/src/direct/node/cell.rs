@@ -319,7 +319,9 @@ impl Cell {
                     LogResult::Owed => return,
                 }
             }
-            CellDue::Appended => self.core.appended(now, disk.append_comes_back()),
+            // The replica was removed meanwhile, and this is the one in its place.
+            CellDue::Appended { cell_number } if cell_number != self.number => return,
+            CellDue::Appended { .. } => self.core.appended(now, disk.append_comes_back()),
             CellDue::Loaded(reading) => return self.loaded(env, reading),
             CellDue::Scrubbed => return self.examine(env, Offset::ZERO),
         }

@@ -92,7 +92,8 @@ impl Disk<'_> {
     fn begin_append(&mut self, batch: StampedBatch) -> LogResult<Offset> {
         let Some(delay) = self.env.append_delay() else { return self.store(batch) };
         self.storage.owed = Some(batch);
-        self.env.plan(self.env.now + delay, Due::Cell(self.storage.id, CellDue::Appended));
+        let due = CellDue::Appended { cell_number: self.storage.cell_number };
+        self.env.plan(self.env.now + delay, Due::Cell(self.storage.id, due));
         LogResult::Owed
     }
 
