@@ -119,9 +119,12 @@ def main() -> None:
             topic = ["remote.storage.enable=true", "segment.bytes=1048576", "local.retention.bytes=1"]
             create = ["topic", "create", TOPIC, "--partitions=1", *(f"--config={it}" for it in topic)]
             subprocess.run([args.highwater, *create, f"--bootstrap={node.address}"], check=True, capture_output=True)
+            # The first reader creates the topic of offsets, which is to be in the metadata of every row.
+            fill(node, 0, 1)
+            read_cold(node, 0)
             print("| pieces | metadata, bytes | list, bytes | start, ms | MB after uploads | MB after a start |")
             print("| --- | --- | --- | --- | --- | --- |")
-            for first, end in zip([0, *args.pieces], args.pieces):
+            for first, end in zip([1, *args.pieces], args.pieces):
                 fill(node, first, end)
                 measure(node, end)
         finally:
