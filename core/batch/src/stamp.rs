@@ -33,6 +33,13 @@ impl StampedBatch {
         }
     }
 
+    /// A batch of another cluster, which keeps its offset and gets our epoch.
+    pub(super) fn with_epoch(header: BatchHeader, bytes: &Bytes, leader_epoch: LeaderEpoch) -> Self {
+        let header = BatchHeader { leader_epoch, ..header };
+        let (content, rest) = (Content::of(&header, bytes), bytes.slice(PREFIX_BYTES..));
+        Self { header, content, head: header.encode(), head_len: PREFIX_BYTES, rest }
+    }
+
     /// What goes first: the 16-byte prefix, or the whole header if the broker had to change it.
     pub fn head(&self) -> &[u8] {
         &self.head[..self.head_len]

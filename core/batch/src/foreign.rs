@@ -1,0 +1,137 @@
+//! The batches in a Fetch response of another cluster, for a mirror.
+
+use crate::ids::{LeaderEpoch, Offset};
+use crate::{BatchHeader, StampedBatch, crc_holds};
+use bytes::Bytes;
+use std::fmt;
+
+/// Every record format begins with an offset and a length, and has its number at the same place.
+const LENGTH_END: usize = 12;
+const MAGIC_AT: usize = 16;
+
+/// Offsets need room to grow.
+const OFFSET_MAX: i64 = i64::MAX / 2;
+
+/// Why a batch of another cluster cannot be copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForeignFault {
+    /// It has this record format, from before Kafka 0.11.
+    OldFormat(u8),
+    /// It has so many bytes.
+    TooLarge(usize),
+    /// Its checksum does not hold, or its header makes no sense.
+    Damaged,
+}
+
+impl fmt::Display for ForeignFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OldFormat(magic) => write!(f, "it has record format {magic}, from before Kafka 0.11"),
+            Self::TooLarge(bytes) => write!(f, "it has {bytes} bytes, which is too large to replicate"),
+            Self::Damaged => f.write_str("it is damaged"),
+        }
+    }
+}
+
+impl std::error::Error for ForeignFault {}
+
+/// The whole batches at the beginning of a response.
+#[derive(Debug)]
+pub struct Foreign {
+    /// They have our leader epoch, and share the response's bytes.
+    pub batches: Vec<StampedBatch>,
+    /// The leader epoch that the last of them had at the source.
+    pub last_epoch: LeaderEpoch,
+    /// What is wrong with the batch behind them. One that is only cut off comes with the next fetch.
+    pub fault: Option<ForeignFault>,
+}
+
+/// Checks headers and checksums as a follower does, and gives each batch `leader_epoch`, which no checksum covers.
+pub fn foreign(bytes: &Bytes, leader_epoch: LeaderEpoch, batch_bytes_max: usize) -> Foreign {
+    let mut found = Foreign { batches: Vec::new(), last_epoch: LeaderEpoch::NONE, fault: None };
+    let mut rest = bytes.clone();
+    loop {
+        match whole_batch(&rest, batch_bytes_max) {
+            Ok(Some(header)) => {
+                found.last_epoch = header.leader_epoch;
+                let batch = rest.split_to(header.size_bytes());
+                found.batches.push(StampedBatch::with_epoch(header, &batch, leader_epoch));
+            }
+            Ok(None) => return found,
+            Err(fault) => return Foreign { fault: Some(fault), ..found },
+        }
+    }
+}
+
+/// The header of the first batch. `None` if the bytes end before the batch does.
+fn whole_batch(bytes: &[u8], batch_bytes_max: usize) -> Result<Option<BatchHeader>, ForeignFault> {
+    let Some(&[.., a, b, c, d, _, _, _, _, magic]) = bytes.get(..=MAGIC_AT) else { return Ok(None) };
+    if magic < 2 {
+        return Err(ForeignFault::OldFormat(magic));
+    }
+    let length = usize::try_from(i32::from_be_bytes([a, b, c, d])).map_err(|_| ForeignFault::Damaged)?;
+    let size = LENGTH_END + length;
+    if size > batch_bytes_max {
+        return Err(ForeignFault::TooLarge(size));
+    }
+    let Some(batch) = bytes.get(..size) else { return Ok(None) };
+    let header = BatchHeader::parse(batch).map_err(|_| ForeignFault::Damaged)?;
+    let has_offsets =
+        (Offset::ZERO..Offset(OFFSET_MAX)).contains(&header.base_offset) && header.last_offset_delta >= 0;
+    if has_offsets && crc_holds(batch) { Ok(Some(header)) } else { Err(ForeignFault::Damaged) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Timestamp;
+    use crate::{Builder, Codec, stamp};
+
+    fn stored(base: i64, epoch: i32) -> Vec<u8> {
+        let mut builder = Builder::new(Codec::None);
+        builder.push(Timestamp(1), None, Some(b"value"), &[]);
+        let stamped = stamp(&builder.build(), Offset(base), LeaderEpoch(epoch), None);
+        [stamped.head(), stamped.rest()].concat()
+    }
+
+    fn read(bytes: &[u8]) -> Foreign {
+        foreign(&Bytes::copy_from_slice(bytes), LeaderEpoch(1), 1000)
+    }
+
+    #[test]
+    fn only_the_epoch_changes() {
+        let found = read(&[stored(5, 7), stored(9, 8)].concat());
+        let kept = Vec::from_iter(found.batches.iter().flat_map(|it| [it.head(), it.rest()].concat()));
+        assert_eq!(kept, [stored(5, 1), stored(9, 1)].concat());
+        assert_eq!((found.last_epoch, found.fault), (LeaderEpoch(8), None));
+    }
+
+    #[test]
+    fn a_batch_that_is_cut_off_is_no_fault() {
+        let two = [stored(5, 7), stored(9, 8)].concat();
+        for len in 0..two.len() {
+            let found = read(&two[..len]);
+            assert_eq!((found.batches.len(), found.fault), (len * 2 / two.len(), None), "{len} bytes");
+        }
+    }
+
+    #[test]
+    fn the_batches_before_a_fault_are_kept() {
+        let size = stored(9, 8).len();
+        for (at, byte, fault) in [
+            (MAGIC_AT, 1, ForeignFault::OldFormat(1)),
+            (MAGIC_AT, 3, ForeignFault::Damaged),
+            (9, 1, ForeignFault::TooLarge(size + (1 << 16))),
+            (8, 0x80, ForeignFault::Damaged),
+            (11, 9, ForeignFault::Damaged),
+            (0, 0x7f, ForeignFault::Damaged),
+            (size - 2, 0, ForeignFault::Damaged),
+        ] {
+            let mut second = stored(9, 8);
+            second[at] = byte;
+            let found = read(&[stored(5, 7), second].concat());
+            assert_eq!((found.batches.len(), found.last_epoch), (1, LeaderEpoch(7)), "byte {at}");
+            assert_eq!(found.fault, Some(fault), "byte {at}");
+        }
+    }
+}
