@@ -410,6 +410,33 @@ AssignmentEpoch,
     SchemaIdMeansOne,
     /// The number of a subject's highest version is not given again after that version was deleted for good.
     SchemaVersionOnce,
+    // -- mirrors
+    /// Only the mirror appends to a mirror partition.
+    MirrorTakesNoWrites,
+    /// A leader takes a mirror's change only in the epoch, and at the end, that it was decided for.
+    CopyPosition,
+    /// A leader cuts its copy only while its own epoch has no batch.
+    CopyCutInNewEpoch,
+    /// A mirror goes on only where the source still has its last batch.
+    CopyComparesLastBatch,
+    /// A mirror copies only from the topic whose id it began with.
+    CopySourceTopicId,
+    /// A mirror follows the source's leader of the newest epoch that it has seen.
+    CopySourceEpoch,
+    /// A mirror of a compacted topic stops where tombstones may have come and gone unseen.
+    CopyMissesNoTombstone,
+    /// The producers of copied batches are forgotten where a promoted epoch begins.
+    CopiedProducersForgotten,
+    /// A promoted leader aborts the copied transactions that are open.
+    FailoverAborts,
+    /// A promotion waits until every replica in sync has the source's end.
+    PromotionHasAll,
+    /// A promotion or a cut goes by reports of the present leader epochs.
+    MirrorReportEpoch,
+    /// A copied offset is not beyond what the copy has.
+    CopiedOffsetsHeldBack,
+    /// A mirror leaves the offsets of a group alone once it has worked here.
+    CopiedOffsetsSpareMovedGroup,
     // -- object store
     /// A replica deletes local segments only below a committed pointer (O71).
     LocalDeletionBelowPointer,

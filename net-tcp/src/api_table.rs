@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::API_TABLE;
-use highwater_protocol::messages::{RestoreRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistryRequest};
 
 /// One API with the versions that are served and advertised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl ApiTable {
     /// the client can choose again (KIP-511).
     pub(crate) fn unsupported_version_answer(&self, correlation_id: i32) -> Bytes {
         // Only our own clients are told of our own requests.
-        let own = [SchemaRegistryRequest::KEY, RestoreRequest::KEY];
+        let own = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
         let listed = Vec::from_iter(self.ranges.iter().filter(|range| !own.contains(&range.api_key)));
         let mut answer = BytesMut::with_capacity(10 + 6 * listed.len());
         answer.put_i32(correlation_id);

@@ -317,7 +317,8 @@ impl<W, L: 'static> Cell<W, L> {
         match effect {
             Effect::Append(batch) => self.append(now, batch, log),
             Effect::AdvanceLogStart { to } => {
-                let is_leader = matches!(self.replica.role(), Role::Leader(_));
+                // A mirror follows its source's start as a follower does: nobody else would make it durable.
+                let is_leader = matches!(self.replica.role(), Role::Leader(_)) && !self.replica.is_copying();
                 let outcome = log.advance_start(now, to, is_leader);
                 match self.settled(outcome) {
                     Some(None) => self.input(now, Input::AppendFailed),

@@ -7,6 +7,7 @@ use super::topic_tiering::TopicTiering;
 use super::value::{list, parse_boolean, parse_long};
 use super::{InvalidValue, TOPIC, UnknownName};
 use crate::batch::{Codec, Compression, Recompression, Rules, TimestampType};
+use crate::metadata::MirrorRole;
 use crate::time::Timestamp;
 use std::fmt;
 
@@ -78,6 +79,8 @@ pub struct TopicConfig {
     pub tiering: TopicTiering,
     /// `unclean.leader.election.enable`
     pub unclean_leader_election: bool,
+    /// The mirror that alone writes to the topic, if one does. The metadata say this, and no setting.
+    pub mirror: Option<MirrorRole>,
 }
 
 impl Default for TopicConfig {
@@ -137,7 +140,16 @@ impl TopicConfig {
             segment_ms: read.long("segment.ms"),
             tiering: TopicTiering::resolve(&read),
             unclean_leader_election: read.boolean("unclean.leader.election.enable"),
+            mirror: None,
         }
+    }
+
+    /// The settings of a mirror topic. Its log starts where the source's does, unless the mirror keeps records longer.
+    pub(crate) fn of_mirror(mut self, role: MirrorRole) -> Self {
+        if !role.keeps_longer {
+            (self.retention_ms, self.retention_bytes) = (None, None);
+        }
+        Self { mirror: Some(role), ..self }
     }
 
     /// What a batch produced at `now` must be. What depends on the request is the caller's to fill in.
@@ -203,7 +215,7 @@ impl Reader<'_> {
 
 /// Why a topic's overrides are refused: INVALID_CONFIG on the wire, with this text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum InvalidTopicConfig {
+pub enum InvalidTopicConfig {
     /// There is no such setting.
     Unknown(UnknownName),
     /// A value is none of its setting.
@@ -225,7 +237,7 @@ impl fmt::Display for InvalidTopicConfig {
 impl std::error::Error for InvalidTopicConfig {}
 
 /// Checks a topic's overrides: names, values, and that they do not contradict each other.
-pub(crate) fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
+pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {
         let definition = TOPIC.lookup(name).map_err(InvalidTopicConfig::Unknown)?;

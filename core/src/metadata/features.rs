@@ -27,5 +27,8 @@ pub const FORMAT_SCHEMAS: i16 = 4;
 /// The level from which on partitions have [pointers into an object store](crate::tier).
 pub const FORMAT_TIERING: i16 = 5;
 
+/// The level from which on there are [mirrors](super::Mirrors) of other clusters.
+pub const FORMAT_MIRRORS: i16 = 6;
+
 /// The newest level that this release knows.
-pub const FORMAT_NEWEST: i16 = FORMAT_TIERING;
+pub const FORMAT_NEWEST: i16 = FORMAT_MIRRORS;

@@ -1,6 +1,6 @@
 //! What committed metadata mean for the replicas of one broker.
 
-use super::{BrokerState, ConfigResource, MetadataImage, PartitionState, Record, Topic};
+use super::{BrokerState, ConfigResource, MetadataImage, MirrorRecord, PartitionState, Record, Topic};
 use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tier::Pointer;
@@ -56,6 +56,9 @@ impl Changes {
                     ConfigResource::Broker(_) | ConfigResource::BrokerDefault => changes.are_settings = true,
                     ConfigResource::ClientMetrics(_) => {}
                 },
+                Record::Mirror(MirrorRecord::Topic(id, _)) => {
+                    changes.configured.insert(*id);
+                }
                 Record::ClientQuota { .. } => changes.are_quotas = true,
                 Record::RegisterBroker { id, .. } | Record::BrokerChange { id, .. } => {
                     changes.is_activity = true;

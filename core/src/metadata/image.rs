@@ -5,6 +5,7 @@ use super::failures::{Failures, Health};
 use super::features::{
     FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_TIERING,
 };
+use super::mirrors::Mirrors;
 use super::records::{
     BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, at,
 };
@@ -61,6 +62,7 @@ pub struct MetadataImage {
     pointers: CowMap<TopicPartition, Pointer>,
     store_mark: Option<u64>,
     restored_generation: u32,
+    mirrors: Mirrors,
 }
 
 /// No settings.
@@ -198,6 +200,11 @@ impl MetadataImage {
         &self.security
     }
 
+    /// The mirrors of other clusters.
+    pub const fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
+    }
+
     /// The finalized features (KIP-584).
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
@@ -244,7 +251,12 @@ impl MetadataImage {
 
     /// The effective settings of a topic as a broker with these `fixed` settings sees it.
     pub fn topic_config(&self, broker: BrokerId, fixed: &ConfigMap, topic: TopicId) -> TopicConfig {
-        TopicConfig::resolve(&self.layers(broker, fixed), self.config(&ConfigResource::Topic(topic)))
+        let settings = self.config(&ConfigResource::Topic(topic));
+        let config = TopicConfig::resolve(&self.layers(broker, fixed), settings);
+        match self.mirrors.role_of(topic) {
+            Some(role) => config.of_mirror(role),
+            None => config,
+        }
     }
 
     /// The effective settings of a share group as a broker with these `fixed` settings sees them.
@@ -296,6 +308,7 @@ impl MetadataImage {
                 }
             }
             Record::Security(record) => self.security.replay(record),
+            Record::Mirror(record) => self.mirrors.replay(record),
             Record::Pointer { partition, pointer } => {
                 assert!(self.partition(*partition).is_some(), "there is no {partition:?}");
                 self.pointers.insert(*partition, *pointer);
@@ -376,6 +389,7 @@ impl MetadataImage {
             self.pointers().map(|(partition, pointer)| Record::Pointer { partition, pointer: *pointer }),
         );
         records.extend(self.security.changes_since(&Security::default()).into_iter().map(Record::Security));
+        records.extend(self.mirrors.changes_since(&Mirrors::default()).into_iter().map(Record::Mirror));
         records
     }
 
@@ -420,6 +434,7 @@ impl MetadataImage {
             assert!(self.partition(partition).is_some(), "a pointer belongs to a partition");
             assert!(pointer.is_consistent(), "the pointer of {partition:?} contradicts itself");
         }
+        self.mirrors.assert_invariants(|id| self.names.contains_key(&id));
         for resource in self.config_resources() {
             if let ConfigResource::Topic(id) = resource {
                 assert!(self.names.contains_key(id), "settings belong to a topic");
@@ -454,6 +469,7 @@ impl MetadataImage {
         }
         self.configs.remove(&ConfigResource::Topic(id));
         self.failures.topic_is_gone(id);
+        self.mirrors.topic_is_gone(id);
         if let Some(key) = collision_key(&name) {
             self.collisions.remove(&key);
         }

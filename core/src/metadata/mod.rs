@@ -17,6 +17,7 @@ mod failures;
 mod features;
 mod following;
 mod image;
+mod mirrors;
 pub mod peer;
 mod placement;
 mod records;
@@ -34,10 +35,14 @@ pub use controller::{
 };
 pub use cow_map::CowMap;
 pub use features::{
-    FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY, FORMAT_TIERING,
+    FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY,
+    FORMAT_TIERING,
 };
 pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
+pub use mirrors::{
+    CopiedRule, Mirror, MirrorCut, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, Mirrors,
+};
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,
     Record, RecordError,

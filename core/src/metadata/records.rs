@@ -5,6 +5,7 @@
 //!
 //! Version 1 added fields at the end of the records that hold a [`PartitionState`] or a [`BrokerRegistration`].
 
+use super::mirrors::MirrorRecord;
 use crate::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
@@ -136,6 +137,8 @@ pub enum Record {
         /// The claim on the store that the restore has made.
         generation: u32,
     },
+    /// A mirror or one of its topics changed; from [`FORMAT_MIRRORS`](super::FORMAT_MIRRORS) on.
+    Mirror(MirrorRecord),
 }
 
 /// Who holds and leads a partition.
@@ -378,6 +381,7 @@ pub(super) const fn at(topic_id: TopicId, partition: i32) -> TopicPartition {
 mod tests {
     use super::*;
     use crate::ids::Offset;
+    use crate::metadata::{CopiedRule, Mirror, MirrorCut, MirrorPhase, MirrorTopic};
     use crate::tier::{ObjectId, OldestPiece, PointerKind};
     use crate::time::Timestamp;
 
@@ -427,7 +431,47 @@ mod tests {
             Record::Pointer { partition: at(id, 3), pointer: pointer() },
             Record::StoreMark { mark: 300 },
             Record::Restored { generation: 2 },
+            Record::Mirror(MirrorRecord::Mirror("m".into(), Some(Box::new(mirror())))),
+            Record::Mirror(MirrorRecord::Topic(id, Some(Box::new(mirror_topic())))),
+            Record::Mirror(MirrorRecord::Rule(
+                "m".into(),
+                CopiedRule::Quota(QuotaEntity(Vec::new()), "k".into()),
+                true,
+            )),
         ]
+    }
+
+    fn mirror() -> Mirror {
+        Mirror {
+            bootstrap: "b".into(),
+            client: "c".into(),
+            cluster_id: "i".into(),
+            topics: "t".into(),
+            groups: "g".into(),
+            copies_rules: true,
+            keeps_longer: false,
+            bytes_per_second_max: Some(3),
+            interval_ms: 4,
+            is_paused: false,
+            schemas_url: Some("u".into()),
+        }
+    }
+
+    fn mirror_topic() -> MirrorTopic {
+        MirrorTopic {
+            mirror: "m".into(),
+            source_id: TopicId([8; 16]),
+            phase: MirrorPhase::Promoted(vec![Offset(5)]),
+            is_paused: false,
+            is_fenced: true,
+            attempt: 2,
+            current_at: Some(Timestamp(3)),
+            cuts: vec![MirrorCut {
+                partition: PartitionIndex(1),
+                leader_epoch: LeaderEpoch(2),
+                to: Offset(3),
+            }],
+        }
     }
 
     fn pointer() -> Pointer {
@@ -483,6 +527,9 @@ mod tests {
         "010e{7}06 0301080c02 64020e 0a3c0c 10 01010304120a",
         "010fac02",
         "011002",
+        "011100016d01 0162 0163 0169 0174 0167 0100 0103 04 00 010175",
+        "011101{7}01 016d {8} 03010a 0001 02 0106 01020406",
+        "011102016d 0100016b 01",
     ];
 
     fn golden(line: &str) -> String {

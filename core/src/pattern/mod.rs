@@ -29,7 +29,7 @@ impl PatternLimits {
     pub(crate) const CLIENT: Self =
         Self { syntax: Syntax::Re2, text_bytes_max: 32 << 10, automaton_bytes_max: 2 << 20 };
     /// For a filter of client metrics.
-    pub(crate) const FILTER: Self =
+    pub const FILTER: Self =
         Self { syntax: Syntax::Java, text_bytes_max: 32 << 10, automaton_bytes_max: 1 << 20 };
     /// For a pattern in a node's settings.
     pub const OPERATOR: Self =

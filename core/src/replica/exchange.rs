@@ -4,7 +4,7 @@ use super::epochs::EpochEnd;
 use super::message::FetchPosition;
 use super::producers::{Producers, SequenceError};
 use super::queries::Isolation;
-use super::{LostRange, Settings};
+use super::{Copied, LostRange, Settings};
 use crate::batch::{StampedBatch, ValidBatch};
 use crate::error_code::ErrorCode;
 use crate::guard;
@@ -82,6 +82,8 @@ pub enum Input {
     },
     /// The leader answered this follower's fetch.
     Replicate(Replicated),
+    /// A mirror changes the log of this leader.
+    Copy(Copied),
     /// The log was cut, as [`Effect::Truncate`] or [`Effect::StartOver`] asked. Flushes noted before the cut say
     /// nothing and are not told.
     Truncated {
@@ -275,6 +277,10 @@ pub enum CutReason {
     WithinBatch,
     /// The object store has records that this log lacks, or other ones.
     BehindStore,
+    /// The log of a mirror's source begins behind this one's end.
+    SourceStartsLater,
+    /// The operator has ordered a mirror's copy to be cut.
+    Ordered,
 }
 
 /// Everything a replica asks for.

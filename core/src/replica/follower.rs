@@ -240,7 +240,9 @@ impl Replica {
         if to == self.log.end {
             return; // an election without a record was all there was to forget
         }
-        let rebuilds_producers = self.producers.wrote_at_or_behind(to);
+        // A cut before a promotion brings back producers that were forgotten there.
+        let undoes_promotion = self.producers.are_own() && !super::is_promoted(self.epochs.latest());
+        let rebuilds_producers = undoes_promotion || self.producers.wrote_at_or_behind(to);
         out.push(Effect::Truncate { to, rebuilds_producers, reason });
         self.log.is_cutting = true;
         self.set_end(to);
@@ -299,6 +301,7 @@ impl Replica {
             self.log.local_start = self.log.local_start.min(end);
             self.log.start_kept = self.log.start_kept.min(end);
             self.set_end(end);
+            self.restart_epoch();
         }
         self.flush_rest(now, out);
         self.follow_pointer(now, out);

@@ -105,6 +105,26 @@ impl LeaderState {
         self.replicas().iter().copied().filter(is_unheard)
     }
 
+    /// The least of the high watermark and the ends of all followers that may be in sync. `None` until all of that is known.
+    pub(super) fn least_end(&self, high_watermark: Offset) -> Option<Offset> {
+        let mut least = high_watermark;
+        for member in self.isr.maximal().iter().filter(|member| **member != self.broker) {
+            least = least.min(self.isr.followers.get(member)?.end);
+        }
+        (self.high_watermark == HighWatermark::Known).then_some(least)
+    }
+
+    /// The log of a mirror was cut or emptied, and ends at `end` now. No follower counts for more than it shares with it.
+    pub(super) fn restart_at(&mut self, end: Offset, high_watermark: Offset) {
+        self.epoch_start = end;
+        self.deleted_before = self.deleted_before.min(end);
+        let is_known = high_watermark >= end;
+        self.high_watermark = if is_known { HighWatermark::Known } else { HighWatermark::Unknown };
+        for progress in self.isr.followers.values_mut() {
+            progress.end = progress.end.min(high_watermark);
+        }
+    }
+
     pub(super) fn has_min_isr(&self, settings: &Settings) -> bool {
         self.isr().len() >= settings.min_isr.min(self.replicas().len())
     }

@@ -31,6 +31,7 @@ mod isr;
 mod leader;
 mod look;
 mod message;
+mod mirror;
 pub mod producers;
 mod queries;
 mod recovery;
@@ -55,6 +56,7 @@ pub use message::{
     FetchOutcome, FetchPosition, MalformedMessage, PartitionAnswer, PartitionFetch, REPLICATION_VERSION,
     ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
 };
+pub use mirror::{Copied, CopyChange, CopyPosition, FAILOVER_COORDINATOR, PROMOTED_EPOCH_MIN, is_promoted};
 pub use producers::{EndedTransaction, Producer, ProducerBatches, Producers};
 pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffset};
 pub use recovery::{CorruptLog, Recovered, Recovery};
@@ -241,7 +243,8 @@ impl Replica {
         self.give_up_leadership(ErrorCode::NotLeaderOrFollower, out);
         self.tier.elected = None;
         self.tier.asks_again_at = None;
-        let assigned = self.epochs.assign(leadership.leader_epoch, self.log.next);
+        let leader_epoch = leadership.leader_epoch;
+        let assigned = self.epochs.assign(leader_epoch, self.log.next);
         assert!(assigned, "an election's epoch is above every epoch of the log");
         self.role = Role::Leader(LeaderState::new(
             now.mono,
@@ -251,6 +254,7 @@ impl Replica {
             self.high_watermark,
             self.log.start,
         ));
+        self.end_copied_producers(now, leader_epoch, out);
     }
 
     /// What a leader does after its leadership or its ISR has changed.
@@ -382,6 +386,7 @@ impl Replica {
         if !guard!(AppendLeaderEpoch, bound) {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
+        self.check_takes_writes(batch)?;
         if request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings)) {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
@@ -675,6 +680,7 @@ impl Machine for Replica {
                 self.isr_answered(now, leader_epoch, (proposed_at, &proposed), answer, out);
             }
             Input::Replicate(replicated) => self.replicate(now, replicated, out),
+            Input::Copy(copied) => self.take_copied(now, copied, out),
             Input::Truncated { end, producers } => self.truncated(now, end, producers, out),
             Input::WatchReplica { token, end_beyond, high_watermark_beyond } => {
                 self.watch_replica(token, end_beyond, high_watermark_beyond, out);

@@ -4,6 +4,7 @@
 //! It follows from the batches in the log alone. So every replica has the same, and a snapshot with the records behind
 //! it gives what reading the whole log would give. Only the leader checks new batches against it.
 
+use super::mirror::{FAILOVER_COORDINATOR, is_promoted};
 use super::transactions::{Aborted, AbortedIndex};
 use crate::batch::{BatchHeader, Content, Marker, TransactionNumber};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -140,10 +141,14 @@ pub struct Producers {
     open: SortedSet<Offset>,
     markers: SortedMap<ProducerId, LastMarker>,
     aborted: AbortedIndex,
+    /// The log is of a promoted mirror topic, and the producers of the copied batches are forgotten.
+    are_own: bool,
 }
 
 /// The version of [`Producers::snapshot`]'s bytes. Markers follow the [`Snapshot`], if there are any.
 const SNAPSHOT_VERSION: u8 = 1;
+/// The same bytes, of a state that has forgotten copied producers.
+const SNAPSHOT_VERSION_OWN: u8 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
@@ -307,6 +312,9 @@ impl Producers {
     ///
     /// Returns the transaction that the batch ends, if it is the marker of one that wrote here.
     pub fn observe(&mut self, batch: &BatchHeader, content: Content) -> Option<EndedTransaction> {
+        if is_promoted(batch.leader_epoch) != self.are_own {
+            self.observe_promotion(content);
+        }
         if !batch.has_producer_id() {
             return None;
         }
@@ -342,6 +350,32 @@ impl Producers {
         None
     }
 
+    /// Whether the producers of a mirror's source are forgotten. False in a topic that never was a mirror.
+    pub const fn are_own(&self) -> bool {
+        self.are_own
+    }
+
+    /// Forgets the producers of a mirror's source, because ours have the same ids. What they aborted stays aborted.
+    pub(super) fn forget_copied(&mut self) {
+        if planted!(CopiedProducersForgotten, false, true) {
+            *self = Self { aborted: std::mem::take(&mut self.aborted), ..Self::default() };
+        }
+        self.are_own = true;
+    }
+
+    fn observe_promotion(&mut self, content: Content) {
+        if self.are_own {
+            // This replica was promoted and wrote nothing. Its new leader had copied more.
+            self.are_own = false;
+            return;
+        }
+        // The aborts of a failover still belong to the copied producers. Compaction may have emptied one.
+        let is_failover = matches!(content, Content::Marker(_, FAILOVER_COORDINATOR) | Content::OtherControl);
+        if !is_failover {
+            self.forget_copied();
+        }
+    }
+
     fn observe_end(
         &mut self,
         batch: &BatchHeader,
@@ -368,6 +402,10 @@ impl Producers {
     /// A transaction that is open in `older` counts as closed. Its pieces in the store already say how it has ended, and after
     /// an unclean election its marker might never come.
     pub(super) fn add_older(&mut self, older: &Self) {
+        if self.are_own && !older.are_own {
+            return;
+        }
+        self.are_own |= older.are_own;
         for (id, old) in &older.producers {
             let unseen = || Producer { batches: VecDeque::new(), open_transaction: None, ..old.clone() };
             let known = self.producers.entry(*id).or_insert_with(unseen);
@@ -419,7 +457,8 @@ impl Producers {
     /// The state as bytes; `end` is the offset behind the last batch observed.
     pub fn snapshot(&self, end: Offset) -> Vec<u8> {
         let producers = self.producers.iter().map(|(id, producer)| (*id, producer.clone())).collect();
-        let mut bytes = postcard::to_extend(&Snapshot { end, producers }, vec![SNAPSHOT_VERSION]);
+        let version = if self.are_own { SNAPSHOT_VERSION_OWN } else { SNAPSHOT_VERSION };
+        let mut bytes = postcard::to_extend(&Snapshot { end, producers }, vec![version]);
         if !self.markers.is_empty() {
             bytes = bytes.and_then(|bytes| postcard::to_extend(&self.markers, bytes));
         }
@@ -428,7 +467,10 @@ impl Producers {
 
     /// The state that [`Producers::snapshot`] wrote, and the offset from which batches are still to be observed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<(Self, Offset), SnapshotError> {
-        let [SNAPSHOT_VERSION, body @ ..] = bytes else { return Err(SnapshotError) };
+        let [version @ (SNAPSHOT_VERSION | SNAPSHOT_VERSION_OWN), body @ ..] = bytes else {
+            return Err(SnapshotError);
+        };
+        let are_own = *version == SNAPSHOT_VERSION_OWN;
         let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body).map_err(|_| SnapshotError)?;
         let (markers, rest) = match postcard::take_from_bytes::<SortedMap<_, _>>(rest) {
             Ok((markers, rest)) if !markers.is_empty() => (markers, rest),
@@ -440,7 +482,7 @@ impl Producers {
         }
         let producers: SortedMap<_, _> = snapshot.producers.into_iter().collect();
         let open = producers.values().filter_map(|producer| producer.open_transaction).collect();
-        Ok((Self { producers, open, markers, aborted: AbortedIndex::default() }, snapshot.end))
+        Ok((Self { producers, open, markers, aborted: AbortedIndex::default(), are_own }, snapshot.end))
     }
 
     /// Panics if a producer's batches contradict each other.

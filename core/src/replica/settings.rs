@@ -28,6 +28,8 @@ pub struct Settings {
     pub deletes: bool,
     /// `remote.storage.enable` of a topic that is not compacted: old records are to leave the disk for the object store.
     pub tiers: bool,
+    /// The topic is a mirror, and not promoted: its batches come from another cluster.
+    pub is_mirror: bool,
 }
 
 impl Default for Settings {
@@ -44,6 +46,7 @@ impl Default for Settings {
             lag_max: Duration::from_millis(30_000),
             deletes: true,
             tiers: false,
+            is_mirror: false,
         }
     }
 }

@@ -60,11 +60,13 @@ pub enum FrameKind {
     Schemas = 11,
     /// That node's answer.
     SchemasReply = 12,
+    /// A question of the active controller about a mirror, or a broker's answer.
+    Mirror = 13,
 }
 
 impl FrameKind {
     /// Every kind that handlers see.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -77,6 +79,7 @@ impl FrameKind {
         Self::Transaction,
         Self::Schemas,
         Self::SchemasReply,
+        Self::Mirror,
     ];
 
     /// The kind of a code, if this build knows it.
@@ -95,6 +98,7 @@ impl FrameKind {
             10 => Self::Transaction,
             11 => Self::Schemas,
             12 => Self::SchemasReply,
+            13 => Self::Mirror,
             _ => return None,
         })
     }
@@ -120,6 +124,7 @@ impl FrameKind {
             Self::Transaction => "transaction",
             Self::Schemas => "schemas",
             Self::SchemasReply => "schemas_reply",
+            Self::Mirror => "mirror",
         }
     }
 }

@@ -8,7 +8,10 @@ use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::BROKER;
 use highwater_core::ids::Offset;
-use highwater_core::metadata::{ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, MetadataImage, Record};
+use highwater_core::metadata::{
+    ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, MetadataImage, Mirror, MirrorRecord, Record,
+};
+use highwater_core::security::Secret;
 use highwater_core::time::{Instant, Now, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -104,7 +107,8 @@ impl std::error::Error for BackupError {}
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {
     let name = BackupName { generation, offset: image.offset(), time: now.max(Timestamp(0)) };
     let records = image.snapshot();
-    let records = records.iter().filter(|record| !is_key_of_store(record)).map(Record::encode).collect();
+    let records =
+        records.iter().filter(|record| !is_key_of_store(record)).map(encode_without_login).collect();
     (name, sealed::seal(TAG, &Stored { name, records }))
 }
 
@@ -113,6 +117,13 @@ fn is_key_of_store(record: &Record) -> bool {
     let Record::Config { name, .. } = record else { return false };
     let is_of_store = name.starts_with("highwater.tiering.") || name.starts_with("rsm.config.");
     is_of_store && BROKER.definition(name).is_none_or(|definition| definition.is_sensitive())
+}
+
+/// A restore brings no mirrors back, so the store need not have the login to another cluster.
+fn encode_without_login(record: &Record) -> Vec<u8> {
+    let Record::Mirror(MirrorRecord::Mirror(name, Some(mirror))) = record else { return record.encode() };
+    let mirror = Mirror { client: Secret::default(), ..(**mirror).clone() };
+    Record::Mirror(MirrorRecord::Mirror(name.clone(), Some(Box::new(mirror)))).encode()
 }
 
 /// Writes a backup of committed metadata.
@@ -205,6 +216,7 @@ fn can_follow(image: &MetadataImage, record: &Record) -> bool {
         | Record::Feature { .. }
         | Record::ReplicaHealth { .. }
         | Record::Security(_)
+        | Record::Mirror(_)
         | Record::Restored { .. } => true,
     }
 }

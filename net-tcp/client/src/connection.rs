@@ -10,7 +10,8 @@ use crate::stream::Stream;
 use bytes::Bytes;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{
-    ApiVersionsRequest, RestoreRequest, RestoreResponse, SchemaRegistryRequest, SchemaRegistryResponse,
+    ApiVersionsRequest, MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse,
+    SchemaRegistryRequest, SchemaRegistryResponse,
 };
 use highwater_protocol::{ApiKey, EncodeError, ErrorCode, Message, Request, decode_response, request_frame};
 use std::collections::{BTreeMap, VecDeque};
@@ -256,6 +257,20 @@ impl Connection {
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.begin_frame(None, RestoreRequest::VERSION, frame).await?;
         Ok(RestoreResponse::from_frame(&pending.frame().await?)?)
+    }
+
+    /// One step of `highwater mirror`.
+    ///
+    /// Fails with `UNSUPPORTED_VERSION` if the broker has no mirrors: it is Kafka, or an older Highwater.
+    #[doc(hidden)]
+    pub async fn mirror(&self, request: &MirrorRequest) -> Result<MirrorResponse, ClientError> {
+        if !self.versions.contains_key(&MirrorRequest::KEY) {
+            let why = "this broker has no mirrors: it is not Highwater, or an older release".to_owned();
+            return Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(why)));
+        }
+        let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
+        let pending: Pending<()> = self.begin_frame(None, MirrorRequest::VERSION, frame).await?;
+        Ok(MirrorResponse::from_frame(&pending.frame().await?)?)
     }
 
     /// Sends the frame that `encode` makes from a correlation id and the client id.

@@ -35,6 +35,7 @@ use groups::{Group, Groups};
 use share::ShareGroup;
 
 pub use config::GroupConfig;
+pub use offsets::copied::OffsetsCopied;
 pub use offsets::pending::PendingOffsets;
 pub use questions::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
@@ -382,6 +383,7 @@ impl Coordinator for GroupCoordinator {
             }
             GroupRequest::ShareMembers(group_id) => planner.count_share_members(groups, token, &group_id),
             GroupRequest::ShareCreate(group_id) => planner.create_share_group(groups, token, &group_id),
+            GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
             GroupRequest::Skip(time) => planner.skip(token, time),
             GroupRequest::Expire(group_id, member_id) => planner.expire(groups, token, &group_id, &member_id),
         }

@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 
 use super::assigned::{ConsumerAnswer, HeartbeatContext, StreamsAnswer};
 use super::share::ShareContext;
-use super::{DeletedTopic, GroupCoordinator, JoinContext};
+use super::{DeletedTopic, GroupCoordinator, JoinContext, OffsetsCopied};
 use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
 use crate::metadata::MetadataImage;
@@ -73,4 +73,6 @@ questions! {
     Skip(time: std::time::Duration) -> ();
     /// A test ends a member's session. Was it a member?
     Expire(group_id: String, member_id: String) -> bool;
+    /// A mirror brings the offsets that a group has at its source. Each topic has name and id.
+    CopyOffsets(request: OffsetCommitRequest) -> Result<OffsetsCopied, ErrorCode>;
 }

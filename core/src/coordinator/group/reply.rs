@@ -21,6 +21,7 @@ impl GroupReply {
             Self::SyncGroup(_) => Self::SyncGroup(SyncGroupResponse { error_code, ..Default::default() }),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }),
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
+            Self::CopyOffsets(_) => Self::CopyOffsets(Err(error_code)),
             Self::OffsetCommit(answer) => Self::OffsetCommit(failed_commit(answer, error_code)),
             Self::TxnOffsetCommit(answer) => Self::TxnOffsetCommit(failed_commit(answer, error_code)),
             Self::OffsetFetch(answer) => Self::OffsetFetch(fetch_refusal(answer.group_id, error_code)),
@@ -73,6 +74,7 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
         GroupRequest::LeaveGroup(..) => {
             GroupReply::LeaveGroup(LeaveGroupResponse::default()).failed(error_code)
         }
+        GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
         GroupRequest::OffsetCommit(_, request) => {
             GroupReply::OffsetCommit(commit_refusal(&request, error_code))
         }

@@ -31,7 +31,7 @@ impl Controller {
                 }
                 Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
-                self.plan_more_partitions(topic)
+                self.check_is_no_mirror(&topic.name).and_then(|()| self.plan_more_partitions(topic))
             };
             let mut result = CreatePartitionsTopicResult { name: topic.name.clone(), ..Default::default() };
             match planned {
@@ -47,6 +47,20 @@ impl Controller {
             records.clear();
         }
         Plan { records, response: CreatePartitionsResponse { throttle_time_ms: 0, results } }
+    }
+
+    /// Plans the partitions that a mirror topic has gained at its source. An error is a sentence for the operator.
+    pub fn plan_mirror_partitions(&self, name: &str, count: i32) -> Result<Vec<Record>, String> {
+        let wanted = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
+        self.plan_more_partitions(&wanted).map_err(|refusal| refusal.message)
+    }
+
+    fn check_is_no_mirror(&self, name: &str) -> Result<(), ApiError> {
+        let role = self.latest.topic(name).and_then(|topic| self.latest.mirrors().role_of(topic.id));
+        let Some(role) = role else { return Ok(()) };
+        let message =
+            format!("The topic belongs to the mirror {}: add the partitions at its source.", role.name);
+        Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
 
     fn plan_more_partitions(&self, wanted: &CreatePartitionsTopic) -> Result<Vec<Record>, ApiError> {

@@ -52,6 +52,10 @@ impl Controller {
         if topic.is_internal() {
             check_internal(&topic.name, after)?;
         }
+        if self.latest.mirrors().role_of(id).is_some() && is_enabled(after) {
+            let name = &topic.name;
+            return Err(invalid(format!("The mirror topic {name} can be tiered once it is promoted.")));
+        }
         let before = self.latest.config(&ConfigResource::Topic(id));
         validate_topic_tiering(layers, before, after).map_err(|error| invalid(error.to_string()))?;
         self.check_tiering_level(after)?;
@@ -143,8 +147,12 @@ fn is_compacted(layers: &Layers<'_>, settings: &ConfigMap) -> bool {
     TopicConfig::resolve(layers, settings).cleanup_policy.compact
 }
 
+fn is_enabled(settings: &ConfigMap) -> bool {
+    settings.get(ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
+}
+
 pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), ApiError> {
-    if settings.get(ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true)) {
+    if is_enabled(settings) {
         return Err(invalid(format!(
             "The internal topic {name} cannot be tiered. It stays whole on the disks, and is saved in the object \
              store without {ENABLE}."

@@ -326,6 +326,7 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {
             format!("{members} members")
         }
+        GroupReply::CopyOffsets(outcome) => format!("{outcome:?}"),
         GroupReply::ShareMembers(Err(error)) | GroupReply::ShareCreate(Err(error)) => error.name().to_owned(),
     }
 }

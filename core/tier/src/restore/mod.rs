@@ -185,7 +185,7 @@ pub async fn plan(
             saved: image.pointer(job.partition).copied(),
             restored: pointer,
         });
-        let restored = RestoredPartition { leader_epoch: job.repair_epoch.next(), pointer };
+        let restored = RestoredPartition { leader_epoch: first_epoch(job), pointer };
         partitions.entry(job.topic.id).or_default().push(restored);
     }
     plan.torn = witnesses.torn();
@@ -287,4 +287,11 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
     } else {
         PointerKind::Tiered
     }
+}
+
+/// The first leader epoch of a restored partition. A mirror topic comes back promoted, so that it forgets its source's producers.
+fn first_epoch(job: &Job<'_>) -> LeaderEpoch {
+    let is_mirror = job.image.mirrors().role_of(job.topic.id).is_some();
+    let leap = if is_mirror { highwater_core::replica::PROMOTED_EPOCH_MIN } else { 0 };
+    LeaderEpoch(job.repair_epoch.next().0.saturating_add(leap))
 }

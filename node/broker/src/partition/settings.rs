@@ -108,8 +108,10 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
             broker.producer_id_check_interval_ms.unsigned_abs().into(),
         ),
         lag_max: Duration::from_millis(u64::try_from(broker.replica_lag_ms_max).unwrap_or(0)),
-        deletes: topic.cleanup_policy.delete,
+        deletes: topic.cleanup_policy.delete
+            && topic.mirror.as_ref().is_none_or(|mirror| mirror.keeps_longer),
         tiers: topic.is_tiered(),
+        is_mirror: topic.mirror.is_some(),
     }
 }
 

@@ -163,6 +163,8 @@ impl Storage {
             CutReason::BeyondLogEnd => "the leader's log ends before it",
             CutReason::WithinBatch => "the leader's log begins inside of a batch",
             CutReason::BehindStore => "it goes on at the end of what the object store has",
+            CutReason::SourceStartsLater => "the log of the mirror's source begins behind its end",
+            CutReason::Ordered => "`highwater mirror resume --truncate` has asked for that",
         };
         tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was cut: {why}");
     }

@@ -95,6 +95,8 @@ pub(crate) fn codecs() -> Vec<Codec> {
         Codec::of::<ConsumerProtocolAssignment>(None, false),
         Codec::of::<TransactionLogKey>(None, false),
         Codec::of::<TransactionLogValue>(None, false),
+        Codec::of::<MirrorRequest>(None, false),
+        Codec::of::<MirrorResponse>(None, false),
         Codec::of::<RestoreRequest>(None, false),
         Codec::of::<RestoreResponse>(None, false),
         Codec::of::<SchemaRegistryRequest>(None, false),

@@ -4,6 +4,7 @@
 //! refuses topics that it does not know. An offset belongs to the topic for which it was committed, not to a later
 //! topic of the same name.
 
+pub(super) mod copied;
 pub(super) mod pending;
 mod removal;
 
@@ -172,7 +173,10 @@ impl GroupPlanner<'_> {
         };
         let offset = OffsetCommitValue {
             offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
+            leader_epoch: match partition.committed_leader_epoch {
+                copied::COPIED_EPOCH => -1,
+                epoch => epoch,
+            },
             metadata,
             commit_timestamp: self.now.wall.0,
             expire_timestamp,
@@ -303,7 +307,10 @@ fn fetched(partition: PartitionIndex, offset: Option<&OffsetCommitValue>) -> Off
     OffsetFetchResponsePartitions {
         partition_index: partition.0,
         committed_offset: offset.map_or(NO_OFFSET, |offset| offset.offset),
-        committed_leader_epoch: offset.map_or(-1, |offset| offset.leader_epoch),
+        committed_leader_epoch: match offset.map(|offset| offset.leader_epoch) {
+            None | Some(copied::COPIED_EPOCH) => -1,
+            Some(epoch) => epoch,
+        },
         metadata: Some(offset.map(|offset| offset.metadata.clone()).unwrap_or_default()),
         error_code: ErrorCode::None,
     }

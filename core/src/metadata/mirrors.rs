@@ -1,0 +1,242 @@
+//! Mirrors in the metadata: which topics are copies of another cluster's, and how that cluster is reached.
+//!
+//! The crate `highwater-mirror` decides what is written here.
+
+use super::cow_map::CowMap;
+use super::records::QuotaEntity;
+use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::security::{Acl, Secret};
+use crate::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A live copy of another cluster, its source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    /// Brokers of the source, as `host:port`, separated by commas.
+    pub bootstrap: String,
+    /// The client's settings for TLS and login, in postcard.
+    pub client: Secret,
+    /// The source's id. Another cluster at the same address is not copied.
+    pub cluster_id: String,
+    /// A regular expression for the whole names of the topics to copy.
+    pub topics: String,
+    /// The same for groups.
+    pub groups: String,
+    /// Whether ACLs and quotas are copied.
+    pub copies_rules: bool,
+    /// Whether our own retention deletes records, instead of the source's.
+    pub keeps_longer: bool,
+    /// The most that one broker of ours fetches.
+    pub bytes_per_second_max: Option<u64>,
+    /// How often topics, settings and the offsets of groups are copied.
+    pub interval_ms: u32,
+    /// Whether nothing at all is copied for now.
+    pub is_paused: bool,
+    /// The schema registry of the source, if it is copied. Its login is among the client's settings.
+    pub schemas_url: Option<String>,
+}
+
+/// A topic that a mirror has created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorTopic {
+    /// The mirror's name.
+    pub mirror: String,
+    /// The topic's id at the source; zero if the source has no ids.
+    pub source_id: TopicId,
+    /// Who writes to it.
+    pub phase: MirrorPhase,
+    /// Whether its records are not copied for now.
+    pub is_paused: bool,
+    /// Whether the mirror has denied writes at the source by an ACL. That rule must not be copied.
+    pub is_fenced: bool,
+    /// Rises with each `resume`, so that stopped partitions try again.
+    pub attempt: u32,
+    /// When all partitions had everything, at least. Only kept up for compacted topics. `None` after the operator has accepted
+    /// that tombstones may be missing.
+    pub current_at: Option<Timestamp>,
+    /// The last cut that the operator has ordered in each partition.
+    pub cuts: Vec<MirrorCut>,
+}
+
+/// Who writes to a mirror topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorPhase {
+    /// The mirror alone.
+    Copying,
+    /// The mirror, while `promote` waits. Producers are told to try again.
+    Promoting,
+    /// Nobody, while `failover` asks what is missing. Producers are told to try again.
+    FailingOver,
+    /// Producers. Nothing was missing, and the partitions had these ends.
+    Promoted(Vec<Offset>),
+    /// Producers. Records of the source may be missing. The partitions had these ends, as far as their leaders told.
+    FailedOver(Vec<Option<Offset>>),
+}
+
+/// An order to cut a partition's copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorCut {
+    /// Which partition.
+    pub partition: PartitionIndex,
+    /// The leader epoch that began with the order. A log that has batches of it, or of a later one, was cut already.
+    pub leader_epoch: LeaderEpoch,
+    /// The new end.
+    pub to: Offset,
+}
+
+/// A rule that a mirror has brought. Only those are removed when the source removes them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CopiedRule {
+    /// An ACL.
+    Acl(Acl),
+    /// One quota of some clients, by its key.
+    Quota(QuotaEntity, String),
+}
+
+/// A change of the mirrors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorRecord {
+    /// The mirror of this name was created, changed or deleted. Its topics are released before.
+    Mirror(String, Option<Box<Mirror>>),
+    /// A topic belongs to a mirror, or no longer.
+    Topic(TopicId, Option<Box<MirrorTopic>>),
+    /// The mirror of this name has brought a rule, or no longer answers for it.
+    Rule(String, CopiedRule, bool),
+}
+
+/// What a mirror topic's settings have to say of its mirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorRole {
+    /// The mirror's name.
+    pub name: String,
+    /// Whether producers will soon be let in.
+    pub is_opening: bool,
+    /// Whether our own retention deletes records.
+    pub keeps_longer: bool,
+}
+
+/// All mirrors of a cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Mirrors {
+    by_name: CowMap<String, Arc<Mirror>>,
+    topics: CowMap<TopicId, Arc<MirrorTopic>>,
+    rules: CowMap<(String, CopiedRule), ()>,
+}
+
+impl MirrorPhase {
+    /// Whether producers write to the topic.
+    pub const fn is_own(&self) -> bool {
+        matches!(self, Self::Promoted(_) | Self::FailedOver(_))
+    }
+}
+
+impl Mirrors {
+    /// Whether there is no mirror.
+    pub fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
+    /// The mirror of this name.
+    pub fn get(&self, name: &str) -> Option<&Arc<Mirror>> {
+        self.by_name.get(name)
+    }
+
+    /// All mirrors, in the order of their names.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Mirror>)> {
+        self.by_name.iter().map(|(name, mirror)| (name.as_str(), mirror))
+    }
+
+    /// What is known of a topic that a mirror has created. It stays after a promotion, until the mirror is deleted.
+    pub fn topic(&self, id: TopicId) -> Option<&Arc<MirrorTopic>> {
+        self.topics.get(&id)
+    }
+
+    /// The topics of one mirror.
+    pub fn topics_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (TopicId, &'a Arc<MirrorTopic>)> {
+        self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
+    }
+
+    /// The rules that one mirror has brought.
+    pub fn rules_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
+        self.rules.iter().filter(move |((mirror, _), ())| mirror == name).map(|((_, rule), ())| rule)
+    }
+
+    /// The mirror that alone writes to a topic, if one does.
+    pub fn role_of(&self, id: TopicId) -> Option<MirrorRole> {
+        let topic = self.topic(id).filter(|topic| !topic.phase.is_own())?;
+        Some(MirrorRole {
+            name: topic.mirror.clone(),
+            is_opening: topic.phase != MirrorPhase::Copying,
+            keeps_longer: self.get(&topic.mirror).is_some_and(|mirror| mirror.keeps_longer),
+        })
+    }
+
+    pub(super) fn replay(&mut self, record: &MirrorRecord) {
+        match record {
+            MirrorRecord::Mirror(name, Some(mirror)) => {
+                self.by_name.insert(name.clone(), Arc::new((**mirror).clone()));
+            }
+            MirrorRecord::Mirror(name, None) => {
+                self.by_name.remove(name.as_str());
+                for rule in Vec::from_iter(self.rules_of(name).cloned()) {
+                    self.rules.remove(&(name.clone(), rule));
+                }
+            }
+            MirrorRecord::Topic(id, Some(topic)) => {
+                self.topics.insert(*id, Arc::new((**topic).clone()));
+            }
+            MirrorRecord::Topic(id, None) => self.topic_is_gone(*id),
+            MirrorRecord::Rule(name, rule, true) => {
+                self.rules.insert((name.clone(), rule.clone()), ());
+            }
+            MirrorRecord::Rule(name, rule, false) => {
+                self.rules.remove(&(name.clone(), rule.clone()));
+            }
+        }
+    }
+
+    pub(super) fn topic_is_gone(&mut self, id: TopicId) {
+        self.topics.remove(&id);
+    }
+
+    /// Records that lead from `before` to this state.
+    pub(super) fn changes_since(&self, before: &Self) -> Vec<MirrorRecord> {
+        let mut records = Vec::new();
+        for (name, mirror) in self.iter() {
+            if before.get(name) != Some(mirror) {
+                records.push(MirrorRecord::Mirror(name.to_owned(), Some(Box::new((**mirror).clone()))));
+            }
+        }
+        for (id, topic) in self.topics.iter() {
+            if before.topic(*id) != Some(topic) {
+                records.push(MirrorRecord::Topic(*id, Some(Box::new((**topic).clone()))));
+            }
+        }
+        for (id, _) in before.topics.iter() {
+            if self.topic(*id).is_none() {
+                records.push(MirrorRecord::Topic(*id, None));
+            }
+        }
+        for (from, to, is_there) in [(before, self, true), (self, before, false)] {
+            for (key, ()) in to.rules.iter() {
+                if !from.rules.contains_key(key) {
+                    records.push(MirrorRecord::Rule(key.0.clone(), key.1.clone(), is_there));
+                }
+            }
+        }
+        for (name, _) in before.iter() {
+            if self.get(name).is_none() {
+                records.push(MirrorRecord::Mirror(name.to_owned(), None));
+            }
+        }
+        records
+    }
+
+    pub(super) fn assert_invariants(&self, has_topic: impl Fn(TopicId) -> bool) {
+        for (id, topic) in self.topics.iter() {
+            assert!(has_topic(*id), "a mirror topic exists");
+            assert!(self.get(&topic.mirror).is_some(), "a mirror topic has its mirror");
+        }
+    }
+}
