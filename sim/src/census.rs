@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::field::Format;
-use highwater_protocol::messages::{RestoreRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistryRequest};
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
 
@@ -44,7 +44,7 @@ impl Census {
             let length = frames.length(Length::Int)?.unwrap_or(0);
             let frame = frames.take_shared(length)?;
             // Our own requests are not among Kafka's APIs. They have one version, and no optional field.
-            let own_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY];
+            let own_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
             if own_keys.iter().any(|key| frame.starts_with(&key.to_be_bytes())) {
                 continue;
             }

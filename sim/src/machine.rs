@@ -287,6 +287,7 @@ impl Machine {
                 }
             };
             let open_store = crate::store::open_store(&world, config.node_id.0, &disk);
+            let outside = highwater_broker::node::Outside { open_store, open_source: None };
             let platform = Platform {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),
@@ -295,7 +296,7 @@ impl Machine {
                 control: tokio::runtime::Handle::current(),
             };
             let runtime = Runtime { workers: Workers::Tasks, clock: wall_error.on(world.forward.clock()) };
-            let started = match Broker::start_with_store(runtime, config, platform, open_store, clients) {
+            let started = match Broker::start_with(runtime, config, platform, outside, clients) {
                 Ok(broker) => {
                     after_start(&world, broker.node(), &logs, &left);
                     Started::Up(broker)

@@ -4,10 +4,9 @@
 
 use crate::api::NodeService;
 use crate::lingering::linger;
-use crate::node::{DRAIN_TIME_MAX, HAND_OVER_TIME_MAX, Node, NodeSetup, Platform, StartError};
+use crate::node::{DRAIN_TIME_MAX, HAND_OVER_TIME_MAX, Node, NodeSetup, Outside, Platform, StartError};
 use crate::runtime::Runtime;
 use crate::storage::log::LogError;
-use crate::tiering::OpenStore;
 use highwater_core::config::BrokerConfig;
 use highwater_net_tcp::{Limits, Listen, ListenerLimits, Server};
 use std::sync::Arc;
@@ -47,21 +46,21 @@ impl Broker {
         platform: Platform,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
-        Self::start_with_store(runtime, config, platform, None, listeners)
+        Self::start_with(runtime, config, platform, Outside::default(), listeners)
     }
 
-    /// As [`Broker::start_on`], with a way to open the object store that the settings name.
+    /// As [`Broker::start_on`], with ways to an object store and to other clusters.
     #[doc(hidden)]
-    pub fn start_with_store<L: Listen>(
+    pub fn start_with<L: Listen>(
         runtime: Runtime,
         config: NodeSetup,
         platform: Platform,
-        open_store: Option<OpenStore>,
+        outside: Outside,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
         let room =
             Room { connections_max: config.connections_max, spare_cores: runtime.workers.spare_cores() };
-        let node = Node::start_with_store(runtime, config, platform, open_store)?;
+        let node = Node::start_with(runtime, config, platform, outside)?;
         let service = Arc::new(NodeService::new(node.clone()));
         let server = Server::new(service, limits(&node.broker_config(), room), node.clock().started());
         let accepting = listeners

@@ -15,6 +15,7 @@ pub mod controller;
 pub mod forward;
 mod lingering;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod mirrors;
 pub mod node;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;

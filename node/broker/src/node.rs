@@ -3,11 +3,12 @@
 //! Starting goes in this order: the data directory (which takes the lock and drops the clean-shutdown marker), the
 //! metadata log, this broker's registration, the partitions, the workers. Only then are clients let in.
 
-pub use crate::start::setup::{NodeSetup, OpenMetaStore, Platform, StartError};
+pub use crate::start::setup::{NodeSetup, OpenMetaStore, Outside, Platform, StartError};
 
 use crate::config::Roles;
 use crate::controller::{ControllerCell, Host};
 use crate::forward::Forwarder;
+use crate::mirrors::{self, Mirrors, NodeMirrors};
 use crate::partition::{Grown, Rolled, Shell, TransactionPost};
 use crate::peers::Peers;
 use crate::registration::{BrokerRegistrar, Membership, peer_address};
@@ -34,9 +35,7 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
-use crate::tiering::{
-    Bucket, ColdReader, Duties, OpenStore, StoreTasks, UploadTurns, Uploads, run_cold_reads,
-};
+use crate::tiering::{Bucket, ColdReader, Duties, StoreTasks, UploadTurns, Uploads, run_cold_reads};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::housekeeping::{House, Housekeeper};
 use crate::upkeep::scrubbing::Scrubber;
@@ -80,6 +79,7 @@ pub struct Node {
     throttles: Arc<Throttles>,
     security: Arc<NodeSecurity>,
     schemas: Arc<Schemas>,
+    mirrors: Arc<NodeMirrors>,
     counters: Arc<Counters>,
     /// For tasks of handlers: a forwarded request may be served on a thread that has no runtime.
     runtime: tokio::runtime::Handle,
@@ -109,20 +109,20 @@ impl Node {
         config: NodeSetup,
         platform: Platform,
     ) -> Result<Arc<Self>, StartError> {
-        Self::start_with_store(runtime, config, platform, None)
+        Self::start_with(runtime, config, platform, Outside::default())
     }
 
-    /// As [`Node::start_on`], with a way to open the object store that the settings name.
-    pub(crate) fn start_with_store(
+    /// As [`Node::start_on`], with ways to an object store and to other clusters.
+    pub(crate) fn start_with(
         runtime: Runtime,
         config: NodeSetup,
         platform: Platform,
-        open_store: Option<OpenStore>,
+        outside: Outside,
     ) -> Result<Arc<Self>, StartError> {
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
         let foundation = Foundation::lay(config, platform, runtime.clock)?;
         let knows_nobody = foundation.knows_nobody;
-        let node = Self::build(foundation, disk, runtime.workers, open_store);
+        let node = Self::build(foundation, disk, runtime.workers, outside);
         node.replication.configure(&node.broker_config());
         node.membership.carry_isr_changes();
         node.note_presence(&node.image());
@@ -130,6 +130,7 @@ impl Node {
         node.start_workers(&control);
         node.start_store_duties();
         node.start_uploads();
+        node.mirrors().look_again();
         node.ask_bootstrap_servers(&control, knows_nobody);
         let image = node.image();
         node.registrar.started(&image);
@@ -146,7 +147,7 @@ impl Node {
         foundation: Foundation,
         disk: Arc<dyn Disk>,
         workers: Workers,
-        open_store: Option<OpenStore>,
+        Outside { open_store, open_source }: Outside,
     ) -> Arc<Self> {
         let Foundation { config, clock, data_dir, checkpoints, starting, beginning, peers, seed, .. } =
             foundation;
@@ -201,8 +202,10 @@ impl Node {
             );
             let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
             let security = NodeSecurity::new(view.clone(), counters.clone());
+            let parts = mirrors::Parts::new(&view, &controller, &shell.peers, &data_dir, seed);
             Self {
                 me: me.clone(),
+                mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),
                 schemas: Schemas::new(&shell, &view, &controller, &membership, &security, seed),
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
@@ -474,6 +477,11 @@ impl Node {
         &self.schemas
     }
 
+    /// The mirrors of other clusters.
+    pub fn mirrors(&self) -> &Arc<Mirrors> {
+        &self.mirrors.0
+    }
+
     /// Client quotas.
     pub const fn throttles(&self) -> &Arc<Throttles> {
         &self.throttles
@@ -551,14 +559,7 @@ impl Node {
 
     /// Sixteen random bytes: a topic's id, a member's.
     pub fn uuid(&self) -> [u8; 16] {
-        let mut bytes = [0; 16];
-        for half in bytes.chunks_mut(8) {
-            half.copy_from_slice(&self.random_u64().to_le_bytes());
-        }
-        // Version 4, variant 1, as Kafka's Uuid.randomUuid.
-        bytes[6] = bytes[6] & 0x0f | 0x40;
-        bytes[8] = bytes[8] & 0x3f | 0x80;
-        bytes
+        crate::runtime::uuid([self.random_u64(), self.random_u64()])
     }
 
     /// The next number that follows from the node's seed.
@@ -595,6 +596,7 @@ impl Node {
     pub fn shutdown(&self) -> Result<(), LogError> {
         self.replication.stop();
         self.schemas.stop();
+        self.mirrors().stop();
         for partition in self.registry().all() {
             partition.resign();
         }
@@ -673,6 +675,7 @@ impl Host for Node {
         }
         self.registrar.applied(&before, committed);
         self.membership.applied(image);
+        self.mirrors.applied(&before, committed);
         self.applied.send_replace(image.offset());
         self.forwarder.applied();
     }
@@ -688,12 +691,14 @@ impl Host for Node {
         }
         self.place_voters();
         self.shell.bucket.look_again();
+        self.mirrors().look_again();
     }
 
     fn controller_changed(&self) {
         self.registrar.controller_changed();
         self.membership.controller_changed();
         self.forwarder.controller_changed();
+        self.mirrors().look_again();
         self.shell.bucket.look_again();
     }
 

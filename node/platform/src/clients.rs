@@ -6,7 +6,7 @@
 use crate::keys::{Certified, TlsListen};
 use crate::{SendfileListen, Visitors};
 use highwater_broker::broker::Broker;
-use highwater_broker::node::{NodeSetup, Platform, StartError};
+use highwater_broker::node::{NodeSetup, Outside, Platform, StartError};
 use highwater_broker::runtime::Runtime;
 use highwater_broker::tiering::OpenStore;
 use highwater_core::transport::PEER_LISTENER;
@@ -19,7 +19,8 @@ pub fn start_broker(
     platform: Platform,
     open_store: OpenStore,
 ) -> Result<Broker, StartError> {
-    Broker::start_with_store::<SendfileListen>(Runtime::real(), setup, platform, Some(open_store), Vec::new())
+    let outside = Outside { open_store: Some(open_store), open_source: Some(Arc::new(crate::open_source)) };
+    Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, outside, Vec::new())
 }
 
 /// Lets clients in on a listener: with TLS if it has a certificate, and otherwise with `sendfile`.

@@ -510,6 +510,10 @@ impl<'a> Cluster<'a> {
         &self.0.shell().bucket
     }
 
+    pub(super) fn mirrors(self) -> &'a Arc<crate::mirrors::Mirrors> {
+        self.0.mirrors()
+    }
+
     /// `None` while the next block of ids is on its way from the controller.
     pub(super) fn unused_producer_id(self) -> Option<ProducerId> {
         let id = self.0.membership().producer_ids().take();

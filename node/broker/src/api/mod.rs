@@ -15,6 +15,7 @@ mod leaders;
 mod librdkafka;
 mod log_dirs;
 mod metadata;
+mod mirror;
 mod offsets;
 mod oversized;
 mod pace;
@@ -50,7 +51,9 @@ use highwater_net_tcp::{
     ApiTable, CloseReason, ConnCtx, ConnInfo, HoldsBack, LoginPhase, ReplyQueue, Request, RequestHeader,
     Requests, Service, Sift,
 };
-use highwater_protocol::messages::{ApiVersionsRequest, RestoreRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::{
+    ApiVersionsRequest, MirrorRequest, RestoreRequest, SchemaRegistryRequest,
+};
 use highwater_protocol::{
     ApiKey, ErrorCode, Features, Reader, RequestBody, ResponseHeader, api_versions_response,
 };
@@ -190,7 +193,11 @@ impl NodeService {
     /// A service in front of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let kafkas = ApiTable::served();
-        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([schemas::RANGE, restore::RANGE]));
+        let table = ApiTable::new(kafkas.ranges().iter().copied().chain([
+            schemas::RANGE,
+            restore::RANGE,
+            mirror::RANGE,
+        ]));
         Self { node, table: Arc::new(table) }
     }
 
@@ -283,12 +290,17 @@ fn serve(
     responder: Responder,
 ) {
     let ResponseHeader { key, version, .. } = responder.header();
-    let is_restore = raw.header.api_key == RestoreRequest::KEY;
-    let name = if is_restore { "Restore" } else { key.name() };
+    let name = match raw.header.api_key {
+        RestoreRequest::KEY => "Restore",
+        MirrorRequest::KEY => "Mirror",
+        _ => key.name(),
+    };
     let broker = &Access::new(node.clone(), name, conn.state.rights.clone());
     let mut call = Call { broker, conn, caller, received_at, responder, raw };
-    if is_restore {
-        return restore::handle(call);
+    match raw.header.api_key {
+        RestoreRequest::KEY => return restore::handle(call),
+        MirrorRequest::KEY => return mirror::handle(call),
+        _ => {}
     }
     if security::tokens::is_forbidden(&call) {
         return call.refuse(ErrorCode::DelegationTokenRequestNotAllowed, "delegation tokens are for users");
@@ -333,7 +345,7 @@ impl Service for NodeService {
     }
 
     fn holds_back(&self, api_key: i16) -> HoldsBack {
-        if [SchemaRegistryRequest::KEY, RestoreRequest::KEY].contains(&api_key) {
+        if [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key) {
             return HoldsBack::Everybody;
         }
         ApiKey::from_code(api_key).map_or(HoldsBack::Nobody, holds_back)
@@ -504,7 +516,7 @@ fn api_versions(call: Call<'_>, request: ApiVersionsRequest) {
     }
     let mut answer = api_versions_response(version, &call.broker.features());
     if is_ours {
-        answer.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED]);
+        answer.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED, mirror::ADVERTISED]);
     }
     call.responder.send(&answer);
 }

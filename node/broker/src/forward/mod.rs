@@ -30,7 +30,7 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::{Alarm, Instant};
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent, OpenQuestions, PeerIdentity};
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
-use highwater_protocol::messages::RestoreRequest;
+use highwater_protocol::messages::{MirrorRequest, RestoreRequest};
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -120,10 +120,11 @@ pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
 
 /// The key under which a [`Responder`] keeps a request.
 ///
-/// Restore is our own request and has no [`ApiKey`], so it borrows that of Envelope. No body is ever read or written under that key:
-/// the handler makes its own frames, and a refusal for lack of a controller closes the connection.
+/// Restore and Mirror are our own requests and have no [`ApiKey`], so they borrow that of Envelope. No body is ever read or written
+/// under that key: their handlers make their own frames, and a refusal for lack of a controller closes the connection.
 pub(crate) fn key_of(api_key: i16) -> Option<ApiKey> {
-    if api_key == RestoreRequest::KEY { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
+    let is_ours = [RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key);
+    if is_ours { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
 }
 
 /// A request as it came.

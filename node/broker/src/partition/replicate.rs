@@ -7,7 +7,7 @@ use crate::storage::log::ReadPlan;
 use highwater_core::cell::{Delivered, Served};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, Offset};
-use highwater_core::replica::{FollowerFetch, Input, Replicated, Role};
+use highwater_core::replica::{Copied, FollowerFetch, Input, Replicated, Role};
 
 impl Partition {
     /// Serves a follower: notes its progress if the fetch is new, then reads. If there is nothing to read, `watch` is
@@ -40,6 +40,12 @@ impl Partition {
     /// Takes what the leader answered to this replica's fetch.
     pub fn replicate(&self, replicated: Replicated) -> Result<Delivered, CellBroken> {
         self.under_lock(|state, now, deliveries| state.replicate(now, replicated, deliveries))
+    }
+
+    /// Takes a mirror's change of the log.
+    pub(crate) fn copy(&self, copied: Copied) {
+        // A broken cell leads nothing.
+        let _ = self.step(|state, now| state.cell.input(now, Input::Copy(copied)));
     }
 
     /// Takes which of the replicas' brokers are fenced or about to stop.

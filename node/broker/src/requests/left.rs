@@ -190,7 +190,7 @@ fn has_gaps(partition: &Partition, first: Option<&BatchHeader>) -> bool {
 }
 
 /// The first batch from an offset on. The partition is not locked while it is looked for.
-fn batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
+pub(crate) fn batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
     loop {
         match partition.with_log(|log| log.search(from)).ok()??.run().ok()? {
             Searched::Behind(next) => from = next,

@@ -24,3 +24,14 @@ impl Runtime {
         Self { clock: clock::Clock::start(), workers: background::Workers::Threads }
     }
 }
+
+/// An id from two random numbers: version 4, variant 1, as Kafka's `Uuid.randomUuid`.
+pub(crate) fn uuid(random: [u64; 2]) -> [u8; 16] {
+    let mut bytes = [0; 16];
+    for (half, random) in bytes.chunks_mut(8).zip(random) {
+        half.copy_from_slice(&random.to_le_bytes());
+    }
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    bytes
+}

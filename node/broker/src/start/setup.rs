@@ -60,6 +60,21 @@ pub struct Platform {
     pub control: tokio::runtime::Handle,
 }
 
+/// The ways from a node to what lies outside of its cluster. A node without one refuses the feature.
+#[derive(Clone, Default)]
+pub struct Outside {
+    /// Opens the object store that the settings name.
+    pub open_store: Option<crate::tiering::OpenStore>,
+    /// Opens the way to a mirror's source.
+    pub open_source: Option<crate::mirrors::OpenSource>,
+}
+
+impl fmt::Debug for Outside {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outside").finish_non_exhaustive()
+    }
+}
+
 /// Opens the store of what can be rebuilt in a data directory.
 pub type OpenMetaStore = Box<dyn FnOnce(&Path) -> Result<Arc<dyn MetaStore>, MetaStoreError> + Send>;
 

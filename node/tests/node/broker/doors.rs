@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::harness::{PATIENCE, Serve};
 use bytes::{Buf, BufMut};
-use highwater_protocol::messages::{MetadataRequest, RestoreRequest};
+use highwater_protocol::messages::{MetadataRequest, MirrorRequest, RestoreRequest};
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, ErrorCode, Uuid};
 use std::collections::BTreeSet;
@@ -203,6 +203,7 @@ async fn every_request_passes_the_doors_of_its_line() {
         ask(broker.address(), api, api.versions.min, topic_id)
             .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()));
     }
+    client.connection.mirror(&MirrorRequest::default()).await.unwrap();
     client.connection.restore(&RestoreRequest::default()).await.unwrap();
     let topic_id = create_topic(&client).await;
     let log = broker.stop_cleanly();
@@ -226,8 +227,10 @@ async fn every_request_passes_the_doors_of_its_line() {
         });
         found += &line(api.key.name(), errors.collect());
     }
-    // Our own request is not in Kafka's table.
+    // Our own requests are not in Kafka's table.
     let stranger = Client::connect(closed.address()).await;
+    let refusal = stranger.connection.mirror(&MirrorRequest::default()).await.unwrap();
+    found += &line("Mirror", BTreeSet::from([refusal.error_code.name()]));
     let refusal = stranger.connection.restore(&RestoreRequest::default()).await.unwrap();
     found += &line("Restore", BTreeSet::from([refusal.error_code.name()]));
     assert!(found == include_str!("doors.txt"), "doors.txt differs from what requests pass:\n{found}");

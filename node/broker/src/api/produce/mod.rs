@@ -20,6 +20,7 @@ use highwater_core::client::producer::DISK_IS_FULL;
 use highwater_core::coordinator::registry::SCHEMAS_TOPIC_ID;
 use highwater_core::coordinator::registry::TRANSACTIONS;
 use highwater_core::ids::BrokerId;
+use highwater_core::metadata::MirrorRole;
 use highwater_core::quota::QuotaKind;
 use highwater_core::replica::{Acks, ProduceError, Produced};
 use highwater_core::time::Instant;
@@ -157,6 +158,8 @@ enum BatchRejection {
     DiskFull,
     /// The cluster has not turned transactions on.
     NoTransactions,
+    /// Only this mirror writes to the topic.
+    Mirror(MirrorRole),
     Batch(BatchError),
 }
 
@@ -177,7 +180,11 @@ fn prepare(
     if !partition.has_room() {
         return Err(BatchRejection::DiskFull);
     }
-    let rules = batch_rules(&partition.config(), call.broker.clock().timestamp(), call.responder.version());
+    let config = partition.config();
+    if let Some(mirror) = &config.mirror {
+        return Err(BatchRejection::Mirror(mirror.clone()));
+    }
+    let rules = batch_rules(&config, call.broker.clock().timestamp(), call.responder.version());
     let bytes = asked.partition.records.clone().unwrap_or_default();
     let batch = call.broker.scratches().validate(bytes, &Rules { takes_transactional, ..rules });
     Ok((partition, batch.map_err(BatchRejection::Batch)?))
@@ -254,6 +261,17 @@ impl Answers {
             BatchRejection::NoTransactions => {
                 answer.error_code = ErrorCode::TransactionalIdAuthorizationFailed;
                 answer.error_message = Some(transactions::NOT_SERVED.to_owned());
+            }
+            // Every client tries again after this code, without asking for metadata.
+            BatchRejection::Mirror(MirrorRole { is_opening: true, .. }) => {
+                answer.error_code = ErrorCode::NotEnoughReplicas;
+                answer.error_message = Some("the topic is a mirror, and is being promoted".to_owned());
+            }
+            BatchRejection::Mirror(MirrorRole { name, .. }) => {
+                answer.error_code = ErrorCode::PolicyViolation;
+                answer.error_message = Some(format!(
+                    "the topic is a mirror of another cluster, and takes writes after `highwater mirror promote {name}`"
+                ));
             }
             BatchRejection::Batch(error) => {
                 answer.error_code = error.code();

@@ -1,0 +1,490 @@
+//! The copy of one partition.
+//!
+//! ```text
+//!  Locate ──Metadata──▶ Measure ──ListOffsets──▶ Compare ──Fetch──▶ Copy ──Fetch──▶ Copy ...
+//!    ▲                                              └──▶ Stopped ◀───┘
+//!    └──────── any error, and any new leader here or at the source
+//! ```
+
+use super::compare::{self, Probe, Verdict};
+use super::{BATCH_BYTES_MAX, Logs, Wanted};
+use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
+use highwater_core::batch::{self, Foreign, StampedBatch};
+use highwater_core::guard;
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
+use highwater_core::replica::{Copied, CopyChange, CopyPosition};
+use highwater_core::time::{Instant, Now, Timestamp};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{FetchPartition, MetadataResponseTopic, PartitionData};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
+/// How soon a partition looks again whether its own replica is ready. The time doubles while it is not.
+const LOOK_MIN: Duration = Duration::from_millis(2);
+const LOOK_MAX: Duration = Duration::from_millis(250);
+
+const PARTITION_BYTES_MAX: i32 = 4 << 20;
+/// A leader does not run further ahead of its followers, or they would leave the ISR.
+const UNCONFIRMED_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Step {
+    Locate,
+    Measure,
+    Compare(Probe),
+    Copy,
+    Stopped(Stop),
+}
+
+/// What a partition needs from the source.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Need {
+    Nothing,
+    /// Nothing before this time.
+    Wait(Instant),
+    Metadata,
+    Ends(BrokerId),
+    /// A fetch. Also another look at this time, if the log's start has yet to follow.
+    Fetch(BrokerId, FetchPartition, Option<Instant>),
+}
+
+#[derive(Debug)]
+pub(super) struct Part {
+    pub(super) wanted: Wanted,
+    /// The broker of the source whose link has this partition.
+    pub(super) link: Option<BrokerId>,
+    step: Step,
+    /// The source's leader, in the newest epoch that was seen.
+    leader: Option<BrokerId>,
+    pub(super) source_epoch: LeaderEpoch,
+    /// The epoch that our last batch has at the source, if this leader has seen it there.
+    last_epoch: LeaderEpoch,
+    source: Option<SourceLog>,
+    trouble: Option<Trouble>,
+    failures: u32,
+    retry_at: Instant,
+    looks: u32,
+    has_cut: bool,
+    /// With `--keep-longer`, the copy leaves a gap up to here.
+    skips_to: Offset,
+    /// The end of each append that the followers lack, and its bytes.
+    unconfirmed: VecDeque<(Offset, usize)>,
+    /// An end of the source that the copy has not reached, and when the source had it.
+    goal: Option<(Offset, Timestamp)>,
+    current_at: Option<Timestamp>,
+    /// When this leader began to fill an empty log.
+    begun_at: Option<Timestamp>,
+    missed: i64,
+    last_missed: Option<(Offset, Offset)>,
+    bytes: u64,
+}
+
+fn doubled(least: Duration, times: u32, most: Duration) -> Duration {
+    least.saturating_mul(1 << times.min(16)).min(most)
+}
+
+/// What an error of the source means for the operator.
+pub(super) fn explain(code: ErrorCode) -> String {
+    match code {
+        ErrorCode::TopicAuthorizationFailed => {
+            "the mirror's user may not read the topic at the source".to_owned()
+        }
+        ErrorCode::LeaderNotAvailable => "the partition has no leader at the source".to_owned(),
+        code => format!("the source answers {code}"),
+    }
+}
+
+impl Part {
+    pub(super) fn new(wanted: Wanted) -> Self {
+        Self {
+            wanted,
+            link: None,
+            step: Step::Locate,
+            leader: None,
+            source_epoch: LeaderEpoch::NONE,
+            last_epoch: LeaderEpoch::NONE,
+            source: None,
+            trouble: None,
+            failures: 0,
+            retry_at: Instant::ZERO,
+            looks: 0,
+            has_cut: false,
+            skips_to: Offset::ZERO,
+            unconfirmed: VecDeque::new(),
+            goal: None,
+            current_at: None,
+            begun_at: None,
+            missed: 0,
+            last_missed: None,
+            bytes: 0,
+        }
+    }
+
+    /// Takes newer metadata of this cluster.
+    pub(super) fn want(&mut self, wanted: Wanted) {
+        if wanted.leader_epoch != self.wanted.leader_epoch || wanted.source_id != self.wanted.source_id {
+            *self = Self { link: self.link, ..Self::new(wanted) };
+            return;
+        }
+        let is_resumed = wanted.attempt != self.wanted.attempt;
+        let has_rested = wanted.is_active != self.wanted.is_active && !matches!(self.step, Step::Stopped(_));
+        if is_resumed || has_rested {
+            (self.step, self.failures, self.retry_at) = (Step::Locate, 0, Instant::ZERO);
+        }
+        self.wanted = wanted;
+    }
+
+    pub(super) fn stop(&self) -> Option<&Stop> {
+        if let Step::Stopped(stop) = &self.step { Some(stop) } else { None }
+    }
+
+    pub(super) fn is_copying(&self) -> bool {
+        self.step == Step::Copy
+    }
+
+    /// A request has failed. The partition begins again, after a pause.
+    pub(super) fn fail(&mut self, now: Now, why: String) {
+        self.back_off(now);
+        if self.stop().is_none() {
+            Trouble::note(&mut self.trouble, now.wall, why);
+            self.step = Step::Locate;
+        }
+    }
+
+    fn back_off(&mut self, now: Now) {
+        self.retry_at = now.mono + doubled(BACKOFF_MIN, self.failures, BACKOFF_MAX);
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    fn halt(&mut self, now: Now, stop: Stop) {
+        self.back_off(now);
+        (self.step, self.trouble) = (Step::Stopped(stop), None);
+    }
+
+    fn look_again_at(&mut self, now: Now) -> Instant {
+        self.looks = self.looks.saturating_add(1);
+        now.mono + doubled(LOOK_MIN, self.looks - 1, LOOK_MAX)
+    }
+
+    fn position(&self, logs: &dyn Logs) -> Option<CopyPosition> {
+        logs.position(self.wanted.id).filter(|position| position.leader_epoch == self.wanted.leader_epoch)
+    }
+
+    /// Changes the log. Returns where it stands afterwards.
+    fn change(&self, logs: &dyn Logs, at: CopyPosition, change: CopyChange) -> Option<CopyPosition> {
+        logs.copy(self.wanted.id, Copied { leader_epoch: at.leader_epoch, end: at.end, change });
+        self.position(logs)
+    }
+
+    /// Does what needs only our own log, and says what is needed from the source.
+    pub(super) fn need(&mut self, now: Now, logs: &dyn Logs) -> Need {
+        let Some(position) = self.position(logs).and_then(|position| self.cut_as_ordered(logs, position))
+        else {
+            return Need::Wait(self.look_again_at(now));
+        };
+        if !self.wanted.is_active {
+            return Need::Nothing;
+        }
+        match (&self.step, self.leader) {
+            (Step::Locate | Step::Stopped(_), _) if now.mono < self.retry_at => Need::Wait(self.retry_at),
+            (Step::Locate | Step::Stopped(_), _) | (_, None) => Need::Metadata,
+            (Step::Measure, _) if !position.is_settled => Need::Wait(self.look_again_at(now)),
+            (Step::Measure, Some(leader)) => Need::Ends(leader),
+            (Step::Compare(Probe { ours, agreed, .. }), Some(leader)) => {
+                let bytes = i32::try_from(ours.size_bytes()).unwrap_or(i32::MAX);
+                Need::Fetch(leader, self.fetch(ours.base_offset.max(*agreed), LeaderEpoch::NONE, bytes), None)
+            }
+            (Step::Copy, Some(leader)) => self.need_batches(now, logs, leader, position),
+        }
+    }
+
+    /// `None` while the cut has to wait.
+    fn cut_as_ordered(&mut self, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
+        let Some(cut) = self.wanted.cut.filter(|_| !self.has_cut) else { return Some(position) };
+        let mut position = position;
+        if position.last_epoch < cut.leader_epoch && position.end > cut.to {
+            position =
+                self.change(logs, position, CopyChange::Cut(cut.to)).filter(|now| now.end <= cut.to)?;
+        }
+        self.has_cut = true;
+        Some(position)
+    }
+
+    fn fetch(&self, offset: Offset, last_epoch: LeaderEpoch, bytes_max: i32) -> FetchPartition {
+        FetchPartition {
+            partition: self.wanted.id.partition.0,
+            current_leader_epoch: self.source_epoch.0,
+            fetch_offset: offset.0,
+            last_fetched_epoch: last_epoch.0,
+            partition_max_bytes: bytes_max,
+            ..FetchPartition::default()
+        }
+    }
+
+    fn need_batches(&mut self, now: Now, logs: &dyn Logs, leader: BrokerId, position: CopyPosition) -> Need {
+        let start = self.source.map_or(Offset::ZERO, |source| source.start);
+        let Some(position) = self.follow_start(now, logs, position, start) else {
+            return Need::Wait(self.look_again_at(now));
+        };
+        while self.unconfirmed.pop_front_if(|(end, _)| *end <= position.high_watermark).is_some() {}
+        let is_ahead = self.unconfirmed.iter().map(|(_, bytes)| bytes).sum::<usize>() > UNCONFIRMED_BYTES_MAX;
+        if is_ahead {
+            return Need::Wait(self.look_again_at(now));
+        }
+        if !logs.has_room(self.wanted.id) {
+            self.fail(now, "this broker's disk is full".to_owned());
+            return Need::Wait(self.retry_at);
+        }
+        let start_lags = position.start < start && !self.wanted.keeps_longer;
+        let look_at = start_lags.then(|| self.look_again_at(now));
+        let offset = position.end.max(self.skips_to);
+        Need::Fetch(leader, self.fetch(offset, self.last_epoch, PARTITION_BYTES_MAX), look_at)
+    }
+
+    /// Moves our log's start to the source's. `None` if nothing can be fetched yet.
+    fn follow_start(
+        &mut self,
+        now: Now,
+        logs: &dyn Logs,
+        position: CopyPosition,
+        start: Offset,
+    ) -> Option<CopyPosition> {
+        let next = position.end.max(self.skips_to);
+        if start <= next {
+            let follows = start > position.start && !self.wanted.keeps_longer;
+            return if follows {
+                self.change(logs, position, CopyChange::StartAt(start))
+            } else {
+                Some(position)
+            };
+        }
+        let mut position = position;
+        if !self.wanted.keeps_longer || position.start == position.end {
+            position =
+                self.change(logs, position, CopyChange::StartAt(start)).filter(|now| now.end == start)?;
+        } else if position.has_open_transaction {
+            self.halt(now, Stop::Overtaken(position.end));
+            return None;
+        }
+        // What the source had deleted before the copy began is not missed.
+        if next > Offset::ZERO {
+            self.missed = self.missed.saturating_add(start.0 - next.0);
+            self.last_missed = Some((next, start));
+        }
+        (self.skips_to, self.last_epoch) = (start, LeaderEpoch::NONE);
+        Some(position)
+    }
+
+    /// Takes what the source's metadata say of the topic.
+    pub(super) fn locate(
+        &mut self,
+        now: Now,
+        topic: &MetadataResponseTopic,
+        at: Option<(BrokerId, LeaderEpoch)>,
+    ) {
+        if !matches!(self.step, Step::Locate | Step::Stopped(_)) {
+            return;
+        }
+        let id = TopicId(topic.topic_id.0);
+        let is_same_topic = id == self.wanted.source_id || self.wanted.source_id == TopicId::ZERO;
+        match topic.error_code {
+            ErrorCode::None => {}
+            ErrorCode::UnknownTopicOrPartition => return self.halt(now, Stop::Deleted),
+            code => return self.fail(now, explain(code)),
+        }
+        if !guard!(CopySourceTopicId, is_same_topic) {
+            return self.halt(now, Stop::Recreated);
+        }
+        let Some((leader, epoch)) = at else { return self.halt(now, Stop::Deleted) };
+        let is_back = matches!(self.stop(), Some(Stop::Deleted | Stop::Recreated));
+        // Without ids, a topic that was created again shows by its epochs and batches alone.
+        let may_start_anew = is_back && self.wanted.source_id == TopicId::ZERO;
+        if !guard!(CopySourceEpoch, epoch >= self.source_epoch) && !may_start_anew {
+            return self.fail(now, "the source names an earlier leader than it did before".to_owned());
+        }
+        if leader.0 < 0 {
+            return self.fail(now, explain(ErrorCode::LeaderNotAvailable));
+        }
+        // The old leader may have been cut off from its cluster, or have had a damaged disk.
+        if self.stop().is_some() && !is_back && epoch == self.source_epoch {
+            return self.back_off(now);
+        }
+        (self.leader, self.source_epoch, self.step) = (Some(leader), epoch, Step::Measure);
+    }
+
+    /// Takes the source's start and end, and begins to compare.
+    pub(super) fn measured(&mut self, now: Now, logs: &dyn Logs, source: SourceLog) {
+        let position = self.position(logs).filter(|position| position.is_settled);
+        let Some(position) = position.filter(|_| self.step == Step::Measure) else { return };
+        if source.leader_epoch != self.source_epoch {
+            return;
+        }
+        self.source = Some(source);
+        let agreed = position.start.max(source.start);
+        let batch_from = |offset| logs.batch_from(self.wanted.id, offset);
+        let verdict = if source.end < position.end {
+            compare::bisect(agreed, source.end, source.end, &batch_from)
+        } else if agreed >= position.end {
+            Verdict::Agrees
+        } else {
+            let last = batch_from(position.end.plus(-1));
+            last.map_or(Verdict::Agrees, |ours| Verdict::Ask(Probe { ours, agreed, differs: None }))
+        };
+        self.take_verdict(now, verdict);
+    }
+
+    fn take_verdict(&mut self, now: Now, verdict: Verdict) {
+        match verdict {
+            Verdict::Agrees => self.step = Step::Copy,
+            Verdict::Ask(probe) => self.step = Step::Compare(probe),
+            Verdict::Diverged(at) => self.halt(now, Stop::Diverged(at)),
+        }
+    }
+
+    /// Takes the answer to a fetch from `offset`, which was sent at `asked_at`. Returns how many bytes it has appended.
+    pub(super) fn fetched(
+        &mut self,
+        now: Now,
+        logs: &dyn Logs,
+        (offset, asked_at): (Offset, Timestamp),
+        data: &PartitionData,
+    ) -> usize {
+        let (Some(position), Some(known)) = (self.position(logs), self.source) else { return 0 };
+        if data.error_code.is_error() {
+            self.fail(now, explain(data.error_code));
+            return 0;
+        }
+        let id = self.wanted.id;
+        let batch_from = |offset| logs.batch_from(id, offset);
+        if data.diverging_epoch.end_offset >= 0 {
+            let differs = Offset(data.diverging_epoch.end_offset).min(position.end.plus(-1));
+            self.take_verdict(
+                now,
+                compare::bisect(position.start.max(known.start), differs, known.end, &batch_from),
+            );
+            return 0;
+        }
+        // A new leader's high watermark can lag for a moment.
+        let (start, end) =
+            (Offset(data.log_start_offset).max(known.start), Offset(data.high_watermark).max(known.end));
+        self.source = Some(SourceLog { start: start.min(end), end, at: asked_at, ..known });
+        let bytes = data.records.clone().unwrap_or_default();
+        let mut foreign = batch::foreign(&bytes, position.leader_epoch, BATCH_BYTES_MAX);
+        foreign.batches.retain(|batch| batch.header.next_offset() > offset);
+        match self.step {
+            Step::Compare(probe) => {
+                if let Some(theirs) = foreign.batches.first() {
+                    let is_same = compare::is_same(&probe.ours, &theirs.header, self.wanted.is_compacted);
+                    self.take_verdict(
+                        now,
+                        probe.answered(guard!(CopyComparesLastBatch, is_same), end, &batch_from),
+                    );
+                } else if let Some(fault) = foreign.fault {
+                    self.halt(now, Stop::Unreadable(offset, fault.to_string()));
+                }
+                0
+            }
+            Step::Copy if offset == position.end.max(self.skips_to) => {
+                self.append(now, logs, position, foreign)
+            }
+            _ => 0,
+        }
+    }
+
+    fn append(&mut self, now: Now, logs: &dyn Logs, position: CopyPosition, foreign: Foreign) -> usize {
+        let Foreign { batches, last_epoch, fault } = foreign;
+        (self.trouble, self.failures) = (None, 0);
+        let bytes = batches.iter().map(StampedBatch::size_bytes).sum();
+        let mut end = position.end.max(self.skips_to);
+        if let Some(next) = batches.last().map(|last| last.header.next_offset()) {
+            if position.start == position.end {
+                self.begun_at = Some(now.wall);
+            }
+            if !guard!(CopyMissesNoTombstone, !self.may_miss_tombstones(now, end, &batches)) {
+                self.halt(now, Stop::Outdated(end));
+                return 0;
+            }
+            match self.change(logs, position, CopyChange::Append(batches)) {
+                Some(after) if after.end == next => {}
+                Some(after) if after.is_settled => {
+                    self.halt(now, Stop::Unreadable(end, "its offsets overlap those before it".to_owned()));
+                    return 0;
+                }
+                _ => return 0,
+            }
+            self.unconfirmed.push_back((next, bytes));
+            (end, self.last_epoch, self.looks) = (next, last_epoch, 0);
+            self.bytes += bytes as u64;
+        }
+        self.note_progress(end);
+        if let Some(fault) = fault {
+            self.halt(now, Stop::Unreadable(end, fault.to_string()));
+        }
+        bytes
+    }
+
+    /// Whether the source's cleaner has been at these batches, and has had the time to remove tombstones and markers.
+    fn may_miss_tombstones(&self, now: Now, from: Offset, batches: &[StampedBatch]) -> bool {
+        let (Some(limit_ms), Some(noted)) = (self.wanted.tombstone_ms, self.wanted.current_at) else {
+            return false;
+        };
+        let since = [self.current_at, self.begun_at].into_iter().flatten().fold(noted, Timestamp::max);
+        let mut next = from;
+        let has_gap = |batch: &StampedBatch| {
+            let expected = std::mem::replace(&mut next, batch.header.next_offset());
+            batch.header.base_offset > expected || compare::lacks_records(&batch.header)
+        };
+        now.wall.ms_since(since) > limit_ms && batches.iter().any(has_gap)
+    }
+
+    /// Under steady load the copy is never level with the source. It is as current as the last end that it has reached.
+    fn note_progress(&mut self, end: Offset) {
+        let Some(source) = self.source else { return };
+        if let Some((_, at)) = self.goal.take_if(|(goal, _)| end >= *goal) {
+            self.current_at = Some(at);
+        }
+        if end >= source.end {
+            self.current_at = Some(source.at);
+        } else if self.goal.is_none() {
+            self.goal = Some((source.end, source.at));
+        }
+    }
+
+    /// A session says nothing of a partition without news. So its link's last answer, asked for at `at`, counts for it, too.
+    pub(super) fn heard_nothing(&mut self, at: Timestamp, end: Offset) {
+        if self.step == Step::Copy
+            && self.trouble.is_none()
+            && let Some(source) = self.source.as_mut().filter(|source| source.end <= end && source.at < at)
+        {
+            (source.at, self.current_at) = (at, Some(at));
+        }
+    }
+
+    pub(super) fn report(&self, logs: &dyn Logs) -> Option<PartitionReport> {
+        let position = self.position(logs)?;
+        let state = match (&self.step, &self.trouble) {
+            (Step::Stopped(stop), _) => CopyState::Stopped(stop.clone()),
+            _ if !self.wanted.is_active => CopyState::Paused,
+            (_, Some(trouble)) => CopyState::Waiting(trouble.clone()),
+            (Step::Copy, None) => CopyState::Copying,
+            (Step::Locate | Step::Measure | Step::Compare(_), None) => CopyState::Starting,
+        };
+        let is_open = position.has_open_transaction;
+        Some(PartitionReport {
+            partition: self.wanted.id,
+            leader_epoch: position.leader_epoch,
+            state,
+            start: position.start,
+            end: position.end,
+            committed: position.committed,
+            source: self.source,
+            current_at: self.current_at,
+            missed: self.missed,
+            last_missed: self.last_missed,
+            bytes: self.bytes,
+            open_transactions: if is_open { logs.open_transactions(self.wanted.id) } else { Vec::new() },
+        })
+    }
+}

@@ -1,0 +1,238 @@
+//! This node as its mirrors see it. The crate `highwater-mirror-link` has their tasks.
+
+pub use highwater_mirror_link::{Mirrors, OpenSource, SourceDial};
+
+use crate::controller::ControllerCell;
+use crate::partition::Partition;
+use crate::peers::{FrameHandler, Peers};
+use crate::requests::left::batch_from;
+use crate::runtime::clock::Clock;
+use crate::storage::log::DataDir;
+use crate::view::View;
+use bytes::Bytes;
+use highwater_core::batch::BatchHeader;
+use highwater_core::config::ConfigMap;
+use highwater_core::coordinator::group::OffsetsCopied;
+use highwater_core::coordinator::group::questions::CopyOffsets;
+use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition};
+use highwater_core::metadata::{Committed, MetadataImage, Plan, Record};
+use highwater_core::random::{self, SplitMix64};
+use highwater_core::replica::{Copied, CopyPosition};
+use highwater_core::sync::Mutex;
+use highwater_core::time::Now;
+use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
+use highwater_mirror::copy::Logs;
+use highwater_mirror::message::{GroupOffsets, GroupOutcome};
+use highwater_mirror_link::Host;
+use highwater_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use highwater_protocol::{ErrorCode, Uuid};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The version of the frames. Their one part has its own.
+const VERSION: u8 = 0;
+
+/// So many open transactions of a partition are reported.
+const OPEN_TRANSACTIONS_MAX: usize = 100;
+
+/// The mirrors of a node, and their way in from other nodes.
+#[derive(Debug)]
+pub(crate) struct NodeMirrors(pub(crate) Arc<Mirrors>);
+
+/// What the mirrors work with. It keeps no part alive that has the data directory: tasks may outlive their node for a moment.
+pub(crate) struct Parts {
+    id: BrokerId,
+    fixed: ConfigMap,
+    clock: Clock,
+    view: Weak<View>,
+    controller: Weak<ControllerCell>,
+    peers: Weak<Peers>,
+    data_dir: Weak<DataDir>,
+    random: Mutex<SplitMix64>,
+}
+
+impl NodeMirrors {
+    pub(crate) fn new(parts: Parts, peers: &Peers, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
+        let mirrors = Arc::new(Self(Mirrors::new(Box::new(parts), open_source, seed)));
+        peers.handle(FrameKind::Mirror, Arc::<Self>::downgrade(&mirrors));
+        mirrors
+    }
+
+    /// These metadata are carried out. A cluster without mirrors pays nothing here.
+    pub(crate) fn applied(&self, before: &MetadataImage, committed: &Committed) {
+        let has_mirrors = !before.mirrors().is_empty() || !committed.image.mirrors().is_empty();
+        if has_mirrors && committed.records.iter().any(|record| !matches!(record, Record::Pointer { .. })) {
+            self.0.look_again();
+        }
+    }
+}
+
+impl FrameHandler for NodeMirrors {
+    fn received(&self, from: &PeerIdentity, frame: Frame) {
+        let message = frame.payload.first().filter(|_| frame.version == VERSION);
+        self.0.received(from.id, message.map_or(&[], |message| message));
+    }
+}
+
+impl Parts {
+    pub(crate) fn new(
+        view: &Arc<View>,
+        controller: &Arc<ControllerCell>,
+        peers: &Arc<Peers>,
+        data_dir: &Arc<DataDir>,
+        seed: u64,
+    ) -> Self {
+        Self {
+            id: view.id(),
+            fixed: view.fixed().clone(),
+            clock: view.clock().clone(),
+            view: Arc::downgrade(view),
+            controller: Arc::downgrade(controller),
+            peers: Arc::downgrade(peers),
+            data_dir: Arc::downgrade(data_dir),
+            // The node's own ids follow from the same seed.
+            random: Mutex::new(SplitMix64::new(random::mix(seed).rotate_left(17))),
+        }
+    }
+
+    fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {
+        self.view.upgrade()?.registry().get(id)
+    }
+}
+
+impl Logs for Parts {
+    fn position(&self, id: TopicPartition) -> Option<CopyPosition> {
+        self.partition(id)?.inspect(|replica, _| replica.copy_position()).ok()?
+    }
+
+    fn copy(&self, id: TopicPartition, copied: Copied) {
+        if let Some(partition) = self.partition(id) {
+            partition.copy(copied);
+        }
+    }
+
+    fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
+        batch_from(&*self.partition(id)?, offset)
+    }
+
+    fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)> {
+        let open = self.partition(id).and_then(|partition| {
+            let open = partition.inspect(|replica, _| {
+                Vec::from_iter(
+                    replica.producers().iter().filter_map(|(id, it)| Some((id, it.open_transaction?))),
+                )
+            });
+            open.ok()
+        });
+        let mut open = open.unwrap_or_default();
+        open.sort_unstable_by_key(|(_, first_offset)| *first_offset);
+        open.truncate(OPEN_TRANSACTIONS_MAX);
+        open
+    }
+
+    fn has_room(&self, id: TopicPartition) -> bool {
+        self.partition(id).is_some_and(|partition| partition.has_room())
+    }
+
+    fn pause_for(&self, bytes: usize) -> Duration {
+        self.data_dir.upgrade().map_or(Duration::ZERO, |dir| dir.context().writeback.worth(bytes as u64))
+    }
+}
+
+impl Host for Parts {
+    fn id(&self) -> BrokerId {
+        self.id
+    }
+
+    fn fixed(&self) -> &ConfigMap {
+        &self.fixed
+    }
+
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn new_topic_id(&self) -> TopicId {
+        let mut random = self.random.lock();
+        TopicId(crate::runtime::uuid([random.next_u64(), random.next_u64()]))
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        self.view.upgrade().map(|view| view.image()).unwrap_or_default()
+    }
+
+    fn active_controller(&self) -> Option<BrokerId> {
+        self.controller.upgrade()?.active_controller()
+    }
+
+    fn is_active_controller(&self) -> bool {
+        self.controller.upgrade().is_some_and(|controller| controller.is_active())
+    }
+
+    fn submit(&self, plan: &mut dyn FnMut(&MetadataImage) -> Vec<Record>, done: oneshot::Sender<()>) {
+        let Some(controller) = self.controller.upgrade() else { return };
+        controller.submit(
+            |controller| Plan { records: plan(controller.latest()), response: () },
+            move |committed| {
+                if committed.is_ok() {
+                    // The command may have given up.
+                    let _ = done.send(());
+                }
+            },
+        );
+    }
+
+    fn send(&self, to: BrokerId, message: Bytes) -> bool {
+        let frame = Frame::with_payload(FrameKind::Mirror, VERSION, Vec::new(), vec![message]);
+        self.peers.upgrade().is_some_and(|peers| peers.send(to, Class::Bulk, frame).is_ok())
+    }
+
+    fn copy_offsets(&self, offsets: GroupOffsets, done: oneshot::Sender<GroupOutcome>) {
+        let image = self.image();
+        let Some(partition) = OFFSETS.partition_of(&image, &offsets.group).and_then(|id| self.partition(id))
+        else {
+            return;
+        };
+        let tell = move |copied: Result<OffsetsCopied, ErrorCode>| {
+            // The controller may have given up.
+            let _ = done.send(match copied {
+                Ok(OffsetsCopied::Taken) => GroupOutcome::Taken,
+                Ok(OffsetsCopied::WorksHere) => GroupOutcome::WorksHere,
+                Err(code) => GroupOutcome::Failed(code.code()),
+            });
+        };
+        match commit_request(&image, offsets) {
+            Ok(request) => partition.ask(CopyOffsets(request), tell),
+            Err(code) => tell(Err(code)),
+        }
+    }
+}
+
+fn commit_request(image: &MetadataImage, offsets: GroupOffsets) -> Result<OffsetCommitRequest, ErrorCode> {
+    let mut request = OffsetCommitRequest { group_id: offsets.group, ..OffsetCommitRequest::default() };
+    for (at, offset, metadata) in offsets.offsets {
+        let topic = image.topic_by_id(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let (topic_id, name) = (Uuid(topic.id.0), &topic.name);
+        let partition = OffsetCommitRequestPartition {
+            partition_index: at.partition.0,
+            committed_offset: offset.0,
+            committed_metadata: Some(metadata),
+            ..OffsetCommitRequestPartition::default()
+        };
+        match request.topics.last_mut().filter(|last| last.topic_id == topic_id) {
+            Some(last) => last.partitions.push(partition),
+            None => {
+                request.topics.push(OffsetCommitRequestTopic {
+                    name: name.to_string(),
+                    topic_id,
+                    partitions: vec![partition],
+                });
+            }
+        }
+    }
+    Ok(request)
+}

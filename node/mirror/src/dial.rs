@@ -1,0 +1,99 @@
+//! The way to a source, of any kind: TCP with TLS in a process, a simulated network in the simulator.
+
+use highwater_client::{Dial, Login, Stream};
+use highwater_core::config::ConfigMap;
+use std::fmt;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Makes the way to a source from a client's settings. An error is a sentence for the operator, and has no secret.
+pub type OpenSource = Arc<dyn Fn(&ConfigMap) -> Result<SourceDial, String> + Send + Sync>;
+
+trait AnyStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: Stream> AnyStream for S {}
+
+type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<SourceStream>> + Send + 'a>>;
+
+trait AnyDial: Send + Sync {
+    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> Dialing<'a>;
+
+    fn login_any(&self) -> Option<&Login>;
+}
+
+impl<D: Dial> AnyDial for D {
+    fn dial_any<'a>(&'a self, host: &'a str, port: u16) -> Dialing<'a> {
+        Box::pin(async move { Ok(SourceStream(Box::new(self.dial(host, port).await?))) })
+    }
+
+    fn login_any(&self) -> Option<&Login> {
+        self.login()
+    }
+}
+
+/// Any [`Dial`], so that the code of mirrors is compiled once.
+#[derive(Clone)]
+pub struct SourceDial(Arc<dyn AnyDial>);
+
+impl SourceDial {
+    /// Connects as `dial` does.
+    pub fn new(dial: impl Dial) -> Self {
+        Self(Arc::new(dial))
+    }
+}
+
+impl fmt::Debug for SourceDial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SourceDial")
+    }
+}
+
+impl Dial for SourceDial {
+    type Stream = SourceStream;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<SourceStream> {
+        self.0.dial_any(host, port).await
+    }
+
+    fn login(&self) -> Option<&Login> {
+        self.0.login_any()
+    }
+}
+
+/// A connection of a [`SourceDial`].
+pub struct SourceStream(Box<dyn AnyStream>);
+
+impl fmt::Debug for SourceStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SourceStream")
+    }
+}
+
+impl Stream for SourceStream {}
+
+impl AsyncRead for SourceStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for SourceStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}

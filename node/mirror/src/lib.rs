@@ -1,0 +1,212 @@
+//! Runs a node's mirrors: carries out what `highwater-mirror` decides, over the Kafka client.
+//!
+//! ```text
+//!                     every broker                              the active controller
+//!  source ──Fetch──▶ [copying] ──▶ its leaders ◀──Report── [syncing] ◀──topics, settings, ACLs, offsets── source
+//!                                  its coordinators ◀──Offsets──┘ ▲
+//!                                                            [commands] ◀── highwater mirror
+//! ```
+//!
+//! Each node has three tasks for each mirror, however many partitions that has. It reaches its broker through [`Host`].
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+#![forbid(unsafe_code)]
+
+mod ask;
+mod commands;
+mod copying;
+mod dial;
+mod groups;
+mod host;
+mod peers;
+mod promoting;
+pub mod source;
+mod status;
+mod syncing;
+
+pub use ask::ask;
+pub use dial::{OpenSource, SourceDial};
+pub use host::Host;
+
+use highwater_core::metadata::{MetadataImage, Mirror, PlanContext, Record};
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use highwater_core::transport::OpenQuestions;
+use highwater_mirror::catalog::Selection;
+use highwater_mirror::message::{Refusal, Reply, open_client};
+use highwater_protocol::ErrorCode;
+use source::Source;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::task::JoinHandle;
+
+/// The mirrors of one node.
+pub struct Mirrors {
+    host: Box<dyn Host>,
+    open_source: Option<OpenSource>,
+    runtime: tokio::runtime::Handle,
+    running: Mutex<SortedMap<String, Arc<Running>>>,
+    asked: Mutex<OpenQuestions<oneshot::Sender<Reply>>>,
+    commands: Arc<Semaphore>,
+    supervisor: Mutex<Supervisor>,
+    bell: Notify,
+}
+
+/// The task that starts and ends the others. A cluster that never had a mirror does without.
+enum Supervisor {
+    Unneeded,
+    Running(JoinHandle<()>),
+    Stopped,
+}
+
+/// One mirror, for as long as its source, login and patterns stay the same.
+struct Running {
+    name: String,
+    mirror: Mirror,
+    /// The way to the source for everything but records, whose fetches would hold it up.
+    source: Result<(Source, Selection), String>,
+    copying: copying::Handle,
+    syncing: syncing::Shared,
+}
+
+/// Aborts a task when it is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl fmt::Debug for Mirrors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Mirrors")
+    }
+}
+
+impl Mirrors {
+    /// Nothing runs yet. Questions to other nodes are numbered from what follows from `seed`.
+    pub fn new(host: Box<dyn Host>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            open_source,
+            runtime: tokio::runtime::Handle::current(),
+            running: Mutex::default(),
+            asked: Mutex::new(OpenQuestions::new(seed)),
+            commands: Arc::new(Semaphore::new(commands::COMMANDS_MAX)),
+            supervisor: Mutex::new(Supervisor::Unneeded),
+            bell: Notify::new(),
+        })
+    }
+
+    /// The node has started, metadata were carried out that may concern a mirror, or another node is the active controller.
+    pub fn look_again(self: &Arc<Self>) {
+        self.bell.notify_one();
+        let mut supervisor = self.supervisor.lock();
+        if matches!(*supervisor, Supervisor::Unneeded) && !self.host.image().mirrors().is_empty() {
+            *supervisor = Supervisor::Running(self.runtime.spawn(self.clone().supervise()));
+        }
+    }
+
+    /// Ends all tasks, for good.
+    pub fn stop(&self) {
+        if let Supervisor::Running(task) =
+            std::mem::replace(&mut *self.supervisor.lock(), Supervisor::Stopped)
+        {
+            task.abort();
+        }
+    }
+
+    async fn supervise(self: Arc<Self>) {
+        let mut tasks = SortedMap::new();
+        loop {
+            self.follow_metadata(&mut tasks);
+            self.bell.notified().await;
+        }
+    }
+
+    fn follow_metadata(self: &Arc<Self>, tasks: &mut SortedMap<String, [Task; 3]>) {
+        let image = self.host.image();
+        let mut running = self.running.lock().clone();
+        running
+            .retain(|name, run| image.mirrors().get(name).is_some_and(|now| is_same_way(now, &run.mirror)));
+        tasks.retain(|name, _| running.contains_key(name));
+        for (name, mirror) in image.mirrors().iter() {
+            if let Some(run) = running.get(name) {
+                run.copying.assign_anew();
+                run.syncing.look_again();
+                continue;
+            }
+            let (copying, events) = copying::Handle::new();
+            let source = self.open(mirror).and_then(|source| Ok((source, Selection::of(mirror)?)));
+            let (name, mirror) = (name.to_owned(), (**mirror).clone());
+            let run = Arc::new(Running {
+                name: name.clone(),
+                mirror,
+                source,
+                copying,
+                syncing: Default::default(),
+            });
+            let started = [
+                tokio::spawn(copying::run(self.clone(), run.clone(), events)),
+                tokio::spawn(syncing::run(self.clone(), run.clone())),
+                tokio::spawn(promoting::watch_lapses(self.clone(), run.clone())),
+            ];
+            tasks.insert(name.clone(), started.map(Task));
+            running.insert(name, run);
+        }
+        *self.running.lock() = running;
+    }
+
+    /// A new client of a mirror's source. It connects when it is first used.
+    fn open(&self, mirror: &Mirror) -> Result<Source, String> {
+        let open = self.open_source.as_ref().ok_or("this node cannot connect to other clusters")?;
+        let settings = open_client(&mirror.client).ok_or("the settings of the connection cannot be read")?;
+        Source::new(open(&settings)?, &mirror.bootstrap)
+    }
+
+    fn run_of(&self, name: &str) -> Option<Arc<Running>> {
+        self.running.lock().get(name).cloned()
+    }
+
+    fn context(&self) -> PlanContext<'_> {
+        PlanContext { node: self.host.id(), fixed: self.host.fixed() }
+    }
+
+    /// Plans at once, on the newest metadata. The future ends when the records are committed, and carried out here.
+    fn commit<R: Send + 'static>(
+        &self,
+        plan: impl FnOnce(&MetadataImage) -> Result<(Vec<Record>, R), Refusal>,
+    ) -> Pin<Box<dyn Future<Output = Result<R, Refusal>> + Send>> {
+        let (mut plan, mut outcome) = (Some(plan), None);
+        let (done, committed) = oneshot::channel();
+        let mut plan_once = |image: &MetadataImage| {
+            let (records, answer) = match plan.take().expect("a host plans once")(image) {
+                Ok((records, answer)) => (records, Ok(answer)),
+                Err(refusal) => (Vec::new(), Err(refusal)),
+            };
+            outcome = Some(answer);
+            records
+        };
+        self.host.submit(&mut plan_once, done);
+        Box::pin(async move { outcome.zip(committed.await.ok()).ok_or_else(not_controller)?.0 })
+    }
+}
+
+fn not_controller() -> Refusal {
+    Refusal {
+        code: ErrorCode::NotController,
+        message: "Another node is the active controller now.".to_owned(),
+    }
+}
+
+/// Whether the tasks of one definition can go on under the other.
+fn is_same_way(a: &Mirror, b: &Mirror) -> bool {
+    let way = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
+    way(a) == way(b)
+}

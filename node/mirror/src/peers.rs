@@ -1,0 +1,99 @@
+//! Questions of the active controller, and the brokers' answers.
+
+use crate::Mirrors;
+use highwater_core::ids::BrokerId;
+use highwater_mirror::message::{GroupOutcome, PeerMessage, Question, Reply, decode, encode};
+use highwater_protocol::ErrorCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How soon a message is tried again while the way to a node opens.
+const SEND_PAUSE: Duration = Duration::from_millis(20);
+const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Mirrors {
+    /// Takes a message of another node.
+    pub fn received(self: &Arc<Self>, from: BrokerId, message: &[u8]) {
+        match decode(message) {
+            Some(PeerMessage::Question(number, question)) => {
+                let me = self.clone();
+                self.runtime.spawn(async move {
+                    let reply = PeerMessage::Reply(number, me.answer(from, question).await);
+                    me.send_until(Instant::now() + REPLY_TIME_MAX, from, &reply).await;
+                });
+            }
+            Some(PeerMessage::Reply(number, reply)) => {
+                let waiting = self.asked.lock().close(number);
+                // The controller may have given up.
+                drop(waiting.map(|waiting| waiting.send(reply)));
+            }
+            None => tracing::warn!(from = from.0, "a message about a mirror cannot be read; it is dropped"),
+        }
+    }
+
+    /// Asks all these brokers at once. Returns the replies in the same order; `None` where none has come in time.
+    pub(crate) async fn ask_all(
+        self: &Arc<Self>,
+        questions: Vec<(BrokerId, Question)>,
+        patience: Duration,
+    ) -> Vec<Option<Reply>> {
+        let deadline = Instant::now() + patience;
+        let mut asking = Vec::new();
+        for (broker, question) in questions {
+            let me = self.clone();
+            asking.push(tokio::spawn(async move { me.ask_broker(broker, question, deadline).await }));
+        }
+        let mut replies = Vec::new();
+        for task in asking {
+            replies.push(task.await.ok().flatten());
+        }
+        replies
+    }
+
+    async fn ask_broker(&self, broker: BrokerId, question: Question, deadline: Instant) -> Option<Reply> {
+        if broker == self.host.id() {
+            return timeout_at(deadline, self.answer(broker, question)).await.ok();
+        }
+        let (tell, told) = oneshot::channel();
+        let number = self.asked.lock().open(|_| tell);
+        self.send_until(deadline, broker, &PeerMessage::Question(number, question)).await;
+        let reply = timeout_at(deadline, told).await;
+        self.asked.lock().close(number);
+        reply.ok()?.ok()
+    }
+
+    async fn send_until(&self, deadline: Instant, to: BrokerId, message: &PeerMessage) {
+        let message = encode(message);
+        while !self.host.send(to, message.clone()) && Instant::now() < deadline {
+            sleep(SEND_PAUSE).await;
+        }
+    }
+
+    async fn answer(&self, from: BrokerId, question: Question) -> Reply {
+        match question {
+            Question::Report(name) => match self.run_of(&name) {
+                Some(run) => Reply::Report(run.copying.report().await),
+                None => Reply::Report(Vec::new()),
+            },
+            // A deposed controller would bring older offsets than its successor has.
+            Question::Offsets(_) if self.host.active_controller() != Some(from) => Reply::NotFromController,
+            Question::Offsets(groups) => {
+                let mut waiting = Vec::new();
+                for group in groups {
+                    let (done, outcome) = oneshot::channel();
+                    self.host.copy_offsets(group, done);
+                    waiting.push(outcome);
+                }
+                let mut outcomes = Vec::new();
+                for outcome in waiting {
+                    outcomes.push(
+                        outcome.await.unwrap_or(GroupOutcome::Failed(ErrorCode::NotCoordinator.code())),
+                    );
+                }
+                Reply::Offsets(outcomes)
+            }
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! A client of a mirror's source. Nodes use it, and so do `mirror check` and `mirror verify`.
+//!
+//! Each call tries once, or for a few seconds. An error is a sentence for the operator.
+
+mod catalog;
+mod groups;
+
+use crate::SourceDial;
+use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions, Connection};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::catalog::fence;
+use highwater_mirror::copy::BATCH_BYTES_MAX;
+use highwater_mirror::promotion::{SourceEnd, SourceEnds};
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    CreateAclsRequest, FetchRequest, FetchResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+};
+use std::io;
+use std::time::Duration;
+
+/// The last version of Fetch that names topics by their names.
+const FETCH_BY_NAME: i16 = 12;
+/// Kafka's time for the end of a log.
+const LATEST: i64 = -1;
+
+/// The ends of topics by their names, or why a topic has none.
+pub type TopicEnds = SortedMap<String, Result<SourceEnds, String>>;
+
+/// See the [module](self). Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Source {
+    cluster: Cluster<SourceDial>,
+}
+
+impl Source {
+    /// A client that connects when it is first used. `bootstrap` has `host:port`, separated by commas.
+    pub fn new(dial: SourceDial, bootstrap: &str) -> Result<Self, String> {
+        let client = ClientOptions {
+            client_id: "highwater-mirror".into(),
+            connect_max: Duration::from_secs(5),
+            // A batch that is too large for us has to arrive, or it would end the connection of all partitions.
+            response_bytes_max: 5 * BATCH_BYTES_MAX,
+            ..ClientOptions::default()
+        };
+        let options =
+            ClusterOptions { client, call_max: Duration::from_secs(1), ..ClusterOptions::default() };
+        Ok(Self { cluster: Cluster::new(dial, bootstrap, options).map_err(|error| error.to_string())? })
+    }
+
+    /// The client itself, for other requests.
+    pub const fn cluster(&self) -> &Cluster<SourceDial> {
+        &self.cluster
+    }
+
+    /// An error of a request to any broker, as a sentence.
+    pub fn explain(&self, error: &ClientError) -> String {
+        let addresses = Vec::from_iter(self.cluster.bootstrap().iter().map(ToString::to_string));
+        explain(&addresses.join(","), error)
+    }
+
+    /// An error of a request to one broker, as a sentence.
+    pub fn explain_at(&self, broker: BrokerId, error: &ClientError) -> String {
+        match self.cluster.brokers().get(&broker) {
+            Some(address) => explain(&format!("broker {broker} at {address}"), error),
+            None => explain(&format!("broker {broker}"), error),
+        }
+    }
+
+    async fn broker(&self, broker: BrokerId) -> Result<Connection, String> {
+        self.cluster.broker(broker).await.map_err(|error| self.explain_at(broker, &error))
+    }
+
+    /// The metadata of these topics, or of all. It never creates one.
+    pub async fn metadata(
+        &self,
+        topics: Option<&[String]>,
+        with_rights: bool,
+    ) -> Result<MetadataResponse, String> {
+        // This teaches the client where the brokers are.
+        self.cluster.refresh(Some(&[])).await.map_err(|error| self.explain(&error))?;
+        let named = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: topics.map(|names| names.iter().map(named).collect()),
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: with_rights,
+            ..MetadataRequest::default()
+        };
+        let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
+        if answer.error_code.is_error() || answer.brokers.is_empty() {
+            return Err("the source is starting, and names no brokers yet".to_owned());
+        }
+        Ok(answer)
+    }
+
+    /// Sends two ListOffsets to one broker, in this order.
+    pub async fn list_offsets(
+        &self,
+        broker: BrokerId,
+        [first, second]: &[ListOffsetsRequest; 2],
+    ) -> Result<[ListOffsetsResponse; 2], String> {
+        let connection = self.broker(broker).await?;
+        let answers = async { Ok([connection.send(first).await?, connection.send(second).await?]) };
+        answers.await.map_err(|error| self.explain_at(broker, &error))
+    }
+
+    /// Fetches from one broker. Topics without ids need a version that names them.
+    pub async fn fetch(
+        &self,
+        broker: BrokerId,
+        request: &FetchRequest,
+        has_ids: bool,
+    ) -> Result<FetchResponse, String> {
+        let connection = self.broker(broker).await?;
+        let answer = async {
+            let newest = connection.version::<FetchRequest>()?;
+            let version = if has_ids { newest } else { newest.min(FETCH_BY_NAME) };
+            connection.begin_in(request, version).await?.answer().await
+        };
+        answer.await.map_err(|error| self.explain_at(broker, &error))
+    }
+
+    /// The high watermarks and last stable offsets of these topics, from their leaders.
+    pub async fn ends(&self, topics: &[String]) -> Result<TopicEnds, String> {
+        let (mut ends, by_leader) = leaders(self.metadata(Some(topics), false).await?);
+        for (leader, request) in by_leader {
+            let requests = [ListOffsetsRequest { isolation_level: 1, ..request.clone() }, request];
+            let [stable, latest] = self.list_offsets(leader, &requests).await?;
+            take_offsets(&mut ends, stable, |end| &mut end.stable);
+            take_offsets(&mut ends, latest, |end| &mut end.end);
+        }
+        for topic in ends.values_mut() {
+            let is_unknown = |it: &SourceEnd| it.end < Offset::ZERO || it.stable < Offset::ZERO;
+            if let Some(index) =
+                topic.as_ref().ok().and_then(|topic| topic.partitions.iter().position(is_unknown))
+            {
+                *topic = Err(format!("no leader at the source tells the end of partition {index}"));
+            }
+        }
+        Ok(ends)
+    }
+
+    /// Denies everybody to write to these topics. Super users still can.
+    pub async fn fence(&self, topics: &[String]) -> Result<(), String> {
+        let request =
+            CreateAclsRequest { creations: topics.iter().map(|topic| fence(topic).creation()).collect() };
+        let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
+        match answer.results.into_iter().find(|result| result.error_code.is_error()) {
+            None => Ok(()),
+            Some(result) => Err(match result.error_code {
+                ErrorCode::SecurityDisabled => "the source has no authorizer".to_owned(),
+                ErrorCode::ClusterAuthorizationFailed => {
+                    "the mirror's user lacks the right alter on that cluster".to_owned()
+                }
+                code => ClientError::Kafka(code, result.error_message).to_string(),
+            }),
+        }
+    }
+}
+
+fn explain(whom: &str, error: &ClientError) -> String {
+    match error {
+        ClientError::Io(io::ErrorKind::ConnectionRefused) => format!("{whom} refuses the connection"),
+        ClientError::TimedOut => format!("{whom} does not answer in time"),
+        ClientError::Closed
+        | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+            format!("{whom} has closed the connection; if it runs, check security.protocol")
+        }
+        error => format!("{whom}: {error}"),
+    }
+}
+
+/// The topics with unknown ends, and for each leader the request for those.
+fn leaders(metadata: MetadataResponse) -> (TopicEnds, SortedMap<BrokerId, ListOffsetsRequest>) {
+    let (mut ends, mut by_leader) = (TopicEnds::new(), SortedMap::new());
+    for mut topic in metadata.topics {
+        let name = topic.name.unwrap_or_default();
+        if topic.error_code.is_error() {
+            ends.insert(name, Err(format!("the source answers {}", topic.error_code)));
+            continue;
+        }
+        topic.partitions.sort_by_key(|partition| partition.partition_index);
+        let mut partitions = Vec::new();
+        for partition in topic.partitions {
+            partitions.push(SourceEnd {
+                leader_epoch: LeaderEpoch(partition.leader_epoch),
+                end: Offset(-1),
+                stable: Offset(-1),
+            });
+            if partition.leader_id < 0 {
+                continue;
+            }
+            let empty =
+                || ListOffsetsRequest { replica_id: -1, timeout_ms: 5000, ..ListOffsetsRequest::default() };
+            let request: &mut ListOffsetsRequest =
+                by_leader.entry(BrokerId(partition.leader_id)).or_insert_with(empty);
+            let asked = ListOffsetsPartition {
+                partition_index: partition.partition_index,
+                current_leader_epoch: partition.leader_epoch,
+                timestamp: LATEST,
+                ..ListOffsetsPartition::default()
+            };
+            match request.topics.last_mut().filter(|last| last.name == name) {
+                Some(last) => last.partitions.push(asked),
+                None => request.topics.push(ListOffsetsTopic { name: name.clone(), partitions: vec![asked] }),
+            }
+        }
+        ends.insert(name, Ok(SourceEnds { id: TopicId(topic.topic_id.0), partitions }));
+    }
+    (ends, by_leader)
+}
+
+fn take_offsets(ends: &mut TopicEnds, answer: ListOffsetsResponse, field: fn(&mut SourceEnd) -> &mut Offset) {
+    for topic in answer.topics {
+        let Some(Ok(known)) = ends.get_mut(&topic.name) else { continue };
+        for partition in topic.partitions.iter().filter(|partition| !partition.error_code.is_error()) {
+            let place = usize::try_from(partition.partition_index).ok();
+            if let Some(end) = place.and_then(|place| known.partitions.get_mut(place)) {
+                *field(end) = Offset(partition.offset);
+            }
+        }
+    }
+}

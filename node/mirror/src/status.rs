@@ -1,0 +1,89 @@
+//! The active controller puts a mirror's status together from the metadata and the leaders' reports.
+
+use crate::Mirrors;
+use highwater_core::ids::TopicPartition;
+use highwater_core::metadata::{MetadataImage, Mirror};
+use highwater_core::security::Secret;
+use highwater_core::sorted::SortedSet;
+use highwater_mirror::message::{Question, Reply};
+use highwater_mirror::plan::members;
+use highwater_mirror::status::{MirrorStatus, PartitionStatus, Reports, TopicStatus};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long leaders are waited for: somebody may look at a screen.
+const REPORT_TIME_MAX: Duration = Duration::from_millis(1500);
+
+impl Mirrors {
+    /// The mirrors as they were at their last round, for the metrics. Empty unless this node is the active controller.
+    pub fn last_statuses(&self) -> Vec<MirrorStatus> {
+        if !self.host.is_active_controller() {
+            return Vec::new();
+        }
+        let (image, running) = (self.host.image(), self.running.lock().clone());
+        let status = |(name, run): (&String, &Arc<crate::Running>)| {
+            let reports = run.syncing.seen.lock().reports.clone();
+            self.status(&image, name, &reports)
+        };
+        running.iter().filter_map(status).collect()
+    }
+
+    /// Asks the leaders of a mirror's partitions.
+    pub(crate) async fn reports(self: &Arc<Self>, name: &str) -> Reports {
+        let image = self.host.image();
+        let mut leaders = SortedSet::new();
+        for (topic, _) in members(&image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+            leaders.extend(topic.partitions.values().filter_map(|state| state.leader));
+        }
+        let questions =
+            leaders.into_iter().map(|leader| (leader, Question::Report(name.to_owned()))).collect();
+        let mut reports = Reports::new();
+        for reply in self.ask_all(questions, REPORT_TIME_MAX).await {
+            let Some(Reply::Report(of_leader)) = reply else { continue };
+            for report in of_leader {
+                // A broker may not know yet that another one leads.
+                if reports.get(&report.partition).is_none_or(|other| other.leader_epoch < report.leader_epoch)
+                {
+                    reports.insert(report.partition, report);
+                }
+            }
+        }
+        reports
+    }
+
+    pub(crate) fn status(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        reports: &Reports,
+    ) -> Option<MirrorStatus> {
+        let mirror = image.mirrors().get(name)?;
+        let seen = self.run_of(name).map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
+        let mut topics = Vec::new();
+        for (topic, copy) in members(image, name) {
+            let partitions = topic.partitions.iter().map(|(index, state)| PartitionStatus {
+                index: *index,
+                leader: state.leader,
+                report: reports.get(&TopicPartition { topic_id: topic.id, partition: *index }).cloned(),
+            });
+            topics.push(TopicStatus {
+                name: topic.name.to_string(),
+                phase: copy.phase.clone(),
+                is_paused: !copy.phase.is_own() && (copy.is_paused || mirror.is_paused),
+                grown: seen.grown.get(&topic.id).copied().unwrap_or_default(),
+                partitions: partitions.collect(),
+            });
+        }
+        Some(MirrorStatus {
+            name: name.to_owned(),
+            mirror: Mirror { client: Secret::default(), ..(**mirror).clone() },
+            now: self.host.now().wall,
+            synced_at: seen.synced_at,
+            trouble: seen.trouble,
+            notes: seen.notes,
+            copied_groups: seen.copied_groups,
+            moved_groups: seen.moved_groups,
+            topics,
+        })
+    }
+}
