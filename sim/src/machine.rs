@@ -287,7 +287,8 @@ impl Machine {
                 }
             };
             let open_store = crate::store::open_store(&world, config.node_id.0, &disk);
-            let outside = highwater_broker::node::Outside { open_store, open_source: None };
+            let outside =
+                highwater_broker::node::Outside { open_store, open_source: None, open_registry: None };
             let platform = Platform {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),

@@ -147,7 +147,7 @@ impl Node {
         foundation: Foundation,
         disk: Arc<dyn Disk>,
         workers: Workers,
-        Outside { open_store, open_source }: Outside,
+        Outside { open_store, open_source, open_registry }: Outside,
     ) -> Arc<Self> {
         let Foundation { config, clock, data_dir, checkpoints, starting, beginning, peers, seed, .. } =
             foundation;
@@ -202,18 +202,22 @@ impl Node {
             );
             let creations = Creations::new(shell.clone(), controller.clone(), forwarder.clone());
             let security = NodeSecurity::new(view.clone(), counters.clone());
-            let parts = mirrors::Parts::new(&view, &controller, &shell.peers, &data_dir, seed);
+            let schemas = Schemas::new(&shell, &view, &controller, &membership, &security, seed);
+            let shares = Shares::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed);
+            let registry = (&schemas, open_registry);
+            let parts =
+                mirrors::Parts::new(&view, &controller, &shell.peers, &data_dir, &shares, registry, seed);
             Self {
                 me: me.clone(),
                 mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),
-                schemas: Schemas::new(&shell, &view, &controller, &membership, &security, seed),
+                schemas,
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
                     view.clone(),
                     controller.clone(),
                     counters.clone(),
                 ),
-                shares: Shares::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed),
+                shares,
                 replicas: LocalReplicas::new(
                     shell.clone(),
                     view.clone(),

@@ -87,6 +87,12 @@ impl Mirrors {
         if !catalog.missing_rights.is_empty() {
             return Err(Refusal::invalid(first_sentences(catalog.missing_rights).join("\n")));
         }
+        self.check_registry(&mirror).await.map_err(|why| {
+            Refusal::invalid(format!(
+                "Node {} cannot read the source's schema registry: {why}",
+                self.host.id()
+            ))
+        })?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
         let mut notes = self.commit(|image| plan::create(image, name, &mirror)).await?;
         if catalog.topics.is_empty() {

@@ -1,7 +1,7 @@
 //! The active controller takes the offsets of the source's groups to our coordinators.
 
 use crate::{Mirrors, Running};
-use highwater_core::coordinator::registry::{OFFSETS, TopicSettings};
+use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, SHARE_STATE, TopicSettings};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Controller;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -85,7 +85,10 @@ pub(crate) async fn copy(
     if due.is_empty() {
         return Ok(failures);
     }
-    create_offsets_topic(mirrors).await?;
+    create_internal_topic(mirrors, &OFFSETS).await?;
+    if due.iter().any(|offsets| offsets.is_share) {
+        create_internal_topic(mirrors, &SHARE_STATE).await?;
+    }
     let outcomes = send(mirrors, &due).await;
     for (offsets, outcome) in due.into_iter().zip(outcomes) {
         if let GroupOutcome::Failed(code) = outcome {
@@ -101,28 +104,22 @@ pub(crate) async fn copy(
 }
 
 /// No client may have asked for a coordinator yet.
-async fn create_offsets_topic(mirrors: &Mirrors) -> Result<(), String> {
-    if mirrors.host.image().topic(OFFSETS.name).is_some() {
+async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> Result<(), String> {
+    if mirrors.host.image().topic(topic.name).is_some() {
         return Ok(());
     }
     let created = mirrors.commit(|image| {
         let context = mirrors.context();
         let TopicSettings { partitions, replication_factor, configs } =
-            OFFSETS.settings(&image.broker_config(context.node, context.fixed));
+            topic.settings(&image.broker_config(context.node, context.fixed));
         let configs = Vec::from_iter(configs.iter().map(|(name, value)| (*name, value.as_str())));
         let (controller, id) = (Controller::new(image.clone()), mirrors.host.new_topic_id());
-        let plan = controller.plan_internal_topic(
-            context,
-            OFFSETS.name,
-            partitions,
-            replication_factor,
-            &configs,
-            id,
-        );
+        let plan =
+            controller.plan_internal_topic(context, topic.name, partitions, replication_factor, &configs, id);
         Ok((plan.records, plan.response))
     });
     let created = created.await.map_err(|refusal| refusal.message)?;
-    created.map_err(|code| format!("{} cannot be created: {code}", OFFSETS.name))
+    created.map_err(|code| format!("{} cannot be created: {code}", topic.name))
 }
 
 /// Sends each group to its coordinator. Returns the outcomes in the same order.

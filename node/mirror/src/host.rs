@@ -1,5 +1,6 @@
 //! What mirrors need of their node.
 
+use crate::schemas::SchemaCopier;
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{BrokerId, TopicId};
@@ -42,4 +43,7 @@ pub trait Host: Logs + Send + Sync {
 
     /// Hands a group's offsets to its coordinator, if that lives here.
     fn copy_offsets(&self, offsets: GroupOffsets, done: oneshot::Sender<GroupOutcome>);
+
+    /// A copier from the schema registry at `url` into this cluster's.
+    fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;
 }

@@ -7,7 +7,7 @@
 //!                                                            [commands] ◀── highwater mirror
 //! ```
 //!
-//! Each node has three tasks for each mirror, however many partitions that has. It reaches its broker through [`Host`].
+//! Each node has four tasks for each mirror, however many partitions that has. It reaches its broker through [`Host`].
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -23,6 +23,7 @@ mod groups;
 mod host;
 mod peers;
 mod promoting;
+pub mod schemas;
 pub mod source;
 mod status;
 mod syncing;
@@ -72,6 +73,7 @@ struct Running {
     source: Result<(Source, Selection), String>,
     copying: copying::Handle,
     syncing: syncing::Shared,
+    schemas: schemas::Shared,
 }
 
 /// Aborts a task when it is dropped.
@@ -130,7 +132,7 @@ impl Mirrors {
         }
     }
 
-    fn follow_metadata(self: &Arc<Self>, tasks: &mut SortedMap<String, [Task; 3]>) {
+    fn follow_metadata(self: &Arc<Self>, tasks: &mut SortedMap<String, [Task; 4]>) {
         let image = self.host.image();
         let mut running = self.running.lock().clone();
         running
@@ -151,10 +153,12 @@ impl Mirrors {
                 source,
                 copying,
                 syncing: Default::default(),
+                schemas: Default::default(),
             });
             let started = [
                 tokio::spawn(copying::run(self.clone(), run.clone(), events)),
                 tokio::spawn(syncing::run(self.clone(), run.clone())),
+                tokio::spawn(schemas::run(self.clone(), run.clone())),
                 tokio::spawn(promoting::watch_lapses(self.clone(), run.clone())),
             ];
             tasks.insert(name.clone(), started.map(Task));

@@ -102,6 +102,7 @@ impl Mirrors {
                 format!("the source must have no new records for a second: {}", plan::listed(&moving)),
             );
         }
+        waits.extend(still_since(run, closed).and_then(|since| crate::schemas::hindrance(run, since)));
         if !waits.is_empty() {
             return Ok(waits);
         }
@@ -197,6 +198,12 @@ fn moving<'a>(run: &Running, closed: &'a Closed, ends: &[(TopicId, SourceEnds)])
         }
     }
     moving
+}
+
+/// Since when the ends of all these topics stand still.
+fn still_since(run: &Running, closed: &Closed) -> Option<Instant> {
+    let attempts = run.syncing.attempts.lock();
+    closed.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()
 }
 
 /// Opens the topics to the mirror again whose command is gone. Rests without a timer while no topic is closed.

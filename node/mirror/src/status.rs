@@ -58,7 +58,8 @@ impl Mirrors {
         reports: &Reports,
     ) -> Option<MirrorStatus> {
         let mirror = image.mirrors().get(name)?;
-        let seen = self.run_of(name).map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
+        let mut seen = self.run_of(name).map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
+        seen.notes.extend(self.run_of(name).iter().flat_map(|run| run.schemas.notes()));
         let mut topics = Vec::new();
         for (topic, copy) in members(image, name) {
             let partitions = topic.partitions.iter().map(|(index, state)| PartitionStatus {

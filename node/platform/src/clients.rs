@@ -6,6 +6,7 @@
 use crate::keys::{Certified, TlsListen};
 use crate::{SendfileListen, Visitors};
 use highwater_broker::broker::Broker;
+use highwater_broker::mirrors::OpenRegistry;
 use highwater_broker::node::{NodeSetup, Outside, Platform, StartError};
 use highwater_broker::runtime::Runtime;
 use highwater_broker::tiering::OpenStore;
@@ -18,8 +19,13 @@ pub fn start_broker(
     setup: NodeSetup,
     platform: Platform,
     open_store: OpenStore,
+    open_registry: OpenRegistry,
 ) -> Result<Broker, StartError> {
-    let outside = Outside { open_store: Some(open_store), open_source: Some(Arc::new(crate::open_source)) };
+    let outside = Outside {
+        open_store: Some(open_store),
+        open_source: Some(Arc::new(crate::open_source)),
+        open_registry: Some(open_registry),
+    };
     Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, outside, Vec::new())
 }
 

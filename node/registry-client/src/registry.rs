@@ -1,6 +1,7 @@
-//! One call of the REST API, over a broker connection or over HTTP.
+//! One call of the REST API, over a broker connection, over HTTP, or inside of a node.
 
 use crate::{RegistryError, Remote};
+use highwater_broker::mirrors::OwnRegistry;
 use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::SchemaRegistryRequest;
@@ -38,6 +39,17 @@ pub struct Registry {
 enum Transport {
     Broker(Client),
     Http(Arc<Remote>),
+    Node(InProcess),
+}
+
+/// The registry of the node that this runs in.
+#[derive(Clone)]
+struct InProcess(OwnRegistry);
+
+impl fmt::Debug for InProcess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("InProcess")
+    }
 }
 
 /// The body of every refusal.
@@ -51,6 +63,11 @@ impl Registry {
     /// The cluster's own, with the rights of this client's user.
     pub fn of_cluster(cluster: Client) -> Self {
         Self::new(Transport::Broker(cluster))
+    }
+
+    /// That of the node that this runs in.
+    pub(crate) fn of_node(own: OwnRegistry) -> Self {
+        Self::new(Transport::Node(InProcess(own)))
     }
 
     /// Somebody else's.
@@ -82,7 +99,7 @@ impl Registry {
     /// The address of somebody else's registry, without its login.
     pub fn url(&self) -> Option<String> {
         match &self.transport {
-            Transport::Broker(_) => None,
+            Transport::Broker(_) | Transport::Node(_) => None,
             Transport::Http(remote) => Some(remote.to_string()),
         }
     }
@@ -152,6 +169,10 @@ impl Registry {
                 };
                 self.ask_broker(cluster, &request).await
             }
+            Transport::Node(InProcess(call)) => {
+                let (status, answer) = call(method, target.to_owned(), body).await;
+                Ok((status, answer.into()))
+            }
             Transport::Http(remote) => {
                 let remote = remote.clone();
                 let target = target.to_owned();
@@ -216,7 +237,7 @@ impl Registry {
 impl fmt::Display for Registry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.transport {
-            Transport::Broker(_) => f.write_str("the cluster's schema registry"),
+            Transport::Broker(_) | Transport::Node(_) => f.write_str("the cluster's schema registry"),
             Transport::Http(remote) => write!(f, "the schema registry at {remote}"),
         }
     }

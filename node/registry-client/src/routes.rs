@@ -123,6 +123,14 @@ impl Registry {
         Ok(!first.is_empty())
     }
 
+    /// Whether the registry hands out a schema for this id. Some refuse an unknown id with another status than 404.
+    pub(crate) async fn has_id(&self, id: i32) -> Result<bool, RegistryError> {
+        match self.exchange("GET", &format!("/schemas/ids/{id}"), String::new()).await {
+            Err(error) if error.concerns_all_calls() => Err(error),
+            answer => Ok(answer.is_ok()),
+        }
+    }
+
     /// The numbers of a subject's versions, in order; none if there is no such subject.
     pub async fn versions(&self, subject: &str, deleted: Deleted) -> Result<Vec<i32>, RegistryError> {
         let target = format!("/subjects/{}/versions?{}", escaped(subject), deleted.query());

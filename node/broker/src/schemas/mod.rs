@@ -27,14 +27,14 @@ use highwater_core::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::coordinator::schemas::{Counts, SchemaCoordinator};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_SCHEMAS};
-use highwater_core::security::{Operation, Resource};
+use highwater_core::security::{NODE, Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::{FrameKind, OpenQuestions};
 use highwater_registry::{Code, Problem, Request, Response, Rights};
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -64,6 +64,14 @@ pub struct SchemaCall {
     pub principal: Arc<str>,
     /// Where the client is.
     pub host: IpAddr,
+}
+
+/// When a call may change the registry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    Allowed,
+    /// If the operator has opened the registry on this node.
+    IfOpen,
 }
 
 /// Why an attempt has brought no response.
@@ -158,9 +166,32 @@ impl Schemas {
 
     /// Answers a call with the rights of its user.
     pub async fn call(&self, call: SchemaCall) -> Response {
-        let response = self.route(&call).await.unwrap_or_else(Response::from);
+        let response = self.route(&call, Writes::IfOpen).await.unwrap_or_else(Response::from);
         self.count(&response);
         response
+    }
+
+    /// Answers a call of a mirror with HTTP status and body. `schemas` is `None` once the node has ended.
+    pub(crate) async fn call_as_node(
+        schemas: Option<Arc<Self>>,
+        method: &'static str,
+        target: String,
+        body: String,
+    ) -> (u16, Bytes) {
+        let call = SchemaCall {
+            method: method.to_owned(),
+            target,
+            body: body.into(),
+            principal: NODE.into(),
+            host: Ipv4Addr::LOCALHOST.into(),
+        };
+        // The active controller may have no port for the registry, and whoever has created the mirror has asked for these changes.
+        let answered = match schemas {
+            Some(schemas) => schemas.route(&call, Writes::Allowed).await,
+            None => Err(Problem::new(Code::NoLeader, "This node has ended.")),
+        };
+        let response = answered.unwrap_or_else(Response::from);
+        (response.status, response.body)
     }
 
     /// The user that an HTTP client has proved to be, by the logins that these listeners have.
@@ -197,12 +228,12 @@ impl Schemas {
         self.is_stopped.store(true, Relaxed);
     }
 
-    async fn route(&self, call: &SchemaCall) -> Result<Response, Problem> {
+    async fn route(&self, call: &SchemaCall, writes: Writes) -> Result<Response, Problem> {
         let request = Arc::new(Request::parse(&call.method, &call.target, call.body.clone())?);
         if let Some(response) = request.fixed_response() {
             return Ok(response);
         }
-        if request.is_write() && !self.is_open {
+        if request.is_write() && writes == Writes::IfOpen && !self.is_open {
             let message = format!(
                 "The schema registry is not open on node {}, so it only reads. Start the brokers with --schemas HOST:PORT \
                  (highwater.schemas.listener).",

@@ -67,6 +67,8 @@ pub struct Outside {
     pub open_store: Option<crate::tiering::OpenStore>,
     /// Opens the way to a mirror's source.
     pub open_source: Option<crate::mirrors::OpenSource>,
+    /// Opens the way to the schema registry of a mirror's source.
+    pub open_registry: Option<crate::mirrors::OpenRegistry>,
 }
 
 impl fmt::Debug for Outside {

@@ -1,5 +1,6 @@
 //! All that a registry holds: what `highwater schema export` writes, and what an import compares.
 
+use super::plan::IMPORT;
 use crate::{Config, Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -169,6 +170,37 @@ impl Contents {
             subject.versions.extend(vanished);
             subject.versions.sort_by_key(|it| it.version);
         }
+    }
+
+    /// The highest id of the default context; 0 if there is none.
+    pub(super) fn highest_id(&self) -> i32 {
+        let subjects = self.subjects.iter().filter(|(name, _)| subject::split(name).0.is_empty());
+        subjects.flat_map(|(_, subject)| &subject.versions).map(|it| it.id).max().unwrap_or(0)
+    }
+
+    /// The same without the modes of the registry and its contexts, so that a target keeps its own.
+    pub(super) fn without_shared_modes(mut self) -> Self {
+        for settings in self.global.iter_mut().chain(self.contexts.values_mut()) {
+            settings.mode = None;
+        }
+        self
+    }
+
+    /// The same with the settings and deletions of `target`, so that an import only adds what that lacks.
+    pub(super) fn yielding_to(mut self, target: &Self) -> Self {
+        self.global = None;
+        self.contexts.retain(|prefix, _| !target.contexts.contains_key(prefix));
+        for (name, subject) in &mut self.subjects {
+            let Some(present) = target.subjects.get(name) else { continue };
+            // An import that was interrupted has left this mode, and has not got to the settings.
+            if present.settings.mode.as_deref() != Some(IMPORT) {
+                subject.settings.clone_from(&present.settings);
+            }
+            for version in &mut subject.versions {
+                version.deleted = present.version(version.version).map_or(version.deleted, |it| it.deleted);
+            }
+        }
+        self
     }
 
     pub(super) fn definition(&self, subject: &str, version: i32) -> Option<&Definition> {

@@ -4,9 +4,11 @@
 //! same [`Import`]. The target keeps the subjects that only it has, and loses nothing for good.
 
 mod contents;
+mod mirror;
 mod plan;
 
 pub use contents::Contents;
+pub use mirror::open_registry;
 
 use crate::{Registry, RegistryError, Version};
 use plan::{IMPORT, Plan, Step};
@@ -23,6 +25,8 @@ pub struct Import {
     wanted: Contents,
     /// Whether the last run has left nothing to do.
     is_complete: bool,
+    /// Whether the target keeps its settings, and what it has or has deleted.
+    only_adds: bool,
 }
 
 /// What a run has changed, or would change.
@@ -41,7 +45,13 @@ pub struct Changes {
 impl Import {
     /// Nothing happens yet.
     pub fn new(target: Registry) -> Self {
-        Self { target, present: Contents::default(), wanted: Contents::default(), is_complete: false }
+        Self {
+            target,
+            present: Contents::default(),
+            wanted: Contents::default(),
+            is_complete: false,
+            only_adds: false,
+        }
     }
 
     /// What [`Import::run`] would change. Only the run itself finds ids that other subjects of the target have.
@@ -70,7 +80,8 @@ impl Import {
         self.is_complete = false;
         self.wanted = source;
         self.present = Contents::read_target(&self.target, &self.wanted, &self.present).await?;
-        let plan = Plan::of(&self.wanted, &self.present);
+        let additions = self.only_adds.then(|| self.wanted.clone().yielding_to(&self.present));
+        let plan = Plan::of(additions.as_ref().unwrap_or(&self.wanted), &self.present);
         let mut changes = Changes::of_conflicts(&plan);
         for (done, step) in (1..).zip(&plan.steps) {
             self.attempt(step, &mut changes).await?;

@@ -31,6 +31,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_core::transport::PeerAddress;
 use highwater_platform::{Door, Keys, SledMeta, serve_visitors, start_broker};
+use highwater_registry_client::import::open_registry;
 use highwater_report::CliError;
 use highwater_report::random::random;
 use log_output::start_log;
@@ -236,7 +237,7 @@ async fn serve(
         }),
         control: control.clone(),
     };
-    let started = start_broker(setup, platform, store::opener());
+    let started = start_broker(setup, platform, store::opener(), open_registry);
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
     keys.clone()
         .follow(broker.node())

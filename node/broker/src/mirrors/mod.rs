@@ -1,5 +1,10 @@
 //! This node as its mirrors see it. The crate `highwater-mirror-link` has their tasks.
 
+mod share;
+
+pub use highwater_mirror_link::schemas::{
+    OpenRegistry, OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier,
+};
 pub use highwater_mirror_link::{Mirrors, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;
@@ -7,6 +12,9 @@ use crate::partition::Partition;
 use crate::peers::{FrameHandler, Peers};
 use crate::requests::left::batch_from;
 use crate::runtime::clock::Clock;
+use crate::schemas::Schemas;
+use crate::share::Shares;
+use crate::start::features::SHARE_VERSION;
 use crate::storage::log::DataDir;
 use crate::view::View;
 use bytes::Bytes;
@@ -29,6 +37,7 @@ use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_protocol::{ErrorCode, Uuid};
+use share::ShareOffsets;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -52,6 +61,9 @@ pub(crate) struct Parts {
     controller: Weak<ControllerCell>,
     peers: Weak<Peers>,
     data_dir: Weak<DataDir>,
+    shares: Weak<Shares>,
+    schemas: Weak<Schemas>,
+    open_registry: Option<OpenRegistry>,
     random: Mutex<SplitMix64>,
 }
 
@@ -84,6 +96,8 @@ impl Parts {
         controller: &Arc<ControllerCell>,
         peers: &Arc<Peers>,
         data_dir: &Arc<DataDir>,
+        shares: &Arc<Shares>,
+        (schemas, open_registry): (&Arc<Schemas>, Option<OpenRegistry>),
         seed: u64,
     ) -> Self {
         Self {
@@ -94,6 +108,9 @@ impl Parts {
             controller: Arc::downgrade(controller),
             peers: Arc::downgrade(peers),
             data_dir: Arc::downgrade(data_dir),
+            shares: Arc::downgrade(shares),
+            schemas: Arc::downgrade(schemas),
+            open_registry,
             // The node's own ids follow from the same seed.
             random: Mutex::new(SplitMix64::new(random::mix(seed).rotate_left(17))),
         }
@@ -101,6 +118,27 @@ impl Parts {
 
     fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {
         self.view.upgrade()?.registry().get(id)
+    }
+
+    fn copy_share_offsets(
+        &self,
+        image: Arc<MetadataImage>,
+        coordinator: &Arc<Partition>,
+        offsets: GroupOffsets,
+        done: oneshot::Sender<GroupOutcome>,
+    ) {
+        let serves_share_groups = image.level(SHARE_VERSION) > 0;
+        let copy =
+            ShareOffsets { coordinator: Arc::downgrade(coordinator), shares: self.shares.clone(), image };
+        tokio::spawn(async move {
+            let outcome = if serves_share_groups {
+                copy.copy(offsets).await
+            } else {
+                Err(ErrorCode::UnsupportedVersion)
+            };
+            // The controller may have given up.
+            let _ = done.send(outcome.unwrap_or_else(|code| GroupOutcome::Failed(code.code())));
+        });
     }
 }
 
@@ -197,6 +235,9 @@ impl Host for Parts {
         else {
             return;
         };
+        if offsets.is_share {
+            return self.copy_share_offsets(image, &partition, offsets, done);
+        }
         let tell = move |copied: Result<OffsetsCopied, ErrorCode>| {
             // The controller may have given up.
             let _ = done.send(match copied {
@@ -209,6 +250,15 @@ impl Host for Parts {
             Ok(request) => partition.ask(CopyOffsets(request), tell),
             Err(code) => tell(Err(code)),
         }
+    }
+
+    fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String> {
+        let open = self.open_registry.ok_or("this node cannot connect to other registries")?;
+        let schemas = self.schemas.clone();
+        let own: OwnRegistry = Arc::new(move |method, target, body| {
+            Box::pin(Schemas::call_as_node(schemas.upgrade(), method, target, body))
+        });
+        open(url, settings, own)
     }
 }
 

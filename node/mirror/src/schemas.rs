@@ -1,0 +1,203 @@
+//! The task by which the active controller copies the source's schema registry.
+//!
+//! It runs beside [`syncing`](crate::syncing), so that a slow registry holds up no offsets. A registry has no call that says what has
+//! changed, and reading one whole takes five calls for each subject. So each round makes only two calls, which find new subjects
+//! and the next id. Everything is read when they find something, before a promotion, and now and then for settings and deletions.
+
+use crate::{Mirrors, Running};
+use bytes::Bytes;
+use highwater_core::config::ConfigMap;
+use highwater_core::metadata::Mirror;
+use highwater_core::sync::Mutex;
+use highwater_mirror::message::open_client;
+use highwater_mirror::plan;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+/// A registry that shows nothing new is read whole after so many intervals, or later if it is large: reading then takes one part
+/// in [`REST_PER_READING`] of the time.
+const IDLE_ROUNDS_MIN: u32 = 6;
+const REST_PER_READING: u32 = 100;
+const REST_MAX: Duration = Duration::from_secs(3600);
+
+/// How long `create` waits for the registry.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
+/// The most subjects that `status` names.
+const NOTES_MAX: usize = 100;
+
+/// What a registry will answer.
+pub type RegistryAnswer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Calls this cluster's registry with the rights of a node. Takes method, target and body, and returns HTTP status and body.
+pub type OwnRegistry =
+    Arc<dyn Fn(&'static str, String, String) -> RegistryAnswer<'static, (u16, Bytes)> + Send + Sync>;
+
+/// Makes the copier for the registry at an address, with the login and the trust of a client's settings. It connects when it is used.
+pub type OpenRegistry = fn(&str, &ConfigMap, OwnRegistry) -> Result<Box<dyn SchemaCopier>, String>;
+
+/// What a copy may change in this cluster's registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SchemaChanges {
+    /// Versions, deletions and settings.
+    All,
+    /// Only what is missing here. Applications have moved, and what they set or delete here stays so.
+    Additions,
+}
+
+/// Copies one registry into this cluster's. An error is a sentence for the operator, and has no secret.
+pub trait SchemaCopier: Send {
+    /// Whether a quick look finds a subject or an id that the last copy has not seen.
+    fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>>;
+
+    /// Reads the source whole, and makes our registry follow. Returns a sentence for each subject that cannot be copied.
+    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<Vec<String>, String>>;
+}
+
+/// What the task shares with commands.
+#[derive(Default)]
+pub(crate) struct Shared {
+    state: Mutex<State>,
+    bell: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// When the last whole copy began, and how long it took.
+    copied: Option<(Instant, Duration)>,
+    /// A promotion waits for a whole copy that begins after this.
+    wanted_after: Option<Instant>,
+    conflicts: Vec<String>,
+    failure: Option<String>,
+}
+
+impl State {
+    fn is_copied_after(&self, time: Instant) -> bool {
+        self.copied.is_some_and(|(began, _)| began >= time)
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.wanted_after.is_some_and(|time| !self.is_copied_after(time))
+    }
+
+    fn is_due(&self, interval: Duration) -> bool {
+        let is_old = self.copied.is_none_or(|(began, took)| {
+            let rest = (took * REST_PER_READING).min(REST_MAX).max(interval * IDLE_ROUNDS_MIN);
+            began.elapsed() >= took + rest
+        });
+        is_old || self.failure.is_some() || self.is_wanted()
+    }
+}
+
+impl Shared {
+    /// What `status` says about schemas.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let failure = state.failure.iter().map(|why| format!("Schemas cannot be copied now: {why}."));
+        failure.chain(state.conflicts.iter().cloned()).collect()
+    }
+}
+
+/// What a promotion waits for until the schemas of all records that the source had at `time` are here. Asks the task for them.
+pub(crate) fn hindrance(run: &Running, time: Instant) -> Option<String> {
+    let mut state = run.schemas.state.lock();
+    if run.mirror.schemas_url.is_none() || state.is_copied_after(time) {
+        return None;
+    }
+    state.wanted_after = state.wanted_after.max(Some(time));
+    run.schemas.bell.notify_one();
+    Some(match &state.failure {
+        Some(why) => format!("schemas cannot be copied: {why}"),
+        None => "the source's schemas are read once more".to_owned(),
+    })
+}
+
+impl Mirrors {
+    /// Whether the registry that a new mirror names answers, if it names one.
+    pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<(), String> {
+        let Some(url) = &mirror.schemas_url else { return Ok(()) };
+        if url.contains('@') {
+            let why = "its address is shown by `status`, so the login belongs into basic.auth.user.info";
+            return Err(why.to_owned());
+        }
+        let mut copier = self.open_registry(url, mirror)?;
+        let answer = timeout(CHECK_TIME_MAX, copier.has_news()).await;
+        answer.unwrap_or_else(|_| Err("it does not answer in time".to_owned())).map(drop)
+    }
+
+    fn open_registry(&self, url: &str, mirror: &Mirror) -> Result<Box<dyn SchemaCopier>, String> {
+        let settings = open_client(&mirror.client).ok_or("the settings of the connection cannot be read")?;
+        self.host.open_registry(url, &settings)
+    }
+}
+
+pub(crate) async fn run(mirrors: Arc<Mirrors>, run: Arc<Running>) {
+    let Some(url) = &run.mirror.schemas_url else { return };
+    let interval = Duration::from_millis(run.mirror.interval_ms.into());
+    let mut copier = None;
+    loop {
+        if mirrors.host.is_active_controller() {
+            let failure = round(&mirrors, &run, url, &mut copier).await.err();
+            let mut state = run.schemas.state.lock();
+            if let (None, Some(why)) = (&state.failure, &failure) {
+                tracing::warn!(mirror = run.name, "schemas cannot be copied, which is tried again: {why}");
+            }
+            state.failure = failure;
+        } else {
+            // Another node changes our registry meanwhile, so what this one remembers of it is void.
+            copier = None;
+            *run.schemas.state.lock() = State::default();
+        }
+        // The next round begins either way.
+        let _ = timeout(interval, run.schemas.bell.notified()).await;
+    }
+}
+
+async fn round(
+    mirrors: &Mirrors,
+    run: &Running,
+    url: &str,
+    copier: &mut Option<Box<dyn SchemaCopier>>,
+) -> Result<(), String> {
+    let Some(changes) = allowed_changes(mirrors, run) else { return Ok(()) };
+    // Settings that are refused for the source's brokers, such as the name of a file, are refused here too.
+    run.source.as_ref()?;
+    let copier = match copier {
+        Some(copier) => copier,
+        None => copier.insert(mirrors.open_registry(url, &run.mirror)?),
+    };
+    let began = Instant::now();
+    let has_news = copier.has_news().await?;
+    if !has_news && !run.schemas.state.lock().is_due(Duration::from_millis(run.mirror.interval_ms.into())) {
+        return Ok(());
+    }
+    let mut conflicts = copier.copy(changes).await?;
+    if conflicts.len() > NOTES_MAX {
+        let more = conflicts.split_off(NOTES_MAX).len();
+        conflicts.push(format!("{more} more subjects are not copied."));
+    }
+    let mut state = run.schemas.state.lock();
+    for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
+        tracing::warn!(mirror = run.name, "{conflict}");
+    }
+    state.conflicts = conflicts;
+    state.copied = Some((began, began.elapsed()));
+    Ok(())
+}
+
+/// `None` while the mirror is paused, and once all of its topics take writes here.
+fn allowed_changes(mirrors: &Mirrors, run: &Running) -> Option<SchemaChanges> {
+    let image = mirrors.host.image();
+    let is_paused = image.mirrors().get(&run.name)?.is_paused;
+    if is_paused && !run.schemas.state.lock().is_wanted() {
+        return None;
+    }
+    let members = plan::members(&image, &run.name);
+    match members.iter().filter(|(_, copy)| copy.phase.is_own()).count() {
+        0 => Some(SchemaChanges::All),
+        own if own < members.len() => Some(SchemaChanges::Additions),
+        _ => None,
+    }
+}

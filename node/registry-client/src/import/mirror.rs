@@ -1,0 +1,76 @@
+//! The import that a node runs for `highwater mirror create --schemas`.
+
+use super::{Contents, Import};
+use crate::{Deleted, Registry, RegistryError, Remote};
+use highwater_broker::mirrors::{OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier};
+use highwater_core::config::ConfigMap;
+
+/// Makes the copier from the registry at `urls` into a node's own.
+pub fn open_registry(
+    urls: &str,
+    settings: &ConfigMap,
+    own: OwnRegistry,
+) -> Result<Box<dyn SchemaCopier>, String> {
+    Ok(Box::new(Copier {
+        source: Registry::at(Remote::new(urls, settings)?),
+        import: Import::new(Registry::of_node(own)),
+        contents: Contents::default(),
+        seen: Glance::default(),
+        copied: None,
+    }))
+}
+
+struct Copier {
+    source: Registry,
+    import: Import,
+    /// The source, as it was last read.
+    contents: Contents,
+    /// The newest glance, and the one that came before the last copy.
+    seen: Glance,
+    copied: Option<Glance>,
+}
+
+/// What two calls show of a registry.
+#[derive(Clone, Default)]
+struct Glance {
+    subjects: Vec<String>,
+    /// The id behind the highest known one, if the registry has it.
+    next_id: Option<i32>,
+}
+
+impl Copier {
+    async fn glance(&mut self) -> Result<bool, RegistryError> {
+        let subjects = self.source.subjects(Deleted::Included).await?;
+        let next_id = self.contents.highest_id().saturating_add(1);
+        let next_id = self.source.has_id(next_id).await?.then_some(next_id);
+        self.seen = Glance { subjects, next_id };
+        // An id that no readable subject has stays the next one, and is news only once.
+        Ok(self.copied.as_ref().is_none_or(|copied| {
+            copied.subjects != self.seen.subjects || (next_id.is_some() && next_id != copied.next_id)
+        }))
+    }
+
+    async fn read_and_import(&mut self, changes: SchemaChanges) -> Result<Vec<String>, RegistryError> {
+        self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
+        self.import.only_adds = changes == SchemaChanges::Additions;
+        // People close the old registry for the move. That must not close the new one.
+        let wanted = self.contents.clone().without_shared_modes();
+        let failed = self.import.run(wanted, &|_, _| {}).await?.failed;
+        self.copied = Some(self.seen.clone());
+        let note = |(subject, why): (&String, &String)| match subject.as_str() {
+            "" => format!("The settings of the schema registry are not copied: {why}."),
+            _ => format!("The subject {subject} is not copied whole: {why}."),
+        };
+        Ok(failed.iter().map(note).collect())
+    }
+}
+
+impl SchemaCopier for Copier {
+    fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>> {
+        Box::pin(async move { self.glance().await.map_err(|error| error.to_string()) })
+    }
+
+    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<Vec<String>, String>> {
+        Box::pin(async move { self.read_and_import(changes).await.map_err(|error| error.to_string()) })
+    }
+}
