@@ -43,6 +43,8 @@ pub use oauth::Jwks;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use socket::Socket;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub use store::inline_stores;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use tls::{Nodes, Renewable, Role, Tls};
 
 use std::io::{self, Read};

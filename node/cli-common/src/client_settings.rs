@@ -10,7 +10,7 @@ use highwater_security::CLIENT_SETTINGS;
 use std::path::{Path, PathBuf};
 
 /// The setting that names the brokers to ask first.
-pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
+pub const BOOTSTRAP: &str = "bootstrap.servers";
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Flags for a cluster with TLS or SASL.
@@ -63,7 +63,8 @@ pub(crate) fn client_settings() -> impl Iterator<Item = &'static str> {
     CLIENT_SETTINGS.iter().chain(REGISTRY_SETTINGS).copied()
 }
 
-pub(crate) fn read(path: &Path) -> Result<ConfigMap, String> {
+/// Reads the settings of a connection from a `client.properties`. The error does not name the file.
+pub fn read(path: &Path) -> Result<ConfigMap, String> {
     let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1)?;
     let entries =
         properties::parse(&text).map_err(|error| format!("line {}: {}", error.line, error.message))?;

@@ -109,14 +109,8 @@ async fn reach_within(
     };
     let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
     let protocol = dial.protocol();
-    // As in Java, security.protocol decides and `SSL://` before an address means nothing. Only where nobody has set the
-    // protocol, the prefix shows a mistake.
-    let words = bootstrap.split(',').map(|word| match word.split_once("://") {
-        Some((_, address)) if protocol != SecurityProtocol::default() => address,
-        _ => word,
-    });
-    let bootstrap = &addresses(&Vec::from_iter(words).join(","))
-        .map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
+    let bootstrap =
+        &addresses_for(protocol, bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
     let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
     let (begun, mut rarely) = (Instant::now(), Rarely::new());
@@ -140,6 +134,17 @@ async fn reach_within(
             Err(error) => return Err(unreachable(bootstrap, flag, protocol, &error)),
         }
     }
+}
+
+/// The addresses in `bootstrap`, for a client of this protocol.
+pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<String, String> {
+    // As in Java, security.protocol decides and `SSL://` before an address means nothing. Only where nobody has set the
+    // protocol, the prefix shows a mistake.
+    let words = bootstrap.split(',').map(|word| match word.split_once("://") {
+        Some((_, address)) if protocol != SecurityProtocol::default() => address,
+        _ => word,
+    });
+    addresses(&Vec::from_iter(words).join(","))
 }
 
 /// The same addresses as the client takes them, each with a host and a port.

@@ -12,6 +12,7 @@ pub mod datetime;
 pub mod error;
 pub mod groups;
 pub mod letters;
+pub mod mirrors;
 pub mod offsets;
 pub mod random;
 pub mod record;

@@ -14,6 +14,7 @@ mod habits;
 mod health;
 mod hostname;
 mod log;
+mod mirror;
 mod restore;
 mod schema;
 mod secure;
@@ -111,6 +112,9 @@ enum Command {
     /// Allow, deny, list and explain what users may do
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
+    /// Copy another cluster with its offsets, and move applications here
+    #[command(subcommand, alias = "mirrors")]
+    Mirror(mirror::MirrorCommand),
     /// Bring a cluster or a deleted topic back from an object store
     Restore(restore::RestoreArgs),
     /// Print or check the data in a directory
@@ -160,6 +164,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::Secure(command) => secure::run(command, output),
         Command::User(command) => user::run(command, output),
         Command::Acl(command) => acl::run(command, output),
+        Command::Mirror(command) => mirror::run(command, output),
         Command::Restore(args) => restore::run(args, output),
         Command::Log(command) => log::run(command, output),
         Command::Bench(args) => bench::run(args, output),

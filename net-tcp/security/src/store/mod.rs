@@ -3,6 +3,9 @@
 mod ec_key;
 mod jks;
 mod pem;
+mod text;
+
+pub use text::inline_stores;
 
 use crate::certificate::parse;
 use crate::{ascii, read_store};

@@ -1,0 +1,49 @@
+//! Turns the stores that a client's settings name into PEM text, for a process that cannot read those files.
+
+use super::{KEYS, Names, Store, TRUSTED};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::ListenerSettings;
+use rustls::pki_types::PrivateKeyDer;
+
+const LINE_BYTES: usize = 48;
+
+/// Replaces the key store and the trust store in `settings` by unencrypted PEM text, and removes their passwords.
+/// An error names the setting and the file.
+pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), String> {
+    let trusted = Store::load(ListenerSettings::fixed(settings, ""), &TRUSTED)?;
+    let identity = Store::load(ListenerSettings::fixed(settings, ""), &KEYS)?;
+    settings.retain(|name, _| !TRUSTED.has(name) && !KEYS.has(name) && name != "ssl.key.password");
+    if let Some(store) = trusted {
+        settings.insert("ssl.truststore.certificates".to_owned(), certificates(&store));
+    }
+    if let Some(store) = identity {
+        settings.insert("ssl.keystore.certificate.chain".to_owned(), certificates(&store));
+        settings.insert("ssl.keystore.key".to_owned(), store.keys.iter().map(key).collect());
+    }
+    Ok(())
+}
+
+impl Names {
+    fn has(&self, name: &str) -> bool {
+        self.texts.iter().chain(self.files).chain([&self.password, &self.format]).any(|own| *own == name)
+    }
+}
+
+fn certificates(store: &Store) -> String {
+    store.certificates.iter().map(|der| block("CERTIFICATE", der)).collect()
+}
+
+fn key(key: &PrivateKeyDer<'_>) -> String {
+    let label = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    block(label, key.secret_der())
+}
+
+fn block(label: &str, der: &[u8]) -> String {
+    let lines = Vec::from_iter(der.chunks(LINE_BYTES).map(|line| BASE64_STANDARD.encode(line)));
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}

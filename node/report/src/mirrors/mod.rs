@@ -1,0 +1,268 @@
+//! Mirrors as `highwater mirror status`, the page and the metrics show them. `None` always means unknown.
+
+mod state;
+
+pub use state::State;
+
+use highwater_core::metadata::MirrorPhase;
+use highwater_core::time::Timestamp;
+use highwater_mirror::status::{CopyState, MirrorStatus, PartitionStatus, Stop, TopicStatus, Trouble};
+use serde::Serialize;
+
+/// A mirror, with sums over its topics.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorView {
+    /// Its name.
+    pub name: String,
+    /// The brokers of the source that are asked first.
+    pub source: String,
+    /// The source's id.
+    pub source_cluster_id: String,
+    /// The regular expression for topics.
+    pub topics_pattern: String,
+    /// The regular expression for groups.
+    pub groups_pattern: String,
+    /// Whether ACLs and quotas are copied.
+    pub copies_acls: bool,
+    /// Whether our retention applies instead of the source's.
+    pub keeps_longer: bool,
+    /// The most that one broker fetches, if there is a limit.
+    pub bytes_per_second_max: Option<u64>,
+    /// How often topics, settings and the offsets of groups are copied.
+    pub interval_ms: u32,
+    /// The source's schema registry, if it is copied.
+    pub schemas_url: Option<String>,
+    /// The state that needs the most attention among its topics.
+    pub state: State,
+    /// How far the topics are behind that are still copied.
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// The controller's clock.
+    pub now_ms: i64,
+    /// When topics, settings and offsets were last copied.
+    pub synced_at_ms: Option<i64>,
+    /// Why the controller cannot read the source.
+    pub trouble: Option<TroubleView>,
+    /// What cannot come along.
+    pub notes: Vec<String>,
+    /// The groups whose offsets follow the source.
+    pub copied_groups: Vec<String>,
+    /// The groups that have worked here.
+    pub moved_groups: Vec<String>,
+    /// Its topics, by name.
+    pub topics: Vec<TopicView>,
+}
+
+/// A mirror topic, with sums over its partitions.
+#[derive(Clone, Debug, Serialize)]
+pub struct TopicView {
+    /// Its name.
+    pub name: String,
+    /// The state that needs the most attention among its partitions.
+    pub state: State,
+    /// How far it is behind.
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// How many offsets the source deleted before the present leaders could copy them.
+    pub missed: i64,
+    /// How many offsets the source has gained since the promotion.
+    pub source_grown: i64,
+    /// Its partitions, in order.
+    pub partitions: Vec<PartitionView>,
+}
+
+/// A partition of a mirror topic.
+#[derive(Clone, Debug, Serialize)]
+pub struct PartitionView {
+    /// Its number.
+    pub partition: i32,
+    /// Who leads it here.
+    pub leader: Option<i32>,
+    /// What it does.
+    pub state: State,
+    /// Where the copy starts.
+    pub start: Option<i64>,
+    /// Where the copy ends, or ended at the promotion.
+    pub end: Option<i64>,
+    /// Where the source's log starts.
+    pub source_start: Option<i64>,
+    /// The source's high watermark.
+    pub source_end: Option<i64>,
+    /// How far it is behind.
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// The copy has all that the source had at this time.
+    pub current_at_ms: Option<i64>,
+    /// How many offsets the source deleted before this leader could copy them.
+    pub missed: i64,
+    /// The first and the last of the latest such offsets.
+    pub last_missed: Option<[i64; 2]>,
+    /// How many bytes this leader has copied.
+    pub copied_bytes: u64,
+    /// Why it waits.
+    pub trouble: Option<TroubleView>,
+    /// Why it has stopped.
+    pub stop: Option<StopView>,
+}
+
+/// How far a copy is behind its source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Lag {
+    /// In offsets. It is unknown while the source is not asked, or does not answer.
+    #[serde(rename = "lag_records")]
+    pub records: Option<i64>,
+    /// The time since the copy last had everything. It is unknown during the first copy.
+    #[serde(rename = "lag_ms")]
+    pub ms: Option<i64>,
+}
+
+/// Something that fails for now, and is tried again.
+#[derive(Clone, Debug, Serialize)]
+pub struct TroubleView {
+    /// When it first failed.
+    pub since_ms: i64,
+    /// Why it last failed.
+    pub why: String,
+}
+
+/// Why a partition needs the operator.
+#[derive(Clone, Debug, Serialize)]
+pub struct StopView {
+    /// One word, such as `diverged`.
+    pub reason: &'static str,
+    /// Where, if it is about an offset.
+    pub offset: Option<i64>,
+    /// The cause and its remedy.
+    pub message: String,
+}
+
+impl Lag {
+    const NONE: Self = Self { records: Some(0), ms: Some(0) };
+
+    /// The lag of both together. It is unknown if one of them is.
+    fn and(self, other: Self) -> Self {
+        Self {
+            records: self.records.zip(other.records).map(|(a, b)| a.saturating_add(b)),
+            ms: self.ms.zip(other.ms).map(|(a, b)| a.max(b)),
+        }
+    }
+}
+
+impl MirrorView {
+    /// The view of all topics in `status`.
+    pub fn of(status: &MirrorStatus) -> Self {
+        let mirror = &status.mirror;
+        let topics = Vec::from_iter(status.topics.iter().map(|topic| TopicView::of(topic, status.now)));
+        let mut state = topics.iter().map(|topic| topic.state).max().unwrap_or(State::Copying);
+        // A source is expected to go away once all topics are promoted.
+        if mirror.is_paused && !state.takes_writes() {
+            state = state.max(State::Paused);
+        } else if status.trouble.is_some() && !state.takes_writes() {
+            state = state.max(State::Waiting);
+        }
+        let copied = topics.iter().filter(|topic| !topic.state.takes_writes());
+        let lag = copied.map(|topic| topic.lag).reduce(Lag::and).unwrap_or_default();
+        Self {
+            name: status.name.clone(),
+            source: mirror.bootstrap.clone(),
+            source_cluster_id: mirror.cluster_id.clone(),
+            topics_pattern: mirror.topics.clone(),
+            groups_pattern: mirror.groups.clone(),
+            copies_acls: mirror.copies_rules,
+            keeps_longer: mirror.keeps_longer,
+            bytes_per_second_max: mirror.bytes_per_second_max,
+            interval_ms: mirror.interval_ms,
+            schemas_url: mirror.schemas_url.clone(),
+            state,
+            lag,
+            now_ms: status.now.0,
+            synced_at_ms: status.synced_at.map(|at| at.0),
+            trouble: status.trouble.as_ref().map(TroubleView::of),
+            notes: status.notes.clone(),
+            copied_groups: status.copied_groups.clone(),
+            moved_groups: status.moved_groups.clone(),
+            topics,
+        }
+    }
+}
+
+impl TopicView {
+    fn of(topic: &TopicStatus, now: Timestamp) -> Self {
+        let view = |(place, partition)| PartitionView::of(topic, place, partition, now);
+        let partitions = Vec::from_iter(topic.partitions.iter().enumerate().map(view));
+        Self {
+            name: topic.name.clone(),
+            state: partitions.iter().map(|partition| partition.state).max().unwrap_or(State::Unknown),
+            lag: partitions.iter().map(|partition| partition.lag).fold(Lag::NONE, Lag::and),
+            missed: partitions.iter().map(|partition| partition.missed).fold(0, i64::saturating_add),
+            source_grown: topic.grown,
+            partitions,
+        }
+    }
+}
+
+impl PartitionView {
+    fn of(topic: &TopicStatus, place: usize, partition: &PartitionStatus, now: Timestamp) -> Self {
+        let mut view = Self {
+            partition: partition.index.0,
+            leader: partition.leader.map(|leader| leader.0),
+            state: State::of(topic, partition),
+            start: None,
+            end: promoted_end(&topic.phase, place),
+            source_start: None,
+            source_end: None,
+            lag: Lag::default(),
+            current_at_ms: None,
+            missed: 0,
+            last_missed: None,
+            copied_bytes: 0,
+            trouble: None,
+            stop: None,
+        };
+        let Some(report) = partition.report.as_ref().filter(|_| !topic.phase.is_own()) else { return view };
+        view.start = Some(report.start.0);
+        view.end = Some(report.end.0);
+        view.source_start = report.source.map(|source| source.start.0);
+        view.source_end = report.source.map(|source| source.end.0);
+        view.lag.ms = report.lag_ms(now);
+        view.current_at_ms = report.current_at.map(|at| at.0);
+        view.missed = report.missed;
+        view.last_missed = report.last_missed.map(|(first, next)| [first.0, next.0 - 1]);
+        view.copied_bytes = report.bytes;
+        match &report.state {
+            // In any other state the source may have grown since it was last heard of.
+            CopyState::Copying => view.lag.records = report.lag_records(),
+            CopyState::Waiting(trouble) => view.trouble = Some(TroubleView::of(trouble)),
+            CopyState::Stopped(stop) => view.stop = Some(StopView::of(stop)),
+            CopyState::Starting | CopyState::Paused => {}
+        }
+        view
+    }
+}
+
+/// Where the copy of the partition at this place ended when producers were let in.
+pub fn promoted_end(phase: &MirrorPhase, place: usize) -> Option<i64> {
+    match phase {
+        MirrorPhase::Promoted(ends) => ends.get(place).map(|end| end.0),
+        MirrorPhase::FailedOver(ends) => ends.get(place).copied().flatten().map(|end| end.0),
+        MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => None,
+    }
+}
+
+impl TroubleView {
+    fn of(trouble: &Trouble) -> Self {
+        Self { since_ms: trouble.since.0, why: trouble.why.clone() }
+    }
+}
+
+impl StopView {
+    fn of(stop: &Stop) -> Self {
+        let offset = match stop {
+            Stop::Diverged(at) | Stop::Unreadable(at, _) | Stop::Outdated(at) | Stop::Overtaken(at) => {
+                Some(at.0)
+            }
+            Stop::Deleted | Stop::Recreated => None,
+        };
+        Self { reason: stop.word(), offset, message: stop.to_string() }
+    }
+}

@@ -1,0 +1,140 @@
+//! Sends commands to the active controller, through any node.
+
+use highwater_cli_common::output::note;
+use highwater_cli_common::waiting::{Rarely, listed};
+use highwater_client::ClientError;
+use highwater_mirror::message::{Answer, Command, Scope};
+use highwater_mirror::status::MirrorStatus;
+use highwater_protocol::ErrorCode;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::error::{advice, error_text};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// For how long a command is sent again. An election and a slow source both fit in.
+const PATIENCE: Duration = Duration::from_secs(40);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Sends a command until a controller answers it. Every command can be repeated without harm.
+pub(super) async fn ask(client: &Client, command: &Command) -> Result<Answer, CliError> {
+    let begun = Instant::now();
+    let mut rarely = Rarely::new();
+    loop {
+        let attempt = async { highwater_mirror_link::ask(&client.any().await?, command).await };
+        match attempt.await {
+            Ok(answer) => return Ok(answer),
+            Err(error) if error.is_retriable() && begun.elapsed() < PATIENCE => {
+                if rarely.is_due(begun.elapsed()) {
+                    note(format!("waiting for the controller: {}", error_text(&error)));
+                }
+                sleep(PAUSE).await;
+            }
+            Err(error) => return Err(failure(&error)),
+        }
+    }
+}
+
+fn failure(error: &ClientError) -> CliError {
+    match error {
+        ClientError::Kafka(ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion, Some(message)) => {
+            CliError::new(message)
+        }
+        ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _) => {
+            CliError::new(format!("this cluster refuses: {}{}", error_text(error), advice(error)))
+        }
+        _ if error.is_retriable() => CliError::new(format!(
+            "no controller has answered: {}\n  the command may have taken effect, and can be repeated",
+            error_text(error)
+        )),
+        _ => CliError::new(format!("{}{}", error_text(error), advice(error))),
+    }
+}
+
+/// As [`ask`], for the command `verb` about `scope`. If there is no such mirror, the error says what to type instead.
+pub(super) async fn ask_about(
+    client: &Client,
+    verb: &str,
+    scope: &Scope,
+    command: &Command,
+) -> Result<Answer, CliError> {
+    let error = match ask(client, command).await {
+        Ok(answer) => return Ok(answer),
+        Err(error) => error,
+    };
+    // One attempt is enough for a hint.
+    let all =
+        async { highwater_mirror_link::ask(&client.any().await?, &Command::Status { name: None }).await };
+    match all.await {
+        Ok(Answer::Status(all)) if all.iter().all(|mirror| mirror.name != scope.mirror) => {
+            Err(topic_for_name(&all, verb, scope).unwrap_or_else(|| no_such_mirror(&all, &scope.mirror)))
+        }
+        _ => Err(error),
+    }
+}
+
+/// Confluent's commands take topics where ours take the mirror's name.
+pub(super) fn topic_for_name(all: &[MirrorStatus], verb: &str, scope: &Scope) -> Option<CliError> {
+    let name = &scope.mirror;
+    let first = name.split(',').next()?;
+    let owner = &all.iter().find(|mirror| mirror.topics.iter().any(|topic| topic.name == first))?.name;
+    let others: String = scope.topics.iter().map(|topic| format!(" {topic}")).collect();
+    let right = if verb == "delete" {
+        format!("`highwater mirror delete {owner}` deletes that whole mirror")
+    } else {
+        format!("the mirror's name comes first: highwater mirror {verb} {owner} {name}{others}")
+    };
+    Some(CliError::usage(format!("{first} is a topic of the mirror {owner}\n  {right}")))
+}
+
+fn no_such_mirror(all: &[MirrorStatus], name: &str) -> CliError {
+    let names = Vec::from_iter(all.iter().map(|mirror| mirror.name.clone()));
+    let hint = if names.is_empty() {
+        "this cluster has none; -b HOST:PORT names the cluster that has the copy".to_owned()
+    } else {
+        format!("this cluster has {}", listed(&names))
+    };
+    CliError::new(format!("there is no mirror named '{name}'\n  {hint}"))
+}
+
+/// The error for an answer to another command.
+pub(super) fn unexpected() -> CliError {
+    CliError::new("the answer does not fit the command: run the command of the same release as the nodes")
+}
+
+/// The sentences of a command that is done.
+pub(super) fn notes(answer: Answer) -> Result<Vec<String>, CliError> {
+    match answer {
+        Answer::Done(notes) => Ok(notes),
+        _ => Err(unexpected()),
+    }
+}
+
+/// All mirrors.
+pub(super) async fn all(client: &Client) -> Result<Vec<MirrorStatus>, CliError> {
+    match ask(client, &Command::Status { name: None }).await? {
+        Answer::Status(all) => Ok(all),
+        _ => Err(unexpected()),
+    }
+}
+
+/// One mirror, with only the topics of `scope`.
+pub(super) async fn status(client: &Client, verb: &str, scope: &Scope) -> Result<MirrorStatus, CliError> {
+    let command = Command::Status { name: Some(scope.mirror.clone()) };
+    let Answer::Status(mut found) = ask_about(client, verb, scope, &command).await? else {
+        return Err(unexpected());
+    };
+    let deleted = || CliError::new(format!("the mirror {} was deleted a moment ago", scope.mirror));
+    let mut status = found.pop().ok_or_else(deleted)?;
+    let is_unknown = |name: &&String| status.topics.iter().all(|topic| topic.name != **name);
+    if let Some(name) = scope.topics.iter().find(is_unknown) {
+        return Err(CliError::new(format!(
+            "the mirror {0} has no topic '{name}'\n  `highwater mirror status {0}` shows its topics",
+            scope.mirror
+        )));
+    }
+    if !scope.topics.is_empty() {
+        status.topics.retain(|topic| scope.topics.contains(&topic.name));
+    }
+    Ok(status)
+}

@@ -1,0 +1,159 @@
+//! `highwater mirror create`
+
+use super::selection::SelectionArgs;
+use super::source::{SourceArgs, default_mirror};
+use super::values::parse_time;
+use super::{controller, lines, wait};
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{count, note};
+use highwater_core::metadata::Mirror;
+use highwater_mirror::message::{Command, Scope, seal_client};
+use highwater_mirror::plan::listed;
+use highwater_registry_client::Remote;
+use highwater_report::CliError;
+use highwater_report::mirrors::MirrorView;
+use serde::Serialize;
+use std::time::Duration;
+
+/// Flags of `highwater mirror create`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror create old --from kafka:9092 --wait
+  highwater mirror create old --source-config kafka.properties --topics 'orders*,payments' --rate 50MB
+
+The nodes connect to the source, so they must reach its brokers.
+For a mirror that exists, the command changes the options that it names. --source-config must be given again.")]
+pub(in crate::cli) struct CreateArgs {
+    /// Name for the mirror
+    name: String,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    selection: SelectionArgs,
+    /// Keep records that the source deletes, for as long as the retention here says
+    #[arg(long)]
+    keep_longer: bool,
+    /// Let each node fetch at most so many bytes a second, such as 50MB; 0 is no limit
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    rate: Option<u64>,
+    /// Copy topics, settings and the offsets of groups so often [default: 5s]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    interval: Option<Duration>,
+    /// Copy the schemas of this registry, too, with their ids; none ends that
+    #[arg(long, value_name = "URL")]
+    schemas: Option<String>,
+    /// Wait until the records are here that the source has now
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Created {
+    mirror: String,
+    source: String,
+    topics: Vec<String>,
+    notes: Vec<String>,
+}
+
+/// Reads `1000000`, `50MB`, `8MiB/s`.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let text = text.trim_end_matches("/s").trim_end_matches('b');
+    let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len()));
+    let units = [
+        ("", 1.0),
+        ("k", 1e3),
+        ("m", 1e6),
+        ("g", 1e9),
+        ("ki", 1024.0),
+        ("mi", 1_048_576.0),
+        ("gi", 1_073_741_824.0),
+    ];
+    let unit = units.iter().find(|(name, _)| *name == unit).map(|(_, bytes)| *bytes);
+    let number = number.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
+    let bytes =
+        number.zip(unit).and_then(|(number, unit)| format!("{:.0}", (number * unit).ceil()).parse().ok());
+    bytes.ok_or_else(|| "write bytes a second, such as 500kB, 50MB or 1GiB".to_owned())
+}
+
+impl CreateArgs {
+    /// Changes in `mirror` what the flags name.
+    fn apply(&self, mirror: &mut Mirror) -> Result<(), CliError> {
+        self.selection.apply(mirror)?;
+        mirror.keeps_longer |= self.keep_longer;
+        if let Some(rate) = self.rate {
+            mirror.bytes_per_second_max = (rate > 0).then_some(rate);
+        }
+        if let Some(interval) = self.interval {
+            mirror.interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
+        }
+        match self.schemas.as_deref().map(str::trim) {
+            None => {}
+            Some("none") => mirror.schemas_url = None,
+            Some(url) if url.contains('@') => {
+                return Err(CliError::usage(
+                    "--schemas: `mirror status` shows this address, so it takes no login\n  write \
+                     basic.auth.user.info=USER:PASSWORD into the file of --source-config",
+                ));
+            }
+            Some(url) => mirror.schemas_url = Some(url.to_owned()),
+        }
+        Ok(())
+    }
+}
+
+/// Creates a mirror, or changes it.
+pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
+    let access = args.source.load()?;
+    // Wrong flags are named before any cluster is asked.
+    args.apply(&mut default_mirror())?;
+    args.connect.run(|client| async move {
+        let known = controller::all(&client).await?.into_iter().find(|known| known.name == args.name);
+        let mut mirror = known.map_or_else(default_mirror, |known| known.mirror);
+        args.apply(&mut mirror)?;
+        mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
+        let settings = access.for_nodes(mirror.schemas_url.is_some())?;
+        if let Some(url) = &mirror.schemas_url {
+            Remote::new(url, &settings).map_err(|why| CliError::usage(format!("--schemas: {why}")))?;
+        }
+        mirror.client = seal_client(&settings);
+
+        let command = Command::Create { name: args.name.clone(), mirror: Box::new(mirror) };
+        let notes = controller::notes(controller::ask(&client, &command).await?)?;
+        let scope = Scope { mirror: args.name.clone(), topics: Vec::new() };
+        let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
+        let topics = view.topics.into_iter().map(|topic| topic.name).collect();
+        output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
+        if args.wait {
+            wait::until_current(&client, &scope).await?;
+            note("the copy has caught up with the source");
+        }
+        Ok(())
+    })
+}
+
+fn human(created: &Created) -> String {
+    let Created { mirror, source, topics, notes } = created;
+    let names = if topics.is_empty() { String::new() } else { format!(": {}", listed(topics)) };
+    let topics = count(topics.len() as u64, "topic", "topics");
+    format!("mirror {mirror} has {topics} of {source}{names}\n{}", lines(notes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_rate;
+
+    #[test]
+    fn rates_have_units() {
+        for (text, bytes) in [("0", 0), ("2048", 2048), ("50MB", 50_000_000), ("1.5 KiB/s", 1536)] {
+            assert_eq!(parse_rate(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "fast", "-1", "1e99", "100Mbit"] {
+            assert!(parse_rate(text).is_err(), "{text}");
+        }
+    }
+}

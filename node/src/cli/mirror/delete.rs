@@ -1,0 +1,89 @@
+//! `highwater mirror delete`
+
+use super::controller;
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::note;
+use highwater_mirror::message::{Command, Scope};
+use highwater_mirror::plan::listed;
+use highwater_report::CliError;
+use serde::Serialize;
+
+/// Flags of `highwater mirror delete`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror delete old
+      after `promote` or `failover`: the topics stay
+  highwater mirror delete old --delete-topics --execute
+      gives the copy up
+
+Nothing changes at the source.")]
+pub(in crate::cli) struct DeleteArgs {
+    /// Name of the mirror
+    name: String,
+    /// Delete the topics that are not promoted, with their records
+    #[arg(long)]
+    delete_topics: bool,
+    /// Delete them; without it --delete-topics shows which they are
+    #[arg(long, requires = "delete_topics")]
+    execute: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Deleted {
+    mirror: String,
+    existed: bool,
+    /// Whether this only says what would happen.
+    dry_run: bool,
+    deleted_topics: Vec<String>,
+    kept_topics: Vec<String>,
+}
+
+/// Deletes a mirror. One that does not exist is no error, so that the command can be repeated.
+pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
+    let deleted = args.connect.run(|client| async move {
+        let all = controller::all(&client).await?;
+        let known = all.iter().find(|mirror| mirror.name == args.name);
+        let scope = Scope { mirror: args.name.clone(), topics: Vec::new() };
+        if known.is_none()
+            && let Some(error) = controller::topic_for_name(&all, "delete", &scope)
+        {
+            return Err(error);
+        }
+        let names = |is_own: bool| {
+            let topics = known.into_iter().flat_map(|mirror| &mirror.topics);
+            Vec::from_iter(topics.filter(|it| it.phase.is_own() == is_own).map(|it| it.name.clone()))
+        };
+        let deleted_topics = names(false);
+        let dry_run = args.delete_topics && !args.execute && !deleted_topics.is_empty();
+        if known.is_some() && !dry_run {
+            let command = Command::Delete { name: args.name.clone(), deletes_topics: args.execute };
+            controller::ask(&client, &command).await?;
+        }
+        let existed = known.is_some();
+        Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics: names(true) })
+    })?;
+    output.print(&deleted, human)?;
+    if deleted.dry_run {
+        note("nothing is deleted yet; --execute does it");
+    }
+    Ok(())
+}
+
+fn human(deleted: &Deleted) -> String {
+    if !deleted.existed {
+        return format!("mirror {} does not exist", deleted.mirror);
+    }
+    let done = if deleted.dry_run { "would be deleted" } else { "deleted" };
+    let mut text = format!("mirror {} {done}\n", deleted.mirror);
+    if !deleted.deleted_topics.is_empty() {
+        text += &format!("topics {done}: {}\n", listed(&deleted.deleted_topics));
+    }
+    if !deleted.kept_topics.is_empty() {
+        text += &format!("topics that stay: {}\n", listed(&deleted.kept_topics));
+    }
+    text
+}

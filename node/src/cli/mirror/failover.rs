@@ -1,0 +1,183 @@
+//! `highwater mirror failover`
+
+use super::values::moment;
+use super::{ScopeArgs, controller, or_unknown};
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output;
+use highwater_core::metadata::MirrorPhase;
+use highwater_mirror::message::{Answer, Command};
+use highwater_mirror::plan::listed;
+use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
+use highwater_report::CliError;
+use highwater_report::mirrors::promoted_end;
+use serde::Serialize;
+
+/// Flags of `highwater mirror failover`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror failover standby
+  highwater mirror failover standby orders --json > missing.json
+
+This is for a source that is gone, and cannot be undone. It aborts the transactions that are open in the copy.
+Keep its output: a second run knows only where the copies ended. While the source runs, `promote` loses nothing.")]
+pub(in crate::cli) struct FailoverArgs {
+    #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct FailedOver {
+    mirror: String,
+    now_ms: i64,
+    failed_over: Vec<String>,
+    /// The topics that were promoted before, with nothing missing.
+    promoted: Vec<String>,
+    partitions: Vec<Loss>,
+}
+
+/// What one partition lacks. `None` is unknown.
+#[derive(Serialize)]
+struct Loss {
+    topic: String,
+    partition: i32,
+    /// The copy ended here. It lacks whatever the source has from this offset on.
+    missing_from: Option<i64>,
+    /// How many such offsets the source had at `source_seen_at_ms`.
+    missing_records: Option<i64>,
+    source_end: Option<i64>,
+    source_seen_at_ms: Option<i64>,
+    /// Why the copy had stopped before, if it had.
+    stop: Option<&'static str>,
+    /// How many earlier offsets the source had deleted before they were copied.
+    missed: Option<i64>,
+    aborted_transactions: Option<Vec<Aborted>>,
+}
+
+#[derive(Serialize)]
+struct Aborted {
+    producer_id: i64,
+    first_offset: i64,
+}
+
+/// Lets producers in, and says what is missing.
+pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
+    let scope = &args.scope.scope();
+    let command = &Command::Failover(scope.clone());
+    let answer = args
+        .connect
+        .run(|client| async move { controller::ask_about(&client, "failover", scope, command).await })?;
+    let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
+    output.print(&FailedOver::of(&status), human)
+}
+
+impl FailedOver {
+    fn of(status: &MirrorStatus) -> Self {
+        let (promoted, failed): (Vec<_>, Vec<_>) =
+            status.topics.iter().partition(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
+        let mut partitions = Vec::new();
+        for topic in &failed {
+            partitions
+                .extend(topic.partitions.iter().enumerate().map(|(place, it)| Loss::of(topic, place, it)));
+        }
+        let names = |topics: &[&TopicStatus]| topics.iter().map(|topic| topic.name.clone()).collect();
+        Self {
+            mirror: status.name.clone(),
+            now_ms: status.now.0,
+            failed_over: names(&failed),
+            promoted: names(&promoted),
+            partitions,
+        }
+    }
+}
+
+impl Loss {
+    fn of(topic: &TopicStatus, place: usize, partition: &PartitionStatus) -> Self {
+        let missing_from = promoted_end(&topic.phase, place);
+        // The controller records no end if the report is of a former leader, whose log may be another.
+        let report = partition.report.as_ref().filter(|_| missing_from.is_some());
+        let source = report.and_then(|report| report.source);
+        let aborted = |report: &PartitionReport| {
+            let open = report.open_transactions.iter();
+            open.map(|(producer, first)| Aborted { producer_id: producer.0, first_offset: first.0 }).collect()
+        };
+        let stop = report.and_then(|report| match &report.state {
+            CopyState::Stopped(stop) => Some(stop.word()),
+            _ => None,
+        });
+        Self {
+            topic: topic.name.clone(),
+            partition: partition.index.0,
+            missing_from,
+            // After a stop the source's offsets may be those of other records.
+            missing_records: report.filter(|_| stop.is_none()).and_then(PartitionReport::lag_records),
+            source_end: source.map(|source| source.end.0),
+            source_seen_at_ms: source.map(|source| source.at.0),
+            stop,
+            missed: report.map(|report| report.missed),
+            aborted_transactions: report.map(aborted),
+        }
+    }
+}
+
+fn human(done: &FailedOver) -> String {
+    let mut text = String::new();
+    if !done.promoted.is_empty() {
+        text += &format!("promoted before, with nothing missing: {}\n", listed(&done.promoted));
+    }
+    if done.failed_over.is_empty() {
+        return text + &format!("mirror {} has no topic to fail over\n", done.mirror);
+    }
+    let mut table =
+        output::table(["TOPIC", "PARTITION", "MISSING FROM", "KNOWN MISSING", "SOURCE LAST SEEN"]);
+    for loss in &done.partitions {
+        table.add_row([
+            loss.topic.clone(),
+            loss.partition.to_string(),
+            or_unknown(loss.missing_from),
+            or_unknown(loss.missing_records),
+            loss.source_seen_at_ms.map_or_else(|| "unknown".to_owned(), |at| moment(at, done.now_ms)),
+        ]);
+    }
+    output::align_right(&mut table, &[1, 2, 3]);
+    text += &format!(
+        "failed over: {}\nproducers can write here now\n\n{}\nThe copy lacks whatever the source has from MISSING \
+         FROM on. KNOWN MISSING counts only what it had when it was last seen.\n",
+        listed(&done.failed_over),
+        output::text(&table)
+    );
+    text + &super::lines(&remarks(&done.partitions))
+}
+
+fn remarks(losses: &[Loss]) -> Vec<String> {
+    let mut remarks = Vec::new();
+    let mut unknown = Vec::new();
+    for loss in losses {
+        let place = format!("{} partition {}", loss.topic, loss.partition);
+        if let Some(stop) = loss.stop {
+            remarks.push(format!("{place} had stopped ({stop}), so it may differ from the source earlier"));
+        }
+        if let Some(missed @ 1..) = loss.missed {
+            remarks.push(format!(
+                "{place} also lacks {missed} offsets that the source deleted before they were copied"
+            ));
+        }
+        for Aborted { producer_id, first_offset } in loss.aborted_transactions.iter().flatten() {
+            remarks.push(format!(
+                "{place}: aborted the transaction of producer {producer_id} that began at offset {first_offset}"
+            ));
+        }
+        if loss.aborted_transactions.is_none() {
+            unknown.push(format!("{}-{}", loss.topic, loss.partition));
+        }
+    }
+    if !unknown.is_empty() {
+        remarks.push(format!("it is unknown which transactions were aborted in {}", listed(&unknown)));
+    } else if losses.iter().all(|loss| loss.aborted_transactions.iter().flatten().next().is_none()) {
+        remarks.push("no transaction was open".to_owned());
+    }
+    remarks
+}

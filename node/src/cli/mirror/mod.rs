@@ -1,0 +1,83 @@
+//! `highwater mirror`: a live copy of another cluster, with the same offsets.
+
+mod controller;
+mod create;
+mod delete;
+mod failover;
+mod pause;
+mod promote;
+mod selection;
+mod source;
+mod status;
+mod values;
+mod wait;
+
+use clap::{Args, Subcommand};
+use highwater_cli_common::Output;
+use highwater_mirror::message::Scope;
+use highwater_report::CliError;
+
+/// What to do with mirrors.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  highwater mirror check --from kafka:9092
+  highwater mirror create old --from kafka:9092 --wait
+  highwater mirror status
+  highwater mirror promote old")]
+pub(super) enum MirrorCommand {
+    /// Start to copy a cluster, or change a mirror's options
+    Create(create::CreateArgs),
+    /// Show the state and the lag of mirrors
+    #[command(aliases = ["list", "ls", "describe"])]
+    Status(status::StatusArgs),
+    /// Stop copying for now
+    Pause(pause::PauseArgs),
+    /// Go on after a pause, or where partitions have stopped
+    Resume(pause::ResumeArgs),
+    /// Wait until nothing is missing, then let producers write here
+    Promote(promote::PromoteArgs),
+    /// Let producers write here at once, and say what is missing
+    Failover(failover::FailoverArgs),
+    /// Delete a mirror; its promoted topics stay
+    #[command(alias = "rm")]
+    Delete(delete::DeleteArgs),
+}
+
+/// Runs one of them.
+pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        MirrorCommand::Create(args) => create::run(args, output),
+        MirrorCommand::Status(args) => status::run(args, output),
+        MirrorCommand::Pause(args) => pause::pause(args, output),
+        MirrorCommand::Resume(args) => pause::resume(args, output),
+        MirrorCommand::Promote(args) => promote::run(args, output),
+        MirrorCommand::Failover(args) => failover::run(args, output),
+        MirrorCommand::Delete(args) => delete::run(args, output),
+    }
+}
+
+/// The topics of one mirror that a command is about.
+#[derive(Debug, Args)]
+struct ScopeArgs {
+    /// Name of the mirror
+    name: String,
+    /// Only these of its topics [default: all]
+    #[arg(value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
+}
+
+impl ScopeArgs {
+    fn scope(&self) -> Scope {
+        Scope { mirror: self.name.clone(), topics: self.topics.clone() }
+    }
+}
+
+/// Each sentence on a line of its own.
+fn lines(sentences: &[String]) -> String {
+    sentences.iter().map(|sentence| format!("{sentence}\n")).collect()
+}
+
+/// A number, or the word for one that is not known.
+fn or_unknown(number: Option<i64>) -> String {
+    number.map_or_else(|| "unknown".to_owned(), |number| number.to_string())
+}

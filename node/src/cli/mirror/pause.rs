@@ -1,0 +1,152 @@
+//! `highwater mirror pause` and `resume`
+
+use super::{ScopeArgs, controller, lines};
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{self, note};
+use highwater_mirror::message::{Command, Scope};
+use highwater_mirror::plan::listed;
+use highwater_mirror::status::{CopyState, MirrorStatus, Stop};
+use highwater_report::CliError;
+use serde::Serialize;
+
+/// Flags of `highwater mirror pause`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror pause old
+      also stops copying new topics, settings and the offsets of groups
+  highwater mirror pause old orders")]
+pub(in crate::cli) struct PauseArgs {
+    #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Flags of `highwater mirror resume`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror resume old
+  highwater mirror resume old orders --truncate
+      shows which records the stopped partitions would drop
+  highwater mirror resume old orders --truncate --execute")]
+pub(in crate::cli) struct ResumeArgs {
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Let stopped partitions drop the records that keep them from following the source
+    #[arg(long)]
+    truncate: bool,
+    /// Drop them; without it --truncate shows what would be dropped
+    #[arg(long, requires = "truncate")]
+    execute: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Changed {
+    mirror: String,
+    /// Empty for the whole mirror.
+    topics: Vec<String>,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Preview {
+    mirror: String,
+    would_drop: Vec<Cut>,
+}
+
+/// The offsets that one partition would drop.
+#[derive(Serialize)]
+struct Cut {
+    topic: String,
+    partition: i32,
+    reason: &'static str,
+    from: i64,
+    offsets: i64,
+}
+
+/// Pauses a mirror, or some of its topics.
+pub(super) fn pause(args: &PauseArgs, output: Output) -> Result<(), CliError> {
+    let scope = args.scope.scope();
+    change(&args.connect, "pause", &scope, &Command::Pause(scope.clone()), output)
+}
+
+/// Resumes a mirror or some of its topics, or shows what `--truncate` would drop.
+pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> {
+    let scope = &args.scope.scope();
+    if args.truncate && !args.execute {
+        let status =
+            args.connect.run(|client| async move { controller::status(&client, "resume", scope).await })?;
+        output.print(&Preview { would_drop: cuts(&status), mirror: status.name }, preview)?;
+        note("nothing has changed yet; --execute drops these records and resumes");
+        return Ok(());
+    }
+    let command = Command::Resume { scope: scope.clone(), truncates: args.truncate };
+    change(&args.connect, "resume", scope, &command, output)
+}
+
+fn change(
+    connect: &ConnectArgs,
+    verb: &str,
+    scope: &Scope,
+    command: &Command,
+    output: Output,
+) -> Result<(), CliError> {
+    let answer =
+        connect.run(|client| async move { controller::ask_about(&client, verb, scope, command).await })?;
+    let changed = Changed {
+        mirror: scope.mirror.clone(),
+        topics: scope.topics.clone(),
+        notes: controller::notes(answer)?,
+    };
+    output.print(&changed, |Changed { mirror, topics, notes }| {
+        let which = if topics.is_empty() { String::new() } else { format!(" for {}", listed(topics)) };
+        format!("mirror {mirror} {verb}d{which}\n{}", lines(notes))
+    })
+}
+
+fn cuts(status: &MirrorStatus) -> Vec<Cut> {
+    let mut cuts = Vec::new();
+    for topic in &status.topics {
+        let reports = || topic.partitions.iter().filter_map(|partition| partition.report.as_ref());
+        // A topic is copied anew as a whole, also where a leader has not noticed yet.
+        let is_recreated = reports().any(|report| report.state == CopyState::Stopped(Stop::Recreated));
+        for report in reports() {
+            let (stop, from) = match &report.state {
+                _ if is_recreated => (&Stop::Recreated, report.start),
+                CopyState::Stopped(stop @ Stop::Diverged(at)) => (stop, report.start.max(*at)),
+                CopyState::Stopped(stop @ (Stop::Outdated(_) | Stop::Overtaken(_))) => (stop, report.start),
+                _ => continue,
+            };
+            cuts.push(Cut {
+                topic: topic.name.clone(),
+                partition: report.partition.partition.0,
+                reason: stop.word(),
+                from: from.0,
+                offsets: report.end.0 - from.0,
+            });
+        }
+    }
+    cuts
+}
+
+fn preview(preview: &Preview) -> String {
+    if preview.would_drop.is_empty() {
+        return "no partition has stopped with records to drop".to_owned();
+    }
+    let mut table = output::table(["TOPIC", "PARTITION", "STOP", "DROPS FROM", "OFFSETS"]);
+    for Cut { topic, partition, reason, from, offsets } in &preview.would_drop {
+        table.add_row([
+            topic.clone(),
+            partition.to_string(),
+            (*reason).to_owned(),
+            from.to_string(),
+            offsets.to_string(),
+        ]);
+    }
+    output::align_right(&mut table, &[1, 3, 4]);
+    output::text(&table)
+}

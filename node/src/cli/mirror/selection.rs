@@ -1,0 +1,102 @@
+//! Which topics and groups to copy: lists of names, wildcards and regular expressions all become one regular expression.
+
+use clap::Args;
+use highwater_core::metadata::Mirror;
+use highwater_mirror::catalog::Selection;
+use highwater_report::CliError;
+
+/// Flags of `check` and `create`.
+#[derive(Debug, Args)]
+pub(super) struct SelectionArgs {
+    /// Copy only these topics: names with commas between them, 'orders*', or a regular expression [default: all]
+    #[arg(long, alias = "topic", value_name = "PATTERN")]
+    topics: Vec<String>,
+    /// Copy only the offsets of these groups, written as for --topics [default: all]
+    #[arg(long, alias = "group", value_name = "PATTERN")]
+    groups: Vec<String>,
+    /// Leave ACLs and quotas behind
+    #[arg(long)]
+    no_acls: bool,
+    /// Copy ACLs and quotas again, after --no-acls
+    #[arg(long, conflicts_with = "no_acls")]
+    acls: bool,
+}
+
+impl SelectionArgs {
+    /// Changes in `mirror` what the flags name, and compiles its patterns.
+    pub(super) fn apply(&self, mirror: &mut Mirror) -> Result<Selection, CliError> {
+        if !self.topics.is_empty() {
+            // No topic has a blank in its name, but a group may.
+            let listed = self.topics.join(",").replace(char::is_whitespace, ",");
+            mirror.topics = expression(&listed);
+            if mirror.topics.is_empty() {
+                return Err(CliError::usage("--topics names no topic; leave it out to copy all"));
+            }
+        }
+        if !self.groups.is_empty() {
+            mirror.groups = expression(&self.groups.join(","));
+        }
+        if self.no_acls || self.acls {
+            mirror.copies_rules = self.acls;
+        }
+        Selection::of(mirror).map_err(CliError::usage)
+    }
+}
+
+fn expression(text: &str) -> String {
+    let alternatives = alternatives(text).into_iter().map(str::trim).filter(|it| !it.is_empty());
+    Vec::from_iter(alternatives.map(alternative)).join("|")
+}
+
+/// Splits at commas and bars, except where they belong to a regular expression, as in `a{1,2}` and `(a|b)`.
+fn alternatives(text: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    let mut from = 0;
+    let mut depth = 0_usize;
+    let mut is_escaped = false;
+    for (at, sign) in text.char_indices() {
+        match sign {
+            _ if is_escaped => {}
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth = depth.saturating_sub(1),
+            ',' | '|' if depth == 0 => {
+                found.push(&text[from..at]);
+                from = at + 1;
+            }
+            _ => {}
+        }
+        is_escaped = sign == '\\' && !is_escaped;
+    }
+    found.push(&text[from..]);
+    found
+}
+
+/// Nobody means `orders*` as "order" and any number of "s". But `orders.*` is a regular expression.
+fn alternative(text: &str) -> String {
+    let has_other_signs = text.contains(['\\', '(', ')', '[', ']', '{', '}', '+', '?', '^', '$']);
+    let stars = text.matches('*').count();
+    let is_expression = has_other_signs || (stars > 0 && stars == text.matches(".*").count());
+    if is_expression { text.to_owned() } else { text.replace('.', "\\.").replace('*', ".*") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::expression;
+
+    #[test]
+    fn names_wildcards_and_expressions_mean_what_people_expect() {
+        for (typed, meant) in [
+            ("orders", "orders"),
+            ("a, b.c,", r"a|b\.c"),
+            ("orders*", "orders.*"),
+            ("*", ".*"),
+            ("*.eu.*", r".*\.eu\..*"),
+            ("orders.*", "orders.*"),
+            ("a*|b", "a.*|b"),
+            ("t[0-9]{1,2},(a|b)-x", "t[0-9]{1,2}|(a|b)-x"),
+            (r"a\,b,c", r"a\,b|c"),
+        ] {
+            assert_eq!(expression(typed), meant, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! How the source is reached. Its settings come only from `--source-config`: flags and variables are for our own cluster.
+
+use clap::Args;
+use highwater_cli_common::client_settings::{self, BOOTSTRAP};
+use highwater_cli_common::connect::addresses_for;
+use highwater_core::config::ConfigMap;
+use highwater_core::metadata::Mirror;
+use highwater_core::security::{Secret, jaas};
+use highwater_registry_client::REGISTRY_SETTINGS;
+use highwater_report::CliError;
+use highwater_security::{SecureDial, inline_stores};
+use std::path::PathBuf;
+
+const JAAS: &str = "sasl.jaas.config";
+const REGISTRY_PREFIX: &str = "schema.registry.";
+const INTERVAL_MS: u32 = 5000;
+
+/// Flags that name a source.
+#[derive(Debug, Args)]
+pub(super) struct SourceArgs {
+    /// Brokers of the source; separate several by commas [default: bootstrap.servers of --source-config]
+    #[arg(long, value_name = "HOST:PORT")]
+    from: Option<String>,
+    /// Connect to the source as this client.properties says
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<PathBuf>,
+}
+
+/// The way to a source.
+pub(super) struct Access {
+    /// Its brokers, if the flags name any.
+    bootstrap: Option<String>,
+    dial: SecureDial,
+    settings: ConfigMap,
+    /// The file's name, for errors.
+    origin: String,
+}
+
+/// A mirror with the options that no flag has changed.
+pub(super) fn default_mirror() -> Mirror {
+    Mirror {
+        bootstrap: String::new(),
+        client: Secret::default(),
+        cluster_id: String::new(),
+        topics: ".*".to_owned(),
+        groups: ".*".to_owned(),
+        copies_rules: true,
+        keeps_longer: false,
+        bytes_per_second_max: None,
+        interval_ms: INTERVAL_MS,
+        is_paused: false,
+        schemas_url: None,
+    }
+}
+
+impl SourceArgs {
+    /// Reads the file, and the stores that it names.
+    pub(super) fn load(&self) -> Result<Access, CliError> {
+        let origin = self.source_config.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let wrong = |why| CliError::usage(format!("{origin}: {why}"));
+        let mut settings = match &self.source_config {
+            Some(path) => client_settings::read(path).map_err(wrong)?,
+            None => ConfigMap::new(),
+        };
+        let dial = SecureDial::of(&settings).map_err(wrong)?;
+        let of_file = settings.remove(BOOTSTRAP);
+        let bootstrap = match (&self.from, of_file) {
+            // The message about a wrong address would repeat the password.
+            (Some(from), _) if from.contains('@') => {
+                return Err(CliError::usage(
+                    "--from takes HOST:PORT; the login belongs into --source-config",
+                ));
+            }
+            (Some(from), _) => Some(
+                addresses_for(dial.protocol(), from)
+                    .map_err(|why| CliError::usage(format!("--from: {why}")))?,
+            ),
+            (None, Some(servers)) => Some(
+                addresses_for(dial.protocol(), &servers)
+                    .map_err(|why| wrong(format!("{BOOTSTRAP}: {why}")))?,
+            ),
+            (None, None) => None,
+        };
+        Ok(Access { bootstrap, dial, settings, origin })
+    }
+}
+
+impl Access {
+    /// The brokers that the flags name, or else the `known` ones of a mirror.
+    pub(super) fn bootstrap(&self, known: &str) -> Result<String, CliError> {
+        match &self.bootstrap {
+            Some(bootstrap) => Ok(bootstrap.clone()),
+            None if !known.is_empty() => Ok(known.to_owned()),
+            None => Err(CliError::usage(format!(
+                "name the source: --from HOST:PORT, or {BOOTSTRAP} in the file of --source-config"
+            ))),
+        }
+    }
+
+    /// The settings for the nodes, which cannot read the files of this machine. They get no secret that they do not need.
+    pub(super) fn for_nodes(&self, has_registry: bool) -> Result<ConfigMap, CliError> {
+        let wrong = |why| CliError::usage(format!("{}: {why}", self.origin));
+        let (registry, mut settings): (ConfigMap, ConfigMap) = self
+            .settings
+            .clone()
+            .into_iter()
+            .partition(|(name, _)| REGISTRY_SETTINGS.contains(&name.as_str()));
+        let protocol = self.dial.protocol();
+        settings.retain(|name, _| protocol.has_tls || !name.starts_with("ssl."));
+        settings.retain(|name, _| protocol.has_sasl || !name.starts_with("sasl."));
+        inline_stores(&mut settings).map_err(wrong)?;
+        if let Some(entry) = settings.get_mut(JAAS) {
+            inline_jaas(entry).map_err(|why| wrong(format!("{JAAS}: {why}")))?;
+        }
+        if has_registry {
+            settings
+                .extend(inline_registry(registry).map_err(|why| wrong(format!("{REGISTRY_PREFIX}{why}")))?);
+        }
+        Ok(settings)
+    }
+}
+
+/// The trust store for an OAuth provider is named among the options of the login module.
+fn inline_jaas(entry: &mut String) -> Result<(), String> {
+    let mut options = jaas::options(entry)?;
+    if options.keys().any(|name| name.ends_with(".location")) {
+        inline_stores(&mut options)?;
+        let option =
+            |(name, value): (&String, &String)| format!(" {}={}", jaas::quote(name), jaas::quote(value));
+        *entry = format!("LoginModule required{};", String::from_iter(options.iter().map(option)));
+    }
+    Ok(())
+}
+
+fn inline_registry(mut settings: ConfigMap) -> Result<ConfigMap, String> {
+    let mut trust = ConfigMap::new();
+    settings.retain(|name, value| match name.strip_prefix(REGISTRY_PREFIX) {
+        Some(name) if name.starts_with("ssl.") => {
+            trust.insert(name.to_owned(), value.clone());
+            false
+        }
+        _ => true,
+    });
+    inline_stores(&mut trust)?;
+    settings.extend(trust.into_iter().map(|(name, value)| (format!("{REGISTRY_PREFIX}{name}"), value)));
+    Ok(settings)
+}

@@ -1,0 +1,197 @@
+//! `highwater mirror status`
+
+use super::values::{moment, span};
+use super::{controller, lines, or_unknown, wait};
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{self, count};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::message::Scope;
+use highwater_mirror::plan::listed;
+use highwater_report::CliError;
+use highwater_report::mirrors::{Lag, MirrorView, State, TopicView};
+use serde::Serialize;
+
+/// Flags of `highwater mirror status`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror status
+  highwater mirror status old orders --partitions
+  highwater mirror status old --wait
+
+LAG counts the source's offsets that the copy lacks. BEHIND is the time since the copy last had everything.")]
+pub(in crate::cli) struct StatusArgs {
+    /// Name of the mirror [default: all]
+    name: Option<String>,
+    /// Only these of its topics
+    #[arg(value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Show each partition, with its offsets here and at the source
+    #[arg(long)]
+    partitions: bool,
+    /// First wait until the records are here that the source has now
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Statuses {
+    mirrors: Vec<MirrorView>,
+}
+
+/// Shows one mirror, or all.
+pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
+    let mirrors = args.connect.run(|client| async move {
+        let scope = |name: &String| Scope { mirror: name.clone(), topics: args.topics.clone() };
+        let found = match &args.name {
+            Some(name) => vec![controller::status(&client, "status", &scope(name)).await?],
+            None => controller::all(&client).await?,
+        };
+        let mut views = Vec::from_iter(found.iter().map(MirrorView::of));
+        if args.wait {
+            for view in &mut views {
+                *view = wait::until_current(&client, &scope(&view.name)).await?;
+            }
+        }
+        Ok(views)
+    })?;
+    output.print(&Statuses { mirrors }, |Statuses { mirrors }| {
+        if mirrors.is_empty() {
+            return "there is no mirror; `highwater mirror create NAME --from HOST:PORT` starts one"
+                .to_owned();
+        }
+        Vec::from_iter(mirrors.iter().map(|mirror| human(mirror, args.partitions))).join("\n")
+    })
+}
+
+fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
+    let mut text = format!("mirror {} of {}: {}\n", mirror.name, mirror.source, mirror.state.word());
+    if let Some(trouble) = &mirror.trouble {
+        let since = moment(trouble.since_ms, mirror.now_ms);
+        text += &format!("the source cannot be read since {since}: {}\n", trouble.why);
+    }
+    let table = match (mirror.topics.is_empty(), shows_partitions) {
+        (true, _) => format!("no topic matches {} yet\n", mirror.topics_pattern),
+        (false, true) => partition_table(mirror),
+        (false, false) => topic_table(mirror),
+    };
+    let mut remarks = Vec::from_iter(mirror.topics.iter().flat_map(topic_remarks));
+    remarks.extend(waits(mirror));
+    remarks.extend(mirror.notes.iter().cloned());
+    for part in [table, lines(&remarks), lines(&group_remarks(mirror))] {
+        if !part.is_empty() {
+            text += &format!("\n{part}");
+        }
+    }
+    text
+}
+
+/// The lag in records and in time. A promoted topic has none.
+fn lag_cells(state: State, lag: Lag) -> [String; 2] {
+    if state.takes_writes() {
+        return ["-".to_owned(), "-".to_owned()];
+    }
+    [or_unknown(lag.records), lag.ms.map_or_else(|| "unknown".to_owned(), span)]
+}
+
+fn topic_table(mirror: &MirrorView) -> String {
+    let mut table = output::table(["TOPIC", "STATE", "PARTITIONS", "LAG", "BEHIND"]);
+    for topic in &mirror.topics {
+        let [records, time] = lag_cells(topic.state, topic.lag);
+        let partitions = topic.partitions.len().to_string();
+        table.add_row([topic.name.clone(), topic.state.word().to_owned(), partitions, records, time]);
+    }
+    output::align_right(&mut table, &[2, 3, 4]);
+    output::text(&table)
+}
+
+fn partition_table(mirror: &MirrorView) -> String {
+    let mut table =
+        output::table(["TOPIC", "PARTITION", "LEADER", "STATE", "END", "SOURCE END", "LAG", "BEHIND"]);
+    for topic in &mirror.topics {
+        for partition in &topic.partitions {
+            let [records, time] = lag_cells(partition.state, partition.lag);
+            let source_end =
+                if topic.state.takes_writes() { "-".to_owned() } else { or_unknown(partition.source_end) };
+            table.add_row([
+                topic.name.clone(),
+                partition.partition.to_string(),
+                partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
+                partition.stop.as_ref().map_or(partition.state.word(), |stop| stop.reason).to_owned(),
+                or_unknown(partition.end),
+                source_end,
+                records,
+                time,
+            ]);
+        }
+    }
+    output::align_right(&mut table, &[1, 2, 4, 5, 6, 7]);
+    output::text(&table)
+}
+
+/// Stops, missed offsets, and a source that still gets records.
+fn topic_remarks(topic: &TopicView) -> Vec<String> {
+    let name = &topic.name;
+    let mut remarks = Vec::new();
+    let mut stopped: SortedMap<&str, Vec<String>> = SortedMap::new();
+    for partition in &topic.partitions {
+        if let Some(stop) = &partition.stop {
+            stopped.entry(stop.message.as_str()).or_default().push(partition.partition.to_string());
+        }
+        if let Some([first, last]) = partition.last_missed {
+            remarks.push(format!(
+                "{name} partition {} has missed {}, lately {first} to {last}: the source deleted them before they \
+                 were copied",
+                partition.partition,
+                count(partition.missed.unsigned_abs(), "offset", "offsets")
+            ));
+        }
+    }
+    for (message, partitions) in stopped {
+        let (noun, verb) = if partitions.len() == 1 { ("partition", "has") } else { ("partitions", "have") };
+        remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", listed(&partitions)));
+    }
+    if topic.source_grown > 0 {
+        remarks.push(format!(
+            "{name} has {} at the source that came too late to be copied: check that no producer still writes there",
+            count(topic.source_grown.unsigned_abs(), "offset", "offsets")
+        ));
+    }
+    remarks
+}
+
+/// One sentence for each reason for which partitions wait. A source that is away gives thousands the same one.
+fn waits(mirror: &MirrorView) -> Vec<String> {
+    let mut reasons: SortedMap<&str, (i64, Vec<String>)> = SortedMap::new();
+    for topic in &mirror.topics {
+        for partition in &topic.partitions {
+            let Some(trouble) = &partition.trouble else { continue };
+            let (since_ms, places) =
+                reasons.entry(trouble.why.as_str()).or_insert_with(|| (i64::MAX, Vec::new()));
+            *since_ms = trouble.since_ms.min(*since_ms);
+            places.push(format!("{}-{}", topic.name, partition.partition));
+        }
+    }
+    let sentence = |(why, (since_ms, places)): (&str, (i64, Vec<String>))| {
+        format!("waiting since {}: {why} ({})", moment(since_ms, mirror.now_ms), listed(&places))
+    };
+    reasons.into_iter().map(sentence).collect()
+}
+
+fn group_remarks(mirror: &MirrorView) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if !mirror.copied_groups.is_empty() {
+        remarks.push(format!("groups that follow the source: {}", listed(&mirror.copied_groups)));
+    }
+    if !mirror.moved_groups.is_empty() {
+        remarks.push(format!("groups that have moved here: {}", listed(&mirror.moved_groups)));
+    }
+    if let Some(at_ms) = mirror.synced_at_ms.filter(|_| !mirror.state.takes_writes()) {
+        let ago = span(mirror.now_ms.saturating_sub(at_ms));
+        remarks.push(format!("topics, settings and the offsets of groups were copied {ago} ago"));
+    }
+    remarks
+}

@@ -1,0 +1,29 @@
+//! Times as people write and read them.
+
+use highwater_core::time::Timestamp;
+use highwater_report::datetime;
+use std::time::Duration;
+
+/// Reads `500ms`, `5s`, `2m`, or a number of seconds.
+pub(super) fn parse_time(text: &str) -> Result<Duration, String> {
+    let read = |text: &str| Duration::try_from(text.trim().parse::<jiff::SignedDuration>().ok()?).ok();
+    let time = read(text).or_else(|| read(&format!("{text}s"))).filter(|time| !time.is_zero());
+    time.ok_or_else(|| "write a time such as 500ms, 5s or 2m".to_owned())
+}
+
+/// A length of time in the unit that suits it.
+pub(super) fn span(ms: i64) -> String {
+    match ms / 1000 {
+        ..=0 if ms <= 0 => "0 s".to_owned(),
+        ..10 => format!("{:.1} s", ms as f64 / 1000.0),
+        seconds @ 10..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// A moment, and how long before `now_ms` it was.
+pub(super) fn moment(at_ms: i64, now_ms: i64) -> String {
+    format!("{} ({} ago)", datetime::format(Timestamp(at_ms)), span(now_ms.saturating_sub(at_ms)))
+}

@@ -1,0 +1,87 @@
+//! `--wait`: until the copy has all that the source had when the wait began.
+
+use super::controller;
+use highwater_cli_common::output::{note, progress};
+use highwater_cli_common::waiting::Rarely;
+use highwater_mirror::message::Scope;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::mirrors::{MirrorView, PartitionView, State};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Leaders need a moment to hear of a `resume` that has just ended.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
+
+/// Returns the mirror once it has caught up. Fails if a partition is paused or has stopped, for then it never would.
+pub(super) async fn until_current(client: &Client, scope: &Scope) -> Result<MirrorView, CliError> {
+    let begun = Instant::now();
+    let mut rarely = Rarely::new();
+    let bar = progress(None, BAR);
+    let mut view = MirrorView::of(&controller::status(client, "status", scope).await?);
+    let since_ms = view.now_ms;
+    loop {
+        let behind = behind(&view, since_ms);
+        let obstacle = behind.iter().find(|(_, it)| matches!(it.state, State::Paused | State::Stopped));
+        if behind.is_empty() {
+            bar.finish_and_clear();
+            return Ok(view);
+        }
+        if let Some((topic, partition)) = obstacle.filter(|_| begun.elapsed() >= STOP_GRACE) {
+            bar.finish_and_clear();
+            return Err(CliError::new(format!("the copy cannot catch up: {}", describe(topic, partition))));
+        }
+
+        let (copied, all) = offsets(&view);
+        bar.set_length(all);
+        bar.set_position(copied);
+        let troubled = behind.iter().find(|(_, it)| matches!(it.state, State::Waiting | State::Unknown));
+        if (troubled.is_some() || bar.is_hidden()) && rarely.is_due(begun.elapsed()) {
+            let why = match troubled {
+                Some((topic, partition)) => describe(topic, partition),
+                None => format!("{copied} of {all} records are copied"),
+            };
+            bar.suspend(|| note(format!("waiting: {why}")));
+        }
+        sleep((begun.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        view = MirrorView::of(&controller::status(client, "status", scope).await?);
+    }
+}
+
+/// The partitions that may lack something that the source had at `since_ms`, each with its topic.
+fn behind(view: &MirrorView, since_ms: i64) -> Vec<(&str, &PartitionView)> {
+    let mut behind = Vec::new();
+    for topic in view.topics.iter().filter(|topic| !topic.state.takes_writes()) {
+        let is_behind = |partition: &&PartitionView| partition.current_at_ms.is_none_or(|at| at < since_ms);
+        behind.extend(topic.partitions.iter().filter(is_behind).map(|it| (topic.name.as_str(), it)));
+    }
+    behind
+}
+
+fn describe(topic: &str, partition: &PartitionView) -> String {
+    let why = match (&partition.stop, &partition.trouble) {
+        (Some(stop), _) => &stop.message,
+        (None, Some(trouble)) => &trouble.why,
+        _ if partition.state == State::Paused => "it is paused; `highwater mirror resume` goes on",
+        _ => "its leader here has not reported",
+    };
+    format!("{topic} partition {}: {why}", partition.partition)
+}
+
+/// How many of the source's offsets are copied, and how many it has.
+fn offsets(view: &MirrorView) -> (u64, u64) {
+    let mut copied = 0_u64;
+    let mut all = 0_u64;
+    for partition in view.topics.iter().flat_map(|topic| &topic.partitions) {
+        if let (Some(end), Some(first), Some(last)) =
+            (partition.end, partition.source_start, partition.source_end)
+        {
+            copied = copied.saturating_add(end.min(last).max(first).abs_diff(first));
+            all = all.saturating_add(last.max(first).abs_diff(first));
+        }
+    }
+    (copied, all)
+}
