@@ -1,6 +1,6 @@
 //! What is asked of one broker of the source: one request at a time, and one fetch session for all its partitions (KIP-227).
 
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_protocol::messages::FetchPartition;
@@ -24,8 +24,10 @@ pub(super) struct Delta {
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
-    /// The partitions as the source knows them from the last fetch.
-    session: SortedMap<TopicPartition, FetchPartition>,
+    /// The partitions as the source knows them from the last fetch, each with the number of the fetch that named it last.
+    session: SortedMap<TopicPartition, (FetchPartition, u64)>,
+    /// The number of the last fetch.
+    fetches: u64,
     /// What the next fetch changes.
     changes: SortedMap<TopicPartition, Option<FetchPartition>>,
     /// The partitions that wait for their start and end.
@@ -37,8 +39,8 @@ pub(super) struct Link {
     /// Counts fetches without a session, so that another partition comes first in each.
     full_fetches: usize,
     pub(super) asked: Option<Asked>,
-    /// When the last fetch that was answered was sent.
-    pub(super) heard_at: Option<Timestamp>,
+    /// The number of the last fetch that was answered, and when it was sent.
+    heard: Option<(u64, Timestamp)>,
     /// The source has asked for a pause (KIP-219).
     pub(super) not_before: Option<Instant>,
 }
@@ -46,7 +48,7 @@ pub(super) struct Link {
 impl Link {
     /// The next fetch is to have this of a partition, or nothing.
     pub(super) fn set(&mut self, id: TopicPartition, wanted: Option<FetchPartition>) {
-        if self.session.get(&id) == wanted.as_ref() {
+        if self.session.get(&id).map(|(asked, _)| asked) == wanted.as_ref() {
             self.changes.remove(&id);
         } else {
             self.changes.insert(id, wanted);
@@ -55,7 +57,18 @@ impl Link {
 
     /// What the last fetch asked of a partition, unless the partition has moved on since.
     pub(super) fn still_asked(&self, id: TopicPartition) -> Option<&FetchPartition> {
-        self.session.get(&id).filter(|_| !self.changes.contains_key(&id))
+        self.session.get(&id).filter(|_| !self.changes.contains_key(&id)).map(|(asked, _)| asked)
+    }
+
+    /// The offset that a partition asks for, and when the last answered fetch with that offset was sent.
+    pub(super) fn last_heard(&self, id: TopicPartition) -> Option<(Offset, Timestamp)> {
+        let ((asked, since), (answered, at)) = (self.session.get(&id)?, self.heard?);
+        (*since <= answered && !self.changes.contains_key(&id)).then_some((Offset(asked.fetch_offset), at))
+    }
+
+    /// The answer to the last fetch, which was sent at this time, is taken.
+    pub(super) const fn heard(&mut self, at: Timestamp) {
+        self.heard = Some((self.fetches, at));
     }
 
     /// The next fetch closes the session, and opens another one with all partitions.
@@ -78,12 +91,13 @@ impl Link {
         if std::mem::take(&mut self.is_outdated) {
             self.session_epoch = 0;
         }
+        self.fetches += 1;
         let mut delta =
             Delta { session_id: self.session_id, session_epoch: self.session_epoch, ..Delta::default() };
         for (id, change) in std::mem::take(&mut self.changes) {
             match change {
                 Some(wanted) => {
-                    self.session.insert(id, wanted.clone());
+                    self.session.insert(id, (wanted.clone(), self.fetches));
                     delta.changed.push((id, wanted));
                 }
                 None => {
@@ -98,7 +112,7 @@ impl Link {
         }
         if self.session_epoch == 0 {
             delta.forgotten.clear();
-            delta.changed = self.session.iter().map(|(id, wanted)| (*id, wanted.clone())).collect();
+            delta.changed = self.session.iter().map(|(id, (wanted, _))| (*id, wanted.clone())).collect();
             // Only the first partition with records may exceed its limit of bytes.
             let first = self.full_fetches % delta.changed.len();
             delta.changed.rotate_left(first);

@@ -8,17 +8,20 @@
 mod compare;
 mod link;
 mod partition;
+mod wanted;
+
+pub(crate) use wanted::tombstone_ms;
+pub use wanted::{Wanted, wanted};
 
 use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
 use highwater_core::batch::BatchHeader;
-use highwater_core::config::TopicConfig;
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
-use highwater_core::metadata::{MetadataImage, Mirror, MirrorCut, MirrorPhase, PlanContext};
+use highwater_core::metadata::Mirror;
 use highwater_core::replica::{Copied, CopyPosition};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::time::{Instant, Now, Timestamp};
+use highwater_core::time::{Instant, Now};
 use highwater_protocol::messages::{
     FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, ListOffsetsPartition, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopic, MetadataResponse,
@@ -62,57 +65,6 @@ pub trait Logs {
 
     /// How long to rest after appending so many bytes, because the disk cannot keep up.
     fn pause_for(&self, bytes: usize) -> Duration;
-}
-
-/// What the metadata say of a mirror partition that this broker leads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
-    id: TopicPartition,
-    topic: Arc<str>,
-    leader_epoch: LeaderEpoch,
-    source_id: TopicId,
-    is_active: bool,
-    attempt: u32,
-    cut: Option<MirrorCut>,
-    keeps_longer: bool,
-    is_compacted: bool,
-    tombstone_ms: Option<i64>,
-    current_at: Option<Timestamp>,
-}
-
-/// For how long the copy of a compacted topic may be behind. The controller needs some rounds to note that it is not.
-pub(crate) fn tombstone_ms(mirror: &Mirror, config: &TopicConfig) -> Option<i64> {
-    config.cleanup_policy.compact.then(|| config.delete_retention_ms.max(10 * i64::from(mirror.interval_ms)))
-}
-
-/// The partitions of a mirror that a broker has to copy.
-pub fn wanted(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Wanted> {
-    let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
-    let mut wanted = Vec::new();
-    for (id, copy) in image.mirrors().topics_of(name).filter(|(_, copy)| !copy.phase.is_own()) {
-        let Some(topic) = image.topic_by_id(id) else { continue };
-        let mut led =
-            topic.partitions.iter().filter(|(_, state)| state.leader == Some(context.node)).peekable();
-        if led.peek().is_none() {
-            continue;
-        }
-        let config = image.topic_config(context.node, context.fixed, id);
-        let cuts = SortedMap::from_iter(copy.cuts.iter().map(|cut| (cut.partition, *cut)));
-        wanted.extend(led.map(|(index, state)| Wanted {
-            id: TopicPartition { topic_id: id, partition: *index },
-            topic: topic.name.clone(),
-            leader_epoch: state.leader_epoch,
-            source_id: copy.source_id,
-            is_active: !mirror.is_paused && !copy.is_paused && copy.phase != MirrorPhase::FailingOver,
-            attempt: copy.attempt,
-            cut: cuts.get(index).copied(),
-            keeps_longer: mirror.keeps_longer,
-            is_compacted: config.cleanup_policy.compact,
-            tombstone_ms: tombstone_ms(mirror, &config),
-            current_at: copy.current_at,
-        }));
-    }
-    wanted
 }
 
 /// A request for the source.
@@ -172,7 +124,7 @@ impl Copier {
         }
     }
 
-    /// Takes the partitions to copy, from [`wanted`].
+    /// Takes the partitions to copy, from [`wanted()`].
     pub fn assign(&mut self, mirror: &Mirror, wanted: Vec<Wanted>) {
         self.bytes_per_second_max = mirror.bytes_per_second_max;
         let mut before = std::mem::take(&mut self.parts);
@@ -530,7 +482,7 @@ impl Copier {
                 }
             }
         }
-        link.heard_at = Some(asked.at);
+        link.heard(asked.at);
         self.pause_after(now, logs, bytes);
     }
 
@@ -554,8 +506,8 @@ pub fn check_cluster(expected: &str, found: &str) -> Result<(), String> {
 }
 
 fn note_silence(link: &Link, id: TopicPartition, part: &mut Part) {
-    if let (Some(at), Some(asked)) = (link.heard_at, link.still_asked(id)) {
-        part.heard_nothing(at, Offset(asked.fetch_offset));
+    if let Some((offset, at)) = link.last_heard(id) {
+        part.heard_nothing(at, offset);
     }
 }
 

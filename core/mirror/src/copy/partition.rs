@@ -455,10 +455,10 @@ impl Part {
     /// A session says nothing of a partition without news. So its link's last answer, asked for at `at`, counts for it, too.
     pub(super) fn heard_nothing(&mut self, at: Timestamp, end: Offset) {
         if self.step == Step::Copy
-            && self.trouble.is_none()
             && let Some(source) = self.source.as_mut().filter(|source| source.end <= end && source.at < at)
         {
             (source.at, self.current_at) = (at, Some(at));
+            (self.trouble, self.failures) = (None, 0);
         }
     }
 

@@ -1,0 +1,101 @@
+//! `promote` and `failover`, which open mirror topics to producers.
+
+use super::{Planned, in_next_epoch, in_scope, mirror_of, topic_record};
+use crate::message::{Refusal, Scope};
+use crate::promotion::{SourceEnds, hindrances, is_current};
+use crate::status::{CopyState, Reports};
+use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
+use highwater_core::replica::PROMOTED_EPOCH_MIN;
+
+/// Plans the first step of `promote`: producers are told to try again.
+pub fn begin_promotion(image: &MetadataImage, scope: &Scope, fences: bool) -> Planned {
+    let is_paused = mirror_of(image, &scope.mirror)?.is_paused;
+    let mut records = Vec::new();
+    for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+        if is_paused || copy.is_paused {
+            let why = format!("{} is paused: `resume` it first, or use `failover`.", topic.name);
+            return Err(Refusal::invalid(why));
+        }
+        if copy.phase == MirrorPhase::FailingOver {
+            return Err(Refusal::invalid(format!("A failover of {} is under way.", topic.name)));
+        }
+        let next = MirrorTopic {
+            phase: MirrorPhase::Promoting,
+            is_fenced: copy.is_fenced || fences,
+            ..copy.clone()
+        };
+        if next != *copy {
+            records.push(topic_record(topic.id, next));
+        }
+    }
+    Ok((records, Vec::new()))
+}
+
+/// Plans the promotion of all these topics together. Without records, the sentences say what it waits for.
+pub fn promote(image: &MetadataImage, topics: &[(TopicId, SourceEnds)], reports: &Reports) -> Planned {
+    let (mut records, mut waits) = (Vec::new(), Vec::new());
+    for (id, source) in topics {
+        match image.mirrors().topic(*id).map(|copy| &copy.phase) {
+            Some(MirrorPhase::Promoting) => waits.extend(hindrances(image, *id, source, reports)),
+            Some(MirrorPhase::Promoted(_)) => continue,
+            _ => waits.push("another command has changed a topic meanwhile".to_owned()),
+        }
+        let ends = source.partitions.iter().map(|partition| partition.end).collect();
+        let_producers_in(image, *id, MirrorPhase::Promoted(ends), &mut records);
+    }
+    Ok((if waits.is_empty() { records } else { Vec::new() }, waits))
+}
+
+/// Plans the first step of `failover`: the leaders stop copying, so that they can say what they have.
+pub fn begin_failover(image: &MetadataImage, scope: &Scope) -> Planned {
+    let mut records = Vec::new();
+    for (topic, copy) in in_scope(image, scope)? {
+        if matches!(copy.phase, MirrorPhase::Copying | MirrorPhase::Promoting) {
+            records.push(topic_record(
+                topic.id,
+                MirrorTopic { phase: MirrorPhase::FailingOver, ..copy.clone() },
+            ));
+        }
+    }
+    Ok((records, Vec::new()))
+}
+
+/// Plans the second step of `failover`.
+pub fn fail_over(image: &MetadataImage, scope: &Scope, reports: &Reports) -> Planned {
+    let mut records = Vec::new();
+    for (topic, _) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+        let end = |(index, state): (&_, &PartitionState)| {
+            let report = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })?;
+            (is_current(report, state) && report.state != CopyState::Copying).then_some(report.end)
+        };
+        let ends = topic.partitions.iter().map(end).collect();
+        let_producers_in(image, topic.id, MirrorPhase::FailedOver(ends), &mut records);
+    }
+    Ok((records, Vec::new()))
+}
+
+/// Plans that these topics are copied again, because the command that began their promotion is gone.
+pub fn lapse(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
+    let mut records = Vec::new();
+    for id in topics {
+        if let Some(copy) = image.mirrors().topic(*id)
+            && matches!(copy.phase, MirrorPhase::Promoting | MirrorPhase::FailingOver)
+        {
+            records.push(topic_record(*id, MirrorTopic { phase: MirrorPhase::Copying, ..(**copy).clone() }));
+        }
+    }
+    records
+}
+
+fn let_producers_in(image: &MetadataImage, id: TopicId, phase: MirrorPhase, records: &mut Vec<Record>) {
+    let (Some(topic), Some(copy)) = (image.topic_by_id(id), image.mirrors().topic(id)) else { return };
+    for (index, state) in topic.partitions.iter() {
+        let partition = TopicPartition { topic_id: id, partition: *index };
+        records.push(Record::PartitionChange { partition, state: in_next_epoch(state, PROMOTED_EPOCH_MIN) });
+    }
+    records.push(topic_record(
+        id,
+        MirrorTopic { phase, is_paused: false, cuts: Vec::new(), ..(**copy).clone() },
+    ));
+}

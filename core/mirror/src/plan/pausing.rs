@@ -1,0 +1,132 @@
+//! `pause` and `resume`, and the cuts of `resume --truncate`.
+
+use super::{Planned, in_next_epoch, in_scope, mirror_of, mirror_record, topic_record};
+use crate::catalog::Catalog;
+use crate::message::{Refusal, Scope};
+use crate::promotion::is_current;
+use crate::status::{CopyState, PartitionReport, Reports, Stop};
+use highwater_core::ids::{Offset, TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorCut, MirrorTopic, Record, Topic};
+use highwater_core::time::Timestamp;
+
+/// Plans a pause.
+pub fn pause(image: &MetadataImage, scope: &Scope) -> Planned {
+    let topics = in_scope(image, scope)?;
+    if scope.topics.is_empty() {
+        let paused = Mirror { is_paused: true, ..mirror_of(image, &scope.mirror)?.clone() };
+        return Ok((vec![mirror_record(&scope.mirror, paused)], Vec::new()));
+    }
+    let (mut records, mut notes) = (Vec::new(), Vec::new());
+    for (topic, copy) in topics {
+        if copy.phase.is_own() {
+            notes.push(format!("{} is promoted, and no longer copied.", topic.name));
+        } else {
+            records.push(topic_record(topic.id, MirrorTopic { is_paused: true, ..copy.clone() }));
+        }
+    }
+    Ok((records, notes))
+}
+
+/// What `resume --truncate` goes by.
+#[derive(Clone, Copy, Debug)]
+pub struct Truncation<'a> {
+    /// The source as it is now. A topic that was created again has its new id here.
+    pub catalog: &'a Catalog,
+    /// The time at which a new copy begins.
+    pub now: Timestamp,
+}
+
+/// Plans the end of a pause, and another attempt for stopped partitions.
+pub fn resume(
+    image: &MetadataImage,
+    scope: &Scope,
+    reports: &Reports,
+    cut: Option<Truncation<'_>>,
+) -> Planned {
+    let mirror = mirror_of(image, &scope.mirror)?;
+    let (mut records, mut notes) = (Vec::new(), Vec::new());
+    if mirror.is_paused && !scope.topics.is_empty() {
+        return Err(Refusal::invalid(format!(
+            "The whole mirror {} is paused: name no topics.",
+            scope.mirror
+        )));
+    }
+    if mirror.is_paused {
+        records.push(mirror_record(&scope.mirror, Mirror { is_paused: false, ..mirror.clone() }));
+    }
+    for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+        let mut next =
+            MirrorTopic { is_paused: false, attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
+        let stops = stops(topic, reports);
+        match cut {
+            Some(cut) => truncate(topic, &stops, cut, &mut next, (&mut records, &mut notes)),
+            None if stops.iter().any(|(_, stop)| matches!(stop, Stop::Outdated(_))) => {
+                notes.push(format!("{} goes on, and may keep keys that the source has deleted.", topic.name));
+                next.current_at = None;
+            }
+            None => {}
+        }
+        if copy.is_paused || !stops.is_empty() || next.source_id != copy.source_id {
+            records.push(topic_record(topic.id, next));
+        }
+    }
+    if cut.is_some() && notes.is_empty() {
+        notes.push("No partition has records to drop.".to_owned());
+    }
+    Ok((records, notes))
+}
+
+/// The partitions of a topic whose present leaders have stopped.
+fn stops<'a>(topic: &Topic, reports: &'a Reports) -> Vec<(&'a PartitionReport, &'a Stop)> {
+    let mut stops = Vec::new();
+    for (index, state) in topic.partitions.iter() {
+        if let Some(report) = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })
+            && let CopyState::Stopped(stop) = &report.state
+            && is_current(report, state)
+        {
+            stops.push((report, stop));
+        }
+    }
+    stops
+}
+
+fn truncate(
+    topic: &Topic,
+    stops: &[(&PartitionReport, &Stop)],
+    Truncation { catalog, now }: Truncation<'_>,
+    next: &mut MirrorTopic,
+    (records, notes): (&mut Vec<Record>, &mut Vec<String>),
+) {
+    let source = catalog.topics.iter().find(|source| *source.name == *topic.name);
+    let mut cuts = Vec::new();
+    if let Some(source) = source.filter(|it| it.id != next.source_id && next.source_id != TopicId::ZERO) {
+        (next.source_id, next.current_at) = (source.id, Some(now));
+        cuts.extend(topic.partitions.iter().map(|(index, _)| (*index, Offset::ZERO)));
+        notes.push(format!("{} is copied anew, from the source's new topic of that name.", topic.name));
+    } else {
+        for (report, stop) in stops {
+            let to = match stop {
+                Stop::Diverged(at) if *at > report.start => *at,
+                Stop::Diverged(_) | Stop::Outdated(_) | Stop::Overtaken(_) => Offset::ZERO,
+                Stop::Deleted | Stop::Recreated | Stop::Unreadable(..) => continue,
+            };
+            let (index, first, end) = (report.partition.partition, to.max(report.start), report.end);
+            notes.push(format!(
+                "{} partition {index} drops {} offsets, from {first} on.",
+                topic.name,
+                end.0 - first.0
+            ));
+            cuts.push((index, to));
+        }
+    }
+    for (index, to) in cuts {
+        let state = in_next_epoch(topic.partitions.get(&index).expect("it is a partition of the topic"), 0);
+        // A replica that was away has not made an earlier cut, but it follows a leader that has before it can lead.
+        next.cuts.retain(|cut| cut.partition != index);
+        next.cuts.push(MirrorCut { partition: index, leader_epoch: state.leader_epoch, to });
+        records.push(Record::PartitionChange {
+            partition: TopicPartition { topic_id: topic.id, partition: index },
+            state,
+        });
+    }
+}
