@@ -1,0 +1,171 @@
+//! Topics, settings, ACLs and quotas, and the mirror's own definition.
+
+use crate::copying::{copied, source};
+use crate::source::TOPIC;
+use crate::world::{CONTEXT, HERE, NAME, World, all, mirror};
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::{ConfigResource, Controller, FORMAT_FEATURE, Mirror, QuotaEntity, Record};
+use highwater_core::security::{Acl, Permission, SecurityRecord};
+use highwater_mirror::catalog::{Catalog, Selection, SourceTopic, fence};
+use highwater_mirror::message::Scope;
+use highwater_mirror::plan;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    CreatableTopic, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest,
+};
+
+fn map(settings: &[(&str, &str)]) -> ConfigMap {
+    settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn add(world: &mut World, records: Vec<Record>) {
+    world.commit(Ok((records, Vec::new())));
+}
+
+#[test]
+fn settings_follow_but_for_those_of_one_cluster() {
+    let mut world = World::new(source(1, 0));
+    let id = world.id(0).topic_id;
+    let own = |name: &str, value: &str| Record::Config {
+        resource: ConfigResource::Topic(id),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    add(&mut world, vec![own("highwater.acks.durable", "true"), own("segment.ms", "5000")]);
+    world.source.topic.defaults = map(&[("retention.ms", "-1"), ("cleanup.policy", "delete")]);
+    world.source.topic.settings = map(&[
+        ("retention.bytes", "1000"),
+        ("min.insync.replicas", "2"),
+        ("remote.storage.enable", "true"),
+        ("leader.replication.throttled.replicas", "0:9"),
+        ("confluent.placement.constraints", "{}"),
+    ]);
+    let notes = world.follow(&world.source.catalog());
+    assert_eq!(notes[0], "riders: min.insync.replicas is 1 instead of 2.");
+    assert!(
+        notes.len() == 2 && notes[1].contains("confluent.placement.constraints stays behind"),
+        "{notes:?}"
+    );
+    let expected = [
+        ("highwater.acks.durable", "true"),
+        ("min.insync.replicas", "1"),
+        ("retention.bytes", "1000"),
+        ("retention.ms", "-1"),
+    ];
+    assert_eq!(*world.image.config(&ConfigResource::Topic(id)), map(&expected));
+
+    let retention = |world: &World| world.image.topic_config(HERE, CONTEXT.fixed, id).retention_bytes;
+    assert_eq!(retention(&world), None, "the source's retention decides");
+    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    world.source.topic.settings.clear();
+    world.follow(&world.source.catalog());
+    assert_eq!(retention(&world), Some(1000), "a promoted topic is ours");
+}
+
+#[test]
+fn many_topics_come_in_several_batches_and_one_that_exists_is_left_alone() {
+    let mut world = World::new(source(1, 0));
+    let topics = vec![CreatableTopic {
+        name: "t7".to_owned(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    }];
+    let request = CreateTopicsRequest { topics, ..Default::default() };
+    let records = Controller::new(world.image.clone())
+        .plan_create_topics(CONTEXT, &request, &[TopicId([9; 16])])
+        .records;
+    add(&mut world, records);
+    let topic = |number| SourceTopic { name: format!("t{number}"), partitions: 2, ..SourceTopic::default() };
+    let catalog = Catalog { topics: (0..250).map(topic).collect(), ..world.source.catalog() };
+    assert_eq!(world.follow(&catalog), ["t7 is not copied: this cluster has a topic of that name."]);
+    assert_eq!(
+        (plan::members(&world.image, NAME).len(), world.image.topic("t7").unwrap().partition_count()),
+        (250, 1)
+    );
+
+    let topics = vec![CreatePartitionsTopic { name: TOPIC.to_owned(), count: 2, assignments: None }];
+    let request = CreatePartitionsRequest { topics, ..Default::default() };
+    let refused = Controller::new(world.image).plan_create_partitions(&request).response.results.remove(0);
+    assert_eq!(refused.error_code, ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn rules_follow_until_the_first_promotion_and_ours_stay() {
+    let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence(topic) };
+    let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
+    let mut world = copied(source(1, 0));
+    add(&mut world, vec![Record::Security(SecurityRecord::Acl(allow("ours"), true))]);
+    let follow = |world: &mut World, acls: &[Acl], rate: Option<f64>| {
+        let quotas = rate.map(|rate| ((user.clone(), "producer_byte_rate".to_owned()), rate));
+        let (acls, quotas) = (Some(acls.iter().cloned().collect()), Some(quotas.into_iter().collect()));
+        world.follow(&Catalog { acls, quotas, ..world.source.catalog() });
+        let names = Vec::from_iter(world.image.security().acls.iter().map(|acl| acl.name.clone()));
+        (names.join(" "), world.image.quota(&user).and_then(|quota| quota.values().next().copied()))
+    };
+    assert_eq!(
+        follow(&mut world, &[allow("a"), allow("ours")], Some(10.0)),
+        ("a ours".to_owned(), Some(10.0))
+    );
+    assert_eq!(follow(&mut world, &[allow("b")], Some(20.0)), ("b ours".to_owned(), Some(20.0)));
+    assert_eq!(follow(&mut world, &[], None), ("ours".to_owned(), None));
+
+    world.commit(plan::begin_promotion(&world.image, &all(), true));
+    let lapsed = plan::lapse(&world.image, &[world.id(0).topic_id]);
+    add(&mut world, lapsed);
+    assert_eq!(
+        follow(&mut world, &[allow("b"), fence(TOPIC)], Some(30.0)),
+        ("b ours".to_owned(), Some(30.0))
+    );
+    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    assert_eq!(follow(&mut world, &[allow("c")], None), ("b c ours".to_owned(), Some(30.0)));
+}
+
+#[test]
+fn a_definition_is_checked_and_can_be_repeated() {
+    let mut world = World::new(source(1, 0));
+    let refusal = |name, mirror: Mirror| plan::create(&world.image, name, &mirror).unwrap_err().message;
+    assert!(refusal("a b", mirror()).contains("name"));
+    assert!(refusal(NAME, Mirror { interval_ms: 0, ..mirror() }).contains("interval"));
+    assert!(refusal(NAME, Mirror { bytes_per_second_max: Some(1), ..mirror() }).contains("rate"));
+    assert!(refusal(NAME, Mirror { cluster_id: "other".to_owned(), ..mirror() }).contains("another name"));
+    let older = world.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 5 }]);
+    assert_eq!(plan::create(&older, NAME, &mirror()).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    assert!(plan::create(&world.image, NAME, &mirror()).unwrap().0.is_empty());
+
+    world.commit(plan::pause(&world.image, &all()));
+    assert!(plan::begin_promotion(&world.image, &all(), false).is_err());
+    world.commit(plan::create(&world.image, NAME, &Mirror { keeps_longer: true, ..mirror() }));
+    assert!(world.image.mirrors().get(NAME).is_some_and(|mirror| mirror.keeps_longer && mirror.is_paused));
+    assert!(plan::create(&world.image, NAME, &mirror()).is_err(), "that would delete records");
+    let unknown = Scope { topics: vec!["other".to_owned()], ..all() };
+    assert_eq!(
+        plan::pause(&world.image, &unknown).unwrap_err().message,
+        "The mirror old has no topic 'other'."
+    );
+}
+
+#[test]
+fn deleting_a_mirror_deletes_no_topic_unasked() {
+    let mut world = World::new(source(1, 0));
+    assert!(plan::delete(&world.image, NAME, false).unwrap_err().message.contains("still copies riders"));
+    world.commit(plan::delete(&world.image, NAME, true));
+    assert!(world.image.topic(TOPIC).is_none() && world.image.mirrors().is_empty());
+
+    let mut world = World::new(source(1, 0));
+    world.commit(plan::fail_over(&world.image, &all(), &Default::default()));
+    for _ in 0..2 {
+        world.commit(plan::delete(&world.image, NAME, true));
+        assert!(world.image.topic(TOPIC).is_some() && world.image.mirrors().is_empty());
+    }
+}
+
+#[test]
+fn patterns_match_whole_names_and_no_internal_topic() {
+    let selection = Selection::of(&Mirror { topics: r"a\.b|c.*|__.*".to_owned(), ..mirror() }).unwrap();
+    assert_eq!(selection.named_topics, ["a.b"]);
+    let names = ["a.b", "xa.b", "cab", "__own", "__consumer_offsets", "__remote_log_metadata"];
+    assert_eq!(names.map(|name| selection.has_topic(name)), [true, false, true, true, false, false]);
+    assert!(Selection::of(&Mirror { groups: "(".to_owned(), ..mirror() }).unwrap_err().contains("groups"));
+}
