@@ -1,15 +1,18 @@
 //! `highwater mirror`: a live copy of another cluster, with the same offsets.
 
+mod check;
 mod controller;
 mod create;
 mod delete;
 mod failover;
 mod pause;
 mod promote;
+mod reading;
 mod selection;
 mod source;
 mod status;
 mod values;
+mod verify;
 mod wait;
 
 use clap::{Args, Subcommand};
@@ -25,6 +28,8 @@ use highwater_report::CliError;
   highwater mirror status
   highwater mirror promote old")]
 pub(super) enum MirrorCommand {
+    /// Show what a mirror would copy, and what cannot come along
+    Check(check::CheckArgs),
     /// Start to copy a cluster, or change a mirror's options
     Create(create::CreateArgs),
     /// Show the state and the lag of mirrors
@@ -34,6 +39,8 @@ pub(super) enum MirrorCommand {
     Pause(pause::PauseArgs),
     /// Go on after a pause, or where partitions have stopped
     Resume(pause::ResumeArgs),
+    /// Compare the copy with its source, batch by batch
+    Verify(verify::VerifyArgs),
     /// Wait until nothing is missing, then let producers write here
     Promote(promote::PromoteArgs),
     /// Let producers write here at once, and say what is missing
@@ -46,10 +53,12 @@ pub(super) enum MirrorCommand {
 /// Runs one of them.
 pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliError> {
     match command {
+        MirrorCommand::Check(args) => check::run(args, output),
         MirrorCommand::Create(args) => create::run(args, output),
         MirrorCommand::Status(args) => status::run(args, output),
         MirrorCommand::Pause(args) => pause::pause(args, output),
         MirrorCommand::Resume(args) => pause::resume(args, output),
+        MirrorCommand::Verify(args) => verify::run(args, output),
         MirrorCommand::Promote(args) => promote::run(args, output),
         MirrorCommand::Failover(args) => failover::run(args, output),
         MirrorCommand::Delete(args) => delete::run(args, output),

@@ -86,6 +86,11 @@ impl SourceArgs {
 }
 
 impl Access {
+    /// How this process connects to the source.
+    pub(super) fn dial(&self) -> SecureDial {
+        self.dial.clone()
+    }
+
     /// The brokers that the flags name, or else the `known` ones of a mirror.
     pub(super) fn bootstrap(&self, known: &str) -> Result<String, CliError> {
         match &self.bootstrap {

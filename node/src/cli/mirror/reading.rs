@@ -1,0 +1,130 @@
+//! What `check` and `verify` read of a cluster. An error is a sentence for the operator.
+
+use bytes::Bytes;
+use highwater_client::ClientError;
+use highwater_client::offsets::{self, EARLIEST, LATEST};
+use highwater_core::client::producer::Lane;
+use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_mirror::catalog::SourceTopic;
+use highwater_mirror_link::SourceDial;
+use highwater_mirror_link::source::Source;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
+use highwater_report::CliError;
+use highwater_security::SecureDial;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// For how long a leader that is elected or a broker that restarts is waited for.
+const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
+const FETCH_WAIT_MS: i32 = 500;
+
+/// From the log start to the high watermark of each partition.
+pub(super) type Logs = SortedMap<Lane, Range<Offset>>;
+
+/// A client that reads a cluster as a mirror does. It connects when it is first used.
+pub(super) fn reader(dial: SecureDial, bootstrap: &str) -> Result<Source, CliError> {
+    Source::new(SourceDial::new(dial), bootstrap).map_err(CliError::usage)
+}
+
+/// The first `count` partitions of a topic.
+pub(super) fn partitions(topic: &str, count: usize) -> impl Iterator<Item = Lane> {
+    (0..).take(count).map(move |index| Lane { topic: topic.into(), partition: PartitionIndex(index) })
+}
+
+/// A partition in a sentence.
+pub(super) fn place(lane: &Lane) -> String {
+    format!("{} partition {}", lane.topic, lane.partition)
+}
+
+/// Where these logs start and end. A partition whose leader does not tell is left out.
+pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, String> {
+    let mut topics = Vec::from_iter(lanes.iter().map(|lane| &*lane.topic));
+    topics.dedup();
+    cluster.cluster().refresh(Some(&topics)).await.map_err(|error| cluster.explain(&error))?;
+    let starts = list(cluster, lanes, EARLIEST).await?;
+    let ends = list(cluster, lanes, LATEST).await?;
+    let log = |(lane, start): (Lane, Offset)| ends.get(&lane).map(|end| (lane, start..start.max(*end)));
+    Ok(starts.into_iter().filter_map(log).collect())
+}
+
+async fn list(cluster: &Source, lanes: &[Lane], which: Timestamp) -> Result<SortedMap<Lane, Offset>, String> {
+    let deadline = Instant::now() + PATIENCE / 5;
+    loop {
+        let found = offsets::list_all(cluster.cluster(), lanes, which).await;
+        let found = found.map_err(|error| cluster.explain(&error))?;
+        match found.failed {
+            Some(error) if error.is_retriable() && Instant::now() < deadline => sleep(PAUSE).await,
+            Some(error) if found.offsets.is_empty() => return Err(cluster.explain(&error)),
+            _ => return Ok(found.offsets.into_iter().map(|(lane, found)| (lane, found.offset)).collect()),
+        }
+    }
+}
+
+/// The batches from `offset` on: at least one, and then up to `bytes_max`. `None` if the log does not have that offset.
+pub(super) async fn fetch(
+    cluster: &Source,
+    lane: &Lane,
+    offset: Offset,
+    bytes_max: i32,
+) -> Result<Option<Bytes>, String> {
+    let partition = FetchPartition {
+        partition: lane.partition.0,
+        fetch_offset: offset.0,
+        partition_max_bytes: bytes_max,
+        ..FetchPartition::default()
+    };
+    let topic =
+        FetchTopic { topic: lane.topic.to_string(), partitions: vec![partition], ..FetchTopic::default() };
+    let request = FetchRequest {
+        max_wait_ms: FETCH_WAIT_MS,
+        min_bytes: 1,
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let why = match fetch_once(cluster, lane, &request).await {
+            Ok((ErrorCode::None, bytes)) if !bytes.is_empty() => return Ok(Some(bytes)),
+            // A quota holds it back, or it has to come from an object store.
+            Ok((ErrorCode::None, _)) => format!("the leader sends nothing from offset {offset} on"),
+            Ok((ErrorCode::OffsetOutOfRange, _)) => return Ok(None),
+            Ok((code, _)) if !code.is_retriable() => return Err(format!("the leader answers {code}")),
+            Ok((code, _)) => format!("the leader answers {code}"),
+            Err(why) => why,
+        };
+        if Instant::now() >= deadline {
+            return Err(why);
+        }
+        cluster.cluster().forget(&lane.topic);
+        sleep(PAUSE).await;
+    }
+}
+
+async fn fetch_once(
+    cluster: &Source,
+    lane: &Lane,
+    request: &FetchRequest,
+) -> Result<(ErrorCode, Bytes), String> {
+    let explain = |error: ClientError| cluster.explain(&error);
+    let (leader, _) = cluster.cluster().leader(&lane.topic, lane.partition).await.map_err(explain)?;
+    let answer = cluster.fetch(leader, request, false).await?;
+    Ok(match answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
+        Some(data) => (data.error_code, data.records.unwrap_or_default()),
+        None => (answer.error_code, Bytes::new()),
+    })
+}
+
+/// Whether a cleaner removes records from this topic.
+pub(super) fn is_compacted(topic: &SourceTopic) -> bool {
+    setting(topic, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
+/// A setting of a topic, or its brokers' default.
+pub(super) fn setting<'a>(topic: &'a SourceTopic, name: &str) -> Option<&'a str> {
+    topic.settings.get(name).or_else(|| topic.defaults.get(name)).map(|value| value.trim())
+}
