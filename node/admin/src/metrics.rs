@@ -1,6 +1,7 @@
 //! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
 //! each up to a limit, so that a page does not grow with them.
 
+mod mirrors;
 mod store;
 
 use crate::label::LabelValue;
@@ -75,6 +76,7 @@ impl Collector for Metrics {
             page.schemas(node)?;
             page.disk(node)?;
             page.store(node)?;
+            page.mirrors(node)?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ const ASSETS: &[Asset] = assets! {
     "main.js" "dom.js" "format.js" "json.js" "live.js" "list.js" "chart.js" "command.js"
     "doors.js" "parts.js" "record.js" "stream.js" "worker.js"
     "overview.js" "topics.js" "topic.js" "messages.js" "groups.js" "group.js" "share.js" "letters.js" "transactions.js"
-    "schemas.js" "subject.js"
+    "schemas.js" "subject.js" "mirrors.js"
 };
 
 /// One of the files.

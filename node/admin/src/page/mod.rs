@@ -13,6 +13,7 @@ mod guard;
 mod late;
 mod letters;
 mod live;
+mod mirrors;
 mod overview;
 mod passed_on;
 mod records;
@@ -63,6 +64,7 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/groups", get(group_list))
         .route("/api/group", get(group))
         .route("/api/transactions", get(transaction_list))
+        .route("/api/mirrors", get(mirror_list))
         .route("/api/records", get(record_list))
         .route("/api/record", get(record))
         .route("/api/letters", get(letter_list))
@@ -209,6 +211,10 @@ async fn group(Looking(viewer): Looking, Query(named): Query<Named>, headers: He
 
 async fn transaction_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
     live::show(&headers, transactions::Transactions(viewer.transactions.look())).await
+}
+
+async fn mirror_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
+    live::show(&headers, mirrors::Mirrors(viewer.mirrors.look())).await
 }
 
 /// The records there are, or for whoever takes events those to come.

@@ -4,7 +4,7 @@ use super::cluster::{self, Snapshot};
 use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::shared::Shared;
-use super::transactions;
+use super::{mirrors, transactions};
 use highwater_broker::node::Node;
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
 use highwater_core::sync::Mutex;
@@ -46,6 +46,7 @@ pub(crate) struct Viewer {
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
     pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
+    pub(super) mirrors: Arc<Shared<Result<mirrors::Look, String>>>,
 }
 
 impl Viewer {
@@ -57,6 +58,7 @@ impl Viewer {
     ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
+            let of_mirrors = me.clone();
             Self {
                 node: Arc::downgrade(node),
                 entrance,
@@ -71,6 +73,10 @@ impl Viewer {
                 transactions: Shared::new(
                     GROUPS_INTERVAL,
                     Box::new(move |_| Box::pin(transactions::look(of_transactions.clone()))),
+                ),
+                mirrors: Shared::new(
+                    GROUPS_INTERVAL,
+                    Box::new(move |_| Box::pin(mirrors::look(of_mirrors.clone()))),
                 ),
                 groups: Shared::new(
                     GROUPS_INTERVAL,

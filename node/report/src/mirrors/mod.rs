@@ -4,8 +4,11 @@ mod state;
 
 pub use state::State;
 
+use crate::client::Client;
+use highwater_client::ClientError;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::time::Timestamp;
+use highwater_mirror::message::{Answer, Command};
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionStatus, Stop, TopicStatus, Trouble};
 use serde::Serialize;
 
@@ -134,6 +137,14 @@ pub struct StopView {
     pub offset: Option<i64>,
     /// The cause and its remedy.
     pub message: String,
+}
+
+/// Asks the active controller for all mirrors, once.
+pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
+    match highwater_mirror_link::ask(&client.any().await?, &Command::Status { name: None }).await? {
+        Answer::Status(all) => Ok(all.iter().map(MirrorView::of).collect()),
+        _ => Err(ClientError::Correlation),
+    }
 }
 
 impl Lag {

@@ -30,6 +30,20 @@ pub enum State {
 }
 
 impl State {
+    /// Every state.
+    pub const ALL: [Self; 10] = [
+        Self::Promoted,
+        Self::FailedOver,
+        Self::Copying,
+        Self::Starting,
+        Self::Promoting,
+        Self::Paused,
+        Self::FailingOver,
+        Self::Unknown,
+        Self::Waiting,
+        Self::Stopped,
+    ];
+
     pub(super) fn of(topic: &TopicStatus, partition: &PartitionStatus) -> Self {
         let copy = partition.report.as_ref().map(|report| &report.state);
         match (&topic.phase, copy) {

@@ -21,6 +21,7 @@ const SUBJECTS: Subjects = &[
         "highwater_partitions highwater_log_bytes highwater_log_damages highwater_lost highwater_scrub highwater_disk",
     ),
     ("Object store", "highwater_store"),
+    ("Mirrors", "highwater_mirror"),
     ("Replication", "highwater_leader_ highwater_under highwater_replication highwater_follow highwater_isr"),
     (
         "Cluster",
@@ -37,7 +38,7 @@ const SUBJECTS: Subjects = &[
 ];
 
 /// Labels with more values than a table has room for.
-const OPEN_LABELS: [&str; 6] = ["api", "cluster", "group", "status", "topic", "version"];
+const OPEN_LABELS: [&str; 7] = ["api", "cluster", "group", "mirror", "status", "topic", "version"];
 
 pub(crate) fn part() -> String {
     let metrics = read(&page());
@@ -53,8 +54,11 @@ pub(crate) fn part() -> String {
 
 /// A broker does not show a metric whose condition it does not meet, so this compares with the names in the source.
 fn assert_complete(metrics: &[Metric]) {
-    let read = |file| std::fs::read_to_string(super::root().join(file)).expect("the source can be read");
-    let source = ["node/admin/src/metrics.rs", "node/admin/src/metrics/store.rs"].map(read).concat();
+    let read = |file| {
+        std::fs::read_to_string(super::root().join("node/admin/src").join(file))
+            .expect("the source can be read")
+    };
+    let source = ["metrics.rs", "metrics/mirrors.rs", "metrics/store.rs"].map(read).concat();
     let is_in_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let is_name = |text: &&str| text.starts_with("highwater_") && text.chars().all(is_in_name);
     let names: Vec<_> = source.split('"').filter(is_name).collect();
@@ -129,7 +133,7 @@ fn read(page: &str) -> Vec<Metric> {
     metrics
 }
 
-/// What a broker shows that has a topic, groups, a schema, a certificate, an object store and a finished check of its segments. Without these, some
+/// What a broker shows that has a topic, groups, a schema, a certificate, an object store, a mirror and a finished check of its segments. Without these, some
 /// metrics would have no labels, and others would be absent.
 fn page() -> String {
     let dir = tempfile::tempdir().expect("a directory can be made");
@@ -156,6 +160,9 @@ fn page() -> String {
     succeed(&mut client("topic create docs"));
     succeed(&mut client("produce docs --raw --file ca.pem"));
     succeed(&mut client("consume docs --group readers --from earliest"));
+    let source = Serve::ephemeral().start();
+    source.command("topic create copied");
+    succeed(&mut client(&format!("mirror create old --from {} --interval 100ms --wait", source.address())));
     let mut cooks =
         client("work docs --group cooks --from-beginning -- sleep 5").spawn().expect("the command starts");
     let deadline = Instant::now() + PATIENCE;
@@ -166,7 +173,9 @@ fn page() -> String {
         let are_working = page.contains("highwater_share_group_in_flight_records{");
         let is_saved =
             page.contains("highwater_store_bytes{") && page.contains("highwater_store_backup_last");
-        if are_working && is_saved && page.contains("highwater_scrub_last_pass") {
+        let is_copied = page.contains("highwater_mirror_lag_seconds{")
+            && page.contains("highwater_mirror_last_sync_timestamp_seconds{");
+        if are_working && is_saved && is_copied && page.contains("highwater_scrub_last_pass") {
             break page;
         }
         assert!(cooks.try_wait().expect("it is our child").is_none(), "they have ended");

@@ -10,6 +10,7 @@ import { openGroup } from "./group.js";
 import { openGroups } from "./groups.js";
 import { openLetters } from "./letters.js";
 import { openMessages } from "./messages.js";
+import { openMirrors } from "./mirrors.js";
 import { openOverview } from "./overview.js";
 import { openSchemas } from "./schemas.js";
 import { openSubject } from "./subject.js";
@@ -30,6 +31,7 @@ const VIEWS = {
   groups: { label: "Groups", open: openGroups },
   transactions: { label: "Transactions", open: openTransactions },
   schemas: { label: "Schemas", open: openSchemas },
+  mirrors: { label: "Mirrors", open: openMirrors },
   topic: { open: openTopic },
   group: { open: openGroup },
   letters: { open: openLetters },
@@ -108,7 +110,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key === "/") {
     event.preventDefault();
     openFinder();
-  } else if (/^[1-6]$/.test(event.key)) {
+  } else if (/^[1-7]$/.test(event.key)) {
     location.hash = `#/${Object.keys(VIEWS)[Number(event.key) - 1]}`;
   }
 });

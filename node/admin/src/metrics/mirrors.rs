@@ -1,0 +1,125 @@
+//! The figures of mirrors, as the active controller saw them in its last round. A scrape asks no other node.
+
+use super::{OTHERS, Page, as_gauge, highest};
+use crate::label::LabelValue;
+use highwater_broker::node::Node;
+use highwater_report::mirrors::{MirrorView, State, TopicView};
+use prometheus_client::metrics::MetricType;
+use std::fmt;
+use std::sync::Arc;
+
+impl Page<'_> {
+    pub(super) fn mirrors(&mut self, node: &Node) -> fmt::Result {
+        let mirrors = Vec::from_iter(node.mirrors().last_statuses().iter().map(MirrorView::of));
+        if mirrors.is_empty() {
+            return Ok(());
+        }
+        self.mirror_sources(&mirrors)?;
+        self.mirror_states(&mirrors)?;
+        self.mirror_lag_seconds(&mirrors)?;
+        let help = "Offsets of the source that the copy lacks; absent while that is unknown";
+        self.by_mirror_topic("highwater_mirror_lag_records", help, &mirrors, |topic| topic.lag.records)?;
+        let help = "Offsets that the source deleted before the present leaders could copy them";
+        self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
+        let help = "Offsets that a promoted topic has gained at the source since, which are not copied";
+        self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
+            Some(topic.source_grown)
+        })
+    }
+
+    fn mirror_sources(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
+        let help = "Whether the controller fails to copy topics, settings and offsets that are still needed";
+        let is_failing = |mirror: &MirrorView| mirror.trouble.is_some() && !mirror.state.takes_writes();
+        let failing = mirrors.iter().map(|mirror| (&mirror.name, u8::from(is_failing(mirror))));
+        self.gauges("highwater_mirror_source_failing", help, "mirror", failing)?;
+        let help = "When topics, settings and the offsets of groups were last copied, in seconds since 1970";
+        let synced = mirrors.iter().filter_map(|mirror| Some((&mirror.name, mirror.synced_at_ms? / 1000)));
+        self.gauges("highwater_mirror_last_sync_timestamp_seconds", help, "mirror", synced)?;
+        let help = "Things that cannot come along, which `highwater mirror status` names";
+        let notes = mirrors.iter().map(|mirror| (&mirror.name, mirror.notes.len()));
+        self.gauges("highwater_mirror_notes", help, "mirror", notes)
+    }
+
+    fn mirror_states(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
+        let mut partitions = Vec::new();
+        let mut groups = Vec::new();
+        for mirror in mirrors {
+            let name = mirror.name.as_str();
+            for state in State::ALL {
+                let all = mirror.topics.iter().flat_map(|topic| &topic.partitions);
+                let count = all.filter(|partition| partition.state == state).count();
+                partitions.push((name, state.word().into(), as_gauge(count)));
+            }
+            groups.push((name, "copied".into(), as_gauge(mirror.copied_groups.len())));
+            groups.push((name, "moved".into(), as_gauge(mirror.moved_groups.len())));
+        }
+        self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;
+        let help = "Groups whose offsets follow the source, and groups that have moved here";
+        self.by_mirror("highwater_mirror_groups", help, "state", groups)
+    }
+
+    fn mirror_lag_seconds(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
+        let help = "Time since the copy last had everything; absent until a leader has caught up once";
+        let name = "highwater_mirror_lag_seconds";
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for mirror in mirrors {
+            for (topic, ms) in highest_topics(mirror, |topic| topic.lag.ms).0 {
+                let labels = [("mirror", LabelValue(&mirror.name)), ("topic", LabelValue(&topic))];
+                metric.encode_family(&labels)?.encode_gauge(&(ms as f64 / 1000.0))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A figure that can be summed over topics.
+    fn by_mirror_topic(
+        &mut self,
+        name: &str,
+        help: &str,
+        mirrors: &[MirrorView],
+        figure: fn(&TopicView) -> Option<i64>,
+    ) -> fmt::Result {
+        let mut lines = Vec::new();
+        for mirror in mirrors {
+            let (mut named, others) = highest_topics(mirror, figure);
+            named.extend(others.map(|sum| (OTHERS.into(), sum)));
+            lines.extend(
+                named.into_iter().map(|(topic, value)| (mirror.name.as_str(), topic, as_gauge(value))),
+            );
+        }
+        self.by_mirror(name, help, "topic", lines)
+    }
+
+    /// Each line has its mirror, the value of `label`, and its figure.
+    fn by_mirror(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        lines: Vec<(&str, Arc<str>, i64)>,
+    ) -> fmt::Result {
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (mirror, of, value) in lines {
+            metric
+                .encode_family(&[("mirror", LabelValue(mirror)), (label, LabelValue(&of))])?
+                .encode_gauge(&value)?;
+        }
+        Ok(())
+    }
+}
+
+/// As [`highest`], among the topics whose figure is known.
+fn highest_topics(
+    mirror: &MirrorView,
+    figure: fn(&TopicView) -> Option<i64>,
+) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
+    // A source chooses its offsets. This bound keeps their sum from overflowing.
+    let bounded = |value: i64| value.unsigned_abs().min(u64::MAX / mirror.topics.len() as u64);
+    highest(
+        mirror
+            .topics
+            .iter()
+            .filter_map(|topic| Some((topic.name.as_str().into(), bounded(figure(topic)?))))
+            .collect(),
+    )
+}
