@@ -172,6 +172,7 @@ stories! {
     two_members,
     lost_responses,
     zombies,
+    copied_offsets,
     static_members,
     cooperative,
     time_outs,

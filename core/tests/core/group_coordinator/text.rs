@@ -190,6 +190,7 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
             GroupRequest::LeaveGroup(version, request)
         }
         "commit" => GroupRequest::OffsetCommit(words.number("v", 9), commit(words, group_id)),
+        "copy-offsets" => GroupRequest::CopyOffsets(commit(words, group_id)),
         "fetch" => GroupRequest::OffsetFetch(fetch(words, group_id)),
         "offset-delete" => GroupRequest::OffsetDelete(offset_delete(words, group_id)),
         "describe" => {

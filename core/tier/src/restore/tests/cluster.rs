@@ -250,3 +250,45 @@ fn ten_thousand_partitions_fit_into_one_batch() {
     *partitions = vec![partitions[0].clone(); 10_000];
     assert_eq!(New::of(3).restore(&restoration).error_code, ErrorCode::None);
 }
+
+#[test]
+fn a_mirror_topic_comes_back_promoted_and_the_backup_has_no_login() {
+    use highwater_core::metadata::{Mirror, MirrorPhase, MirrorRecord, MirrorTopic};
+    use highwater_core::replica::is_promoted;
+
+    let mut lost = Lost::default();
+    let (copied, own) = (lost.topic("copied", 1, &[])[0], lost.topic("own", 1, &[])[0]);
+    let mirror = Mirror {
+        bootstrap: "source:9092".to_owned(),
+        client: "the password".into(),
+        cluster_id: "source".to_owned(),
+        topics: ".*".to_owned(),
+        groups: ".*".to_owned(),
+        copies_rules: true,
+        keeps_longer: false,
+        bytes_per_second_max: None,
+        interval_ms: 5000,
+        is_paused: false,
+        schemas_url: None,
+    };
+    let topic = MirrorTopic {
+        mirror: "old".to_owned(),
+        source_id: TopicId([9; 16]),
+        phase: MirrorPhase::Copying,
+        is_paused: false,
+        is_fenced: false,
+        attempt: 0,
+        current_at: None,
+        cuts: Vec::new(),
+    };
+    lost.add(&Record::Mirror(MirrorRecord::Mirror("old".to_owned(), Some(Box::new(mirror)))));
+    lost.add(&Record::Mirror(MirrorRecord::Topic(copied.topic_id, Some(Box::new(topic)))));
+    let (_, bytes) = crate::backup::encode(0, &lost.image, THEN);
+    let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+    assert!(has("source:9092") && !has("the password"));
+
+    let mut new = New::of(3);
+    new.restore(&lost.plan(OPTIONS).restoration);
+    let is_promoted = |partition| is_promoted(new.image.partition(partition).unwrap().leader_epoch);
+    assert!(is_promoted(copied) && !is_promoted(own) && new.image.mirrors().is_empty());
+}
