@@ -139,6 +139,9 @@ impl Copier {
                 self.touched.insert(id);
             }
             let mut part = known.unwrap_or_else(|| Part::new(wanted.clone()));
+            if let Some(link) = part.link.and_then(|broker| self.links.get(&broker)) {
+                note_silence(link, id, &mut part);
+            }
             part.want(wanted);
             self.parts.insert(id, part);
         }

@@ -74,6 +74,14 @@ fn an_idle_fetch_names_no_partition_and_a_lost_session_is_opened_anew() {
 }
 
 #[test]
+fn an_idle_partition_that_is_paused_knows_when_it_last_heard_of_the_source() {
+    let mut world = copied(source(1, 1));
+    world.run(1000);
+    world.commit(plan::pause(&world.image, &all()));
+    assert_eq!(world.report(0).source.unwrap().at, at(world.ms - 10).wall);
+}
+
+#[test]
 fn without_a_session_each_partition_comes_first_in_turn() {
     let mut world = copied(Source { keeps_sessions: false, ..source(3, 1) });
     let mut firsts =
