@@ -1,5 +1,6 @@
 //! The commands of `highwater mirror`, on the active controller.
 
+use crate::source::Source;
 use crate::{Mirrors, Running, syncing};
 use bytes::Bytes;
 use highwater_core::metadata::Mirror;
@@ -84,6 +85,12 @@ impl Mirrors {
             catalog.unwrap_or_else(|_| Err("it does not answer in time".to_owned())).map_err(|why| {
                 Refusal::invalid(format!("Node {} cannot read the source: {why}", self.host.id()))
             })?;
+        if self.is_this_cluster(&source, &catalog.cluster_id) {
+            return Err(Refusal::invalid(format!(
+                "{} is this cluster itself. --from names the source, and --bootstrap the cluster that gets the copy.",
+                mirror.bootstrap
+            )));
+        }
         if !catalog.missing_rights.is_empty() {
             return Err(Refusal::invalid(first_sentences(catalog.missing_rights).join("\n")));
         }
@@ -105,6 +112,14 @@ impl Mirrors {
         let followed = syncing::follow(self, name, &catalog).await.map_err(|_| crate::not_controller())?;
         notes.extend(followed.0);
         Ok(Answer::Done(notes))
+    }
+
+    /// The id alone does not tell: two clusters that began from one compose file have the same.
+    fn is_this_cluster(&self, source: &Source, cluster_id: &str) -> bool {
+        let (image, theirs) = (self.host.image(), source.cluster().brokers());
+        let mut ours = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
+        image.cluster_id() == Some(cluster_id)
+            && ours.any(|our| theirs.values().any(|their| their.host == our.host && their.port == our.port))
     }
 
     async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Answer, Refusal> {

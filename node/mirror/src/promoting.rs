@@ -108,7 +108,11 @@ impl Mirrors {
         }
 
         let mut memory = run.syncing.turn.lock().await;
-        follow_catalog(self, run, &mut memory).await?;
+        let (_, has_changed) = follow_catalog(self, run, &mut memory).await?;
+        if has_changed {
+            // A new topic may belong to this promotion.
+            return Ok(vec!["topics or settings have just changed at the source".to_owned()]);
+        }
         let failures = crate::groups::copy(self, run, &mut memory.groups, &reports, &closed.names).await?;
         if !failures.is_empty() {
             return Ok(failures);

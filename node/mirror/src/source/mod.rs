@@ -167,6 +167,9 @@ fn explain(whom: &str, error: &ClientError) -> String {
         | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
             format!("{whom} has closed the connection; if it runs, check security.protocol")
         }
+        ClientError::FrameLength(_) | ClientError::Correlation => {
+            format!("{whom} is no Kafka broker, or needs another security.protocol")
+        }
         error => format!("{whom}: {error}"),
     }
 }
