@@ -62,7 +62,7 @@ impl SourceArgs {
             Some(path) => client_settings::read(path).map_err(wrong)?,
             None => ConfigMap::new(),
         };
-        let dial = SecureDial::of(&settings).map_err(wrong)?;
+        let dial = SecureDial::of(&settings).map_err(|why| wrong(why + &quote_hint(&settings)))?;
         let of_file = settings.remove(BOOTSTRAP);
         let bootstrap = match (&self.from, of_file) {
             // The message about a wrong address would repeat the password.
@@ -83,6 +83,12 @@ impl SourceArgs {
         };
         Ok(Access { bootstrap, dial, settings, origin })
     }
+}
+
+/// In a `.properties` file, quotes are a part of the value.
+fn quote_hint(settings: &ConfigMap) -> String {
+    let quoted = settings.iter().find(|(_, value)| value.starts_with(['"', '\'']));
+    quoted.map(|(name, _)| format!("\n  write the value of {name} without quotes")).unwrap_or_default()
 }
 
 impl Access {

@@ -74,7 +74,7 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
         text += &format!("the source cannot be read since {since}: {}\n", trouble.why);
     }
     let table = match (mirror.topics.is_empty(), shows_partitions) {
-        (true, _) => format!("no topic matches {} yet\n", mirror.topics_pattern),
+        (true, _) => format!("it has no topic yet; its pattern is {}\n", mirror.topics_pattern),
         (false, true) => partition_table(mirror),
         (false, false) => topic_table(mirror),
     };

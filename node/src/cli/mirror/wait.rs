@@ -42,6 +42,7 @@ pub(super) async fn until_current(client: &Client, scope: &Scope) -> Result<Mirr
         if (troubled.is_some() || bar.is_hidden()) && rarely.is_due(begun.elapsed()) {
             let why = match troubled {
                 Some((topic, partition)) => describe(topic, partition),
+                None if copied == all => "the leaders ask the source for its latest records".to_owned(),
                 None => format!("{copied} of {all} records are copied"),
             };
             bar.suspend(|| note(format!("waiting: {why}")));
