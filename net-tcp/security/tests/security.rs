@@ -71,6 +71,32 @@ async fn every_kind_of_store_serves_on_both_sides() {
     }
 }
 
+#[tokio::test]
+async fn every_kind_of_store_works_as_text_without_its_files_and_passwords() {
+    let server = load("keys.jks", Role::Listener, &[]).unwrap();
+    for store in ["keys.jks", "keys.p12", "legacy.p12", "aes.pem"] {
+        let mut client = settings(&[
+            ("ssl.keystore.location", &format!("tests/files/{store}")),
+            ("ssl.keystore.password", "of-store"),
+            ("ssl.key.password", "of-key"),
+            ("ssl.truststore.location", "tests/files/trust.jks"),
+            ("ssl.truststore.type", "JKS"),
+        ]);
+        highwater_security::inline_stores(&mut client).unwrap();
+        let names = Vec::from_iter(client.keys().map(String::as_str));
+        assert_eq!(
+            names,
+            ["ssl.keystore.certificate.chain", "ssl.keystore.key", "ssl.truststore.certificates"]
+        );
+        let client = Tls::load(ListenerSettings::fixed(&client, ""), Role::Client).unwrap();
+        assert_eq!(
+            meet(&server, &client, "localhost").await,
+            (ADA.to_owned(), "served".to_owned()),
+            "{store}"
+        );
+    }
+}
+
 #[test]
 fn pem_is_read_without_line_ends_and_as_windows_saves_it() {
     let text = include_str!("files/des.pem");

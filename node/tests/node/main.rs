@@ -6,6 +6,7 @@ mod cluster;
 mod deploy;
 mod docs;
 mod input;
+mod mirror;
 mod page;
 mod ports;
 mod released;

@@ -3,6 +3,7 @@
 //! `PICTURES=target/pictures cargo test -p highwater --test node page::` takes the pictures of the docs on the way.
 
 mod browser;
+mod mirrors;
 mod schemas;
 mod story;
 mod timeline;

@@ -1,0 +1,67 @@
+//! A source with TLS, logins and ACLs, and what people get wrong about it.
+
+use super::harness::{Operator, fresh, numbers, on_the_page, quick};
+use crate::broker::harness::Serve;
+use crate::ports::lasting_address;
+
+const PASSWORD: &str = "right-7c1f0a";
+const WRONG_PASSWORD: &str = "wrong-93be4d";
+
+#[test]
+fn a_wrong_address_is_named() {
+    let target = fresh();
+    let new = Operator::at(target.address());
+    let nobody = lasting_address();
+    for verb in ["check", "create old"] {
+        new.says(&format!("mirror {verb} --from {nobody}"), 1, &format!("{nobody} refuses the connection"));
+    }
+    new.says("mirror create old", 2, "name the source");
+    new.says("mirror status", 0, "there is no mirror");
+}
+
+#[test]
+fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| dir.path().join(name).display().to_string();
+    let address = lasting_address();
+    let old = Operator::at(&address);
+    old.done(&format!("secure init {} --node {address}", dir.path().display()));
+    let source = quick(Serve::at(&dir.path().join("data")))
+        .args([file("node-1.properties").as_str()])
+        .listen("")
+        .start();
+    let old = old.with("HIGHWATER_COMMAND_CONFIG", file("admin.properties"));
+    assert_eq!(old.run("user add copier --password-stdin", PASSWORD).code, 0);
+    old.done("topic create orders");
+    old.produce("orders", 0..5);
+    old.done("acl allow --user copier --operation describe,describe-configs --topic orders --cluster");
+    for (name, password) in [("right", PASSWORD), ("wrong", WRONG_PASSWORD)] {
+        let settings = format!(
+            "bootstrap.servers={address}\nsecurity.protocol=SASL_SSL\nssl.truststore.location={}\n\
+             sasl.mechanism=SCRAM-SHA-512\nsasl.username=copier\nsasl.password={password}\n",
+            file("ca.pem")
+        );
+        std::fs::write(file(name), settings).unwrap();
+    }
+    let target = fresh();
+    // This variable is for our own cluster, which has no login.
+    let new = Operator::at(target.address()).with("HIGHWATER_SASL_PASSWORD", PASSWORD);
+
+    let mut said = String::new();
+    for verb in ["check", "create old"] {
+        let with = |name| format!("mirror {verb} --source-config {}", file(name));
+        said += &new.says(&with("wrong"), 1, "password");
+        said += &new.says(&with("right"), 1, "lacks the right read on the topic orders");
+    }
+    old.done("acl allow --user copier --operation read --topic orders");
+    let right = format!("--source-config {}", file("right"));
+    said += &new.says(&format!("mirror check {right}"), 0, "passwords cannot be copied: copier");
+    said += &new.says(&format!("mirror create old {right} --wait"), 0, "has 1 topic");
+    said += &new.says(&format!("mirror verify old {right}"), 0, "no difference");
+    said += &new.says("mirror promote old --fence", 1, "lacks the right alter");
+    assert_eq!(new.done("consume orders"), numbers(0..5));
+
+    said += &[new.done("mirror status --json"), on_the_page(&target), target.page("/metrics").1].concat();
+    said += &[target.stop_cleanly(), source.stop_cleanly()].concat();
+    assert!(!said.contains(PASSWORD) && !said.contains(WRONG_PASSWORD), "{said}");
+}

@@ -1,0 +1,6 @@
+//! `highwater mirror` between two real clusters.
+
+mod access;
+mod harness;
+mod moving;
+mod stops;
