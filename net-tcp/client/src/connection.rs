@@ -188,16 +188,19 @@ impl Connection {
             client_software_name: SchemaRegistryRequest::SOFTWARE.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
-        // An unknown version is answered in version 0, which alone has no more than code and list.
-        let frame = self.begin_in(&request, ApiVersionsRequest::VERSIONS.max).await?.frame().await?;
-        let mut versions = ApiVersionsRequest::VERSIONS.max;
-        if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
-            versions = 0;
-        }
-        let (_, answer) = decode_response::<ApiVersionsRequest>(&frame, versions)?;
-        match answer.error_code {
-            ErrorCode::None | ErrorCode::UnsupportedVersion => {}
-            code => return Err(ClientError::kafka(code)),
+        let newest = ApiVersionsRequest::VERSIONS.max;
+        let frame = self.begin_in(&request, newest).await?.frame().await?;
+        let answer = if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
+            // The refusal comes in version 0. Kafka lists only ApiVersions itself there, and before 2.4 nothing at all.
+            let (_, refusal) = decode_response::<ApiVersionsRequest>(&frame, 0)?;
+            let own = refusal.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions.code());
+            let version = own.map_or(0, |api| api.max_version.clamp(0, newest));
+            self.begin_in(&request, version).await?.answer().await?
+        } else {
+            decode_response::<ApiVersionsRequest>(&frame, newest)?.1
+        };
+        if answer.error_code.is_error() {
+            return Err(ClientError::kafka(answer.error_code));
         }
         Ok(answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }

@@ -54,6 +54,33 @@ async fn versions_are_those_that_both_speak() {
     assert_eq!(connection.send(&HeartbeatRequest::default()).await.unwrap().throttle_time_ms, 1);
 }
 
+/// So answers Kafka before 3.9.
+#[tokio::test]
+async fn a_broker_whose_refusal_lists_only_api_versions_is_asked_again() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let (ours, mut theirs) = tokio::io::duplex(1 << 16);
+    tokio::spawn(async move {
+        let api = |key: ApiKey, max_version| ApiVersion { api_key: key.code(), min_version: 0, max_version };
+        while let Ok(size) = theirs.read_u32().await {
+            let mut request = vec![0; size as usize];
+            theirs.read_exact(&mut request).await.unwrap();
+            let mut version = i16::from_be_bytes([request[2], request[3]]);
+            let correlation_id = i32::from_be_bytes(request[4..8].try_into().unwrap());
+            let mut answer = ApiVersionsResponse::default();
+            answer.api_keys.push(api(ApiKey::ApiVersions, 3));
+            if version > 3 {
+                (answer.error_code, version) = (ErrorCode::UnsupportedVersion, 0);
+            } else {
+                answer.api_keys.push(api(ApiKey::Metadata, 11));
+            }
+            let header = ResponseHeader { key: ApiKey::ApiVersions, version, correlation_id };
+            theirs.write_all(&ResponseBody::from(answer).frame(header).unwrap()).await.unwrap();
+        }
+    });
+    let connection = Connection::open(ours, ClientOptions::default()).await.unwrap();
+    assert_eq!(connection.version::<MetadataRequest>(), Ok(11));
+}
+
 #[tokio::test]
 async fn an_answer_that_does_not_come_ends_the_connection() {
     let town = Town::build(1, ApiTable::served(), |_, _| None);
