@@ -5,7 +5,7 @@ use highwater_client::ClientError;
 use highwater_core::config::ConfigSource;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{QuotaEntity, resource_type};
-use highwater_core::security::{Acl, Operation};
+use highwater_core::security::{Acl, Operation, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::catalog::{Catalog, Selection, SourceTopic, is_carried_default};
 use highwater_protocol::ErrorCode;
@@ -127,6 +127,25 @@ impl Source {
         }
         catalog.acls = Some(acls);
         Ok(())
+    }
+
+    /// Checks that each topic has an ACL. A topic without one is either open to everybody, which its first ACL would end for readers
+    /// and for the mirror, or only super users write to it, whom no ACL stops.
+    pub(super) async fn check_protected(&self, topics: &[String]) -> Result<(), String> {
+        let mut catalog = Catalog::default();
+        self.add_acls(&mut catalog).await?;
+        // Without an authorizer or the right to see ACLs, the source refuses the new ones and says why.
+        let Some(acls) = catalog.acls else { return Ok(()) };
+        let is_protected = |topic: &&String| {
+            acls.iter().any(|acl| acl.resource_type == ResourceType::Topic && acl.covers_name(topic))
+        };
+        match topics.iter().find(|topic| !is_protected(topic)) {
+            None => Ok(()),
+            Some(topic) => Err(format!(
+                "{topic} has no ACL there. With allow.everyone.if.no.acl.found, its first one would lock out its readers and \
+                 the mirror. Allow them to read it first, or stop the writers and leave --fence out."
+            )),
+        }
     }
 
     async fn add_quotas(&self, catalog: &mut Catalog) -> Result<(), String> {

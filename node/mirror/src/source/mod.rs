@@ -143,6 +143,7 @@ impl Source {
 
     /// Denies everybody to write to these topics. Super users still can.
     pub async fn fence(&self, topics: &[String]) -> Result<(), String> {
+        self.check_protected(topics).await?;
         let request =
             CreateAclsRequest { creations: topics.iter().map(|topic| fence(topic).creation()).collect() };
         let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
