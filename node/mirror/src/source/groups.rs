@@ -1,15 +1,18 @@
 //! Reads the committed offsets of a source's groups.
 
-use super::Source;
+use super::{Source, TopicEnds};
 use highwater_client::{ClientError, Connection};
 use highwater_core::coordinator::registry::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
+use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::Selection;
 use highwater_mirror::offsets::{SourceGroup, SourceOffset};
+use highwater_mirror::promotion::SourceEnds;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup, ListGroupsRequest,
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponsePartition, ListGroupsRequest, OffsetFetchRequest,
+    OffsetFetchRequestGroup, OffsetFetchResponse,
 };
 
 /// From this version OffsetFetch takes several groups (KIP-709), and up to the other one it names topics by their names.
@@ -44,7 +47,8 @@ impl Source {
         }
         for broker in metadata.brokers.iter().map(|broker| BrokerId(broker.node_id)) {
             let read = async {
-                read_groups(&self.cluster.broker(broker).await?, selection, are_stable, &mut found).await
+                read_groups(self, &self.cluster.broker(broker).await?, selection, are_stable, &mut found)
+                    .await
             };
             if let Err(error) = read.await {
                 found
@@ -58,6 +62,7 @@ impl Source {
 }
 
 async fn read_groups(
+    source: &Source,
     connection: &Connection,
     selection: &Selection,
     require_stable: bool,
@@ -93,12 +98,13 @@ async fn read_groups(
         found.take_offsets(version, first, pending.answer().await?);
     }
     for ids in shares.chunks(GROUPS_AT_ONCE_MAX) {
-        read_share_groups(connection, ids, found).await?;
+        read_share_groups(source, connection, ids, found).await?;
     }
     Ok(())
 }
 
 async fn read_share_groups(
+    source: &Source,
     connection: &Connection,
     ids: &[String],
     found: &mut Found,
@@ -108,19 +114,27 @@ async fn read_share_groups(
         topics: None,
         ..Default::default()
     };
-    let answer = connection
-        .send(&DescribeShareGroupOffsetsRequest { groups: ids.iter().map(group).collect() })
-        .await?;
+    let request = DescribeShareGroupOffsetsRequest { groups: ids.iter().map(group).collect() };
+    let mut answer = connection.send(&request).await?;
+    let topics = answer.groups.iter().flat_map(|group| &group.topics);
+    let drained = topics.filter(|topic| topic.partitions.iter().any(|it| it.lag == 0));
+    let drained = Vec::from_iter(SortedSet::from_iter(drained.map(|topic| topic.topic_name.clone())));
+    let mut ends = TopicEnds::new();
+    // The ends have to be older than the lags. Without ends the start offsets count, which skip no record either.
+    if !drained.is_empty()
+        && let Ok(known) = source.ends(&drained).await
+    {
+        ends = known;
+        answer = connection.send(&request).await?;
+    }
     for group in answer.groups {
         let mut offsets = Vec::new();
         for topic in group.topics {
             let name = &topic.topic_name;
-            offsets.extend(
-                topic
-                    .partitions
-                    .iter()
-                    .map(|it| (name.clone(), it.partition_index, it.start_offset, None, it.error_code)),
-            );
+            let ends = ends.get(name).and_then(|ends| ends.as_ref().ok());
+            for it in &topic.partitions {
+                offsets.push((name.clone(), it.partition_index, share_start(it, ends), None, it.error_code));
+            }
         }
         found.take(
             SourceGroup { id: group.group_id, is_share: true, ..SourceGroup::default() },
@@ -129,6 +143,18 @@ async fn read_share_groups(
         );
     }
     Ok(())
+}
+
+/// Where a share group goes on. Kafka's start offset trails the group by its last acknowledgement, while its lag is exact. So a group
+/// without lag goes on at an end that the partition had before.
+fn share_start(described: &DescribeShareGroupOffsetsResponsePartition, ends: Option<&SourceEnds>) -> i64 {
+    let index = usize::try_from(described.partition_index).ok();
+    match ends.zip(index).and_then(|(ends, index)| ends.partitions.get(index)) {
+        Some(end) if described.lag == 0 && described.start_offset >= 0 => {
+            described.start_offset.max(end.stable.0)
+        }
+        _ => described.start_offset,
+    }
 }
 
 impl Found {
@@ -198,6 +224,27 @@ impl Found {
                 group.id
             )),
             code => self.failures.push(format!("The offsets of the group {} cannot be read: {code}.", group.id)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::ids::{LeaderEpoch, TopicId};
+    use highwater_mirror::promotion::SourceEnd;
+
+    #[test]
+    fn only_a_share_group_without_lag_goes_on_at_the_end() {
+        let end = SourceEnd { leader_epoch: LeaderEpoch(0), end: Offset(120), stable: Offset(110) };
+        let ends = SourceEnds { id: TopicId::ZERO, partitions: vec![end] };
+        for (start_offset, lag, expected) in
+            [(100, 0, 110), (115, 0, 115), (100, 1, 100), (100, -1, 100), (-1, 0, -1)]
+        {
+            let described =
+                DescribeShareGroupOffsetsResponsePartition { start_offset, lag, ..Default::default() };
+            assert_eq!(share_start(&described, Some(&ends)), expected);
+            assert_eq!(share_start(&described, None), start_offset);
         }
     }
 }
