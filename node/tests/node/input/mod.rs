@@ -5,6 +5,7 @@ pub(crate) mod harness;
 mod administration;
 mod groups;
 mod habits;
+mod mirrored_schemas;
 mod object_store;
 mod records;
 mod schema_import;

@@ -9,7 +9,7 @@ use std::process::Stdio;
 const PLACE: &str = r#"{"type":"record","name":"Place","fields":[{"name":"city","type":"string"}]}"#;
 
 /// A registry with a gap in its ids, a reference against the order of names, a deleted version, a level, a mode and a context.
-fn lived_in() -> Broker {
+pub(super) fn lived_in() -> Broker {
     let source = broker();
     register(&source, "gone", "\"long\"");
     source.run("schema delete gone --permanent").ok();
@@ -25,7 +25,7 @@ fn lived_in() -> Broker {
     source
 }
 
-fn export(broker: &Broker) -> Value {
+pub(super) fn export(broker: &Broker) -> Value {
     broker.run("schema export").json()
 }
 

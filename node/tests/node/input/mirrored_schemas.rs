@@ -1,0 +1,91 @@
+//! `highwater mirror create --schemas` between two real registries.
+
+use super::harness::Broker;
+use super::schema_import::{export, lived_in};
+use super::schemas::{ITEM, TIP, broker, order, register, url};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+fn mirror(source: &Broker, ours: &Broker, interval: &str) {
+    let (from, registry) = (&source.address, url(source));
+    ours.run(&format!("mirror create old --from {from} --schemas {registry} --interval {interval}")).ok();
+}
+
+#[track_caller]
+fn until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn ids(broker: &Broker, subject: &str) -> Vec<Value> {
+    let versions = export(broker)["subjects"][subject]["versions"].as_array().cloned().unwrap_or_default();
+    versions.iter().map(|version| version["id"].clone()).collect()
+}
+
+#[test]
+fn a_registry_comes_along_with_its_ids_and_follows() {
+    // Ours has no port for the registry, like a controller that is no broker.
+    let (source, ours) = (lived_in(), Broker::start());
+    mirror(&source, &ours, "100ms");
+    until("the registry is copied", || export(&ours) == export(&source));
+
+    register(&source, "new-value", "\"double\"");
+    source.run("schema level orders-value --set NONE").ok();
+    source.run("schema delete a-value").ok();
+    until("the changes follow", || export(&ours) == export(&source));
+}
+
+#[test]
+fn an_id_that_means_something_else_here_is_named_and_kept() {
+    let (source, ours) = (broker(), broker());
+    register(&ours, "own", "\"float\"");
+    register(&source, "clashes", "\"int\"");
+    register(&source, "fits", "\"long\"");
+    mirror(&source, &ours, "100ms");
+    until("the status names the subject", || {
+        ours.run("mirror status old --json")
+            .ok()
+            .contains("The subject clashes is not copied whole: version 1 (id 1)")
+    });
+    assert_eq!(
+        [ids(&ours, "own"), ids(&ours, "fits"), ids(&ours, "clashes")],
+        [vec![json!(1)], vec![json!(2)], vec![]]
+    );
+}
+
+#[test]
+fn a_promotion_brings_the_last_schemas_and_later_only_additions_follow() {
+    let (source, ours) = (broker(), broker());
+    source.run("topic create orders").ok();
+    source.run("topic create other").ok();
+    register(&source, "orders-value", &order(&[ITEM]));
+    // No round comes by itself after the first.
+    mirror(&source, &ours, "1h");
+    until("the first version is copied", || ids(&ours, "orders-value") == [1]);
+
+    register(&source, "orders-value", &order(&[ITEM, TIP]));
+    source.run("schema mode --set READONLY").ok();
+    ours.run("mirror promote old orders").ok();
+    assert_eq!(ids(&ours, "orders-value"), [1, 2]);
+
+    ours.run("schema level orders-value --set FULL").ok();
+    ours.run("schema delete orders-value 1").ok();
+    let moved = export(&ours);
+    assert_eq!(moved["global"]["mode"], "READWRITE");
+    source.run("schema mode --set READWRITE").ok();
+    register(&source, "other-value", "\"int\"");
+    ours.run("mirror promote old other").ok();
+    assert_eq!(ids(&ours, "other-value"), [3]);
+    assert_eq!(export(&ours)["subjects"]["orders-value"], moved["subjects"]["orders-value"]);
+}
+
+#[test]
+fn create_says_when_the_address_is_no_registry() {
+    let (source, ours) = (broker(), broker());
+    let from = &source.address;
+    ours.run(&format!("mirror create old --from {from} --schemas http://{from}"))
+        .tells(1, &["schema registry"]);
+}
