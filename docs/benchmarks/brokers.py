@@ -153,8 +153,8 @@ def start_highwater(broker: Broker, place: Place, program: str, nodes: int) -> N
     broker.address, broker.tls_address = f"127.0.0.1:{plain[0]}", f"localhost:{tls[0]}"
 
 
-def start_kafka(broker: Broker, place: Place, nodes: int) -> None:
-    """With Apache's default settings, each node both broker and controller."""
+def start_kafka(broker: Broker, place: Place, nodes: int, other_settings: dict[str, str] | None = None) -> None:
+    """With Apache's default settings unless others are given, each node both broker and controller."""
     ports = free_ports(3 * nodes)
     plain, tls, peers = ports[:nodes], ports[nodes : 2 * nodes], ports[2 * nodes :]
     files = []
@@ -175,6 +175,7 @@ def start_kafka(broker: Broker, place: Place, nodes: int) -> None:
         }
         if nodes > 1:
             settings |= REPLICATED_SETTINGS
+        settings |= other_settings or {}
         files.append(Path(f"{home}.properties"))
         files[-1].write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         formatting = ["format", "--cluster-id", "YmVuY2htYXJrLWNsdXN0ZQ", "--config", str(files[-1])]
