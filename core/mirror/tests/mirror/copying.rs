@@ -1,8 +1,8 @@
 //! Records: what is copied, and when a partition stops.
 
-use crate::source::{Source, filled, marker, numbered, plain};
+use crate::source::{Source, SourceLog, filled, marker, numbered, plain};
 use crate::world::{CONTEXT, NAME, World, all, at, mirror};
-use highwater_core::batch::Marker;
+use highwater_core::batch::{Builder, Marker, records, stamp};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::Mirror;
 use highwater_core::random::SplitMix64;
@@ -290,5 +290,58 @@ fn a_pause_and_a_rate_hold_fetches_back() {
     world.run(900);
     assert_eq!((world.report(0).end, world.fetches.len(), world.fetches[0].max_bytes), (Offset(1), 1, 2500));
     world.run(100);
+    world.assert_same(0);
+}
+
+/// What a cleaner leaves of a batch of three records: the last one.
+fn cleaned(log: &mut SourceLog, place: usize) {
+    let (header, bytes) = log.batches[place].clone();
+    let mut builder = Builder::retaining(&header);
+    builder.keep(&records(&bytes.into()).unwrap().last().unwrap().unwrap());
+    let stamped = stamp(&builder.build(), header.base_offset, header.leader_epoch, None);
+    log.batches[place] = (stamped.header, [stamped.head(), stamped.rest()].concat());
+}
+
+#[test]
+fn a_batch_that_the_source_has_cleaned_is_the_same_and_counts_as_a_gap() {
+    let mut world = copied(compacted(3));
+    cleaned(&mut world.source.logs[0], 2);
+    world.elect(0);
+    world.run(500);
+    assert_eq!(world.state(0), CopyState::Copying);
+
+    world.source.is_away = true;
+    world.run(5000);
+    world.source.logs[0].append(&plain("later", 3));
+    cleaned(&mut world.source.logs[0], 3);
+    world.source.is_away = false;
+    world.run(3500);
+    assert_eq!(world.state(0), CopyState::Stopped(Stop::Outdated(Offset(9))));
+}
+
+#[test]
+fn a_source_that_leaves_at_any_step_is_asked_again_but_not_often() {
+    for steps in 0..4 {
+        let mut world = World::new(source(1, 1));
+        world.run(10 * steps);
+        world.source.is_away = true;
+        world.run(10_000);
+        assert!(matches!(world.state(0), CopyState::Waiting(_)), "{steps} steps");
+        let asked = (0..100).filter(|_| world.step() > 0).count();
+        assert!(asked <= 1, "{asked} requests in a second");
+        world.source.is_away = false;
+        world.run(3500);
+        world.assert_same(0);
+    }
+}
+
+#[test]
+fn metadata_without_the_topic_are_asked_for_again() {
+    let mut world = World::new(source(1, 1));
+    assert_eq!(world.copier.poll(at(0), &world.replicas).len(), 1);
+    let mut metadata = world.source.metadata();
+    metadata.topics.clear();
+    world.copier.take_metadata(at(0), Ok(metadata));
+    world.run(200);
     world.assert_same(0);
 }

@@ -112,6 +112,7 @@ fn rules_follow_until_the_first_promotion_and_ours_stay() {
     assert_eq!(follow(&mut world, &[], None), ("ours".to_owned(), None));
 
     world.commit(plan::begin_promotion(&world.image, &all(), true));
+    world.commit(plan::begin_promotion(&world.image, &all(), false));
     let lapsed = plan::lapse(&world.image, &[world.id(0).topic_id]);
     add(&mut world, lapsed);
     assert_eq!(
@@ -168,4 +169,15 @@ fn patterns_match_whole_names_and_no_internal_topic() {
     let names = ["a.b", "xa.b", "cab", "__own", "__consumer_offsets", "__remote_log_metadata"];
     assert_eq!(names.map(|name| selection.has_topic(name)), [true, false, true, true, false, false]);
     assert!(Selection::of(&Mirror { groups: "(".to_owned(), ..mirror() }).unwrap_err().contains("groups"));
+}
+
+#[test]
+fn a_new_topic_has_its_settings_in_the_same_batch() {
+    let world = World::new(source(1, 0));
+    let settings = map(&[("cleanup.policy", "compact")]);
+    let topics =
+        vec![SourceTopic { name: "new".to_owned(), partitions: 1, settings, ..SourceTopic::default() }];
+    let (catalog, id) = (Catalog { topics, ..world.source.catalog() }, TopicId([9; 16]));
+    let (records, _) = plan::follow(&world.image, CONTEXT, NAME, &catalog, (&[id], Default::default()));
+    assert!(world.image.replayed(&records).topic_config(HERE, CONTEXT.fixed, id).cleanup_policy.compact);
 }

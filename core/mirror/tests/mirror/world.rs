@@ -233,30 +233,36 @@ impl World {
         self.commit(Ok((vec![Record::PartitionChange { partition, state }], Vec::new())));
     }
 
-    /// Lets time pass. The source answers each request within a step of 10 ms.
     pub(crate) fn run(&mut self, ms: u64) {
         for _ in 0..ms / 10 {
-            let requests = self.copier.poll(at(self.ms), &self.replicas);
-            self.ms += 10;
-            let (now, source) = (at(self.ms), &mut self.source);
-            for request in requests {
-                match request {
-                    Request::Metadata(_) => {
-                        self.copier.take_metadata(now, source.reached().map(|()| source.metadata()));
-                    }
-                    Request::Ends(broker, asked) => {
-                        let answers =
-                            source.reached().map(|()| asked.map(|request| source.list_offsets(&request)));
-                        self.copier.take_ends(now, &self.replicas, broker, answers);
-                    }
-                    Request::Fetch(broker, request, _) => {
-                        let answer = source.reached().map(|()| source.fetch(&request));
-                        self.fetches.push(*request);
-                        self.copier.take_fetch(now, &self.replicas, broker, answer);
-                    }
+            self.step();
+        }
+    }
+
+    /// Lets 10 ms pass, in which the source answers all requests. Returns how many there were.
+    pub(crate) fn step(&mut self) -> usize {
+        let requests = self.copier.poll(at(self.ms), &self.replicas);
+        let count = requests.len();
+        self.ms += 10;
+        let (now, source) = (at(self.ms), &mut self.source);
+        for request in requests {
+            match request {
+                Request::Metadata(_) => {
+                    self.copier.take_metadata(now, source.reached().map(|()| source.metadata()));
+                }
+                Request::Ends(broker, asked) => {
+                    let answers =
+                        source.reached().map(|()| asked.map(|request| source.list_offsets(&request)));
+                    self.copier.take_ends(now, &self.replicas, broker, answers);
+                }
+                Request::Fetch(broker, request, _) => {
+                    let answer = source.reached().map(|()| source.fetch(&request));
+                    self.fetches.push(*request);
+                    self.copier.take_fetch(now, &self.replicas, broker, answer);
                 }
             }
         }
+        count
     }
 
     pub(crate) fn reports(&mut self) -> Reports {
