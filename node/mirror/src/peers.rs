@@ -7,7 +7,7 @@ use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How soon a message is tried again while the way to a node opens.
 const SEND_PAUSE: Duration = Duration::from_millis(20);
@@ -54,12 +54,12 @@ impl Mirrors {
 
     async fn ask_broker(&self, broker: BrokerId, question: Question, deadline: Instant) -> Option<Reply> {
         if broker == self.host.id() {
-            return timeout_at(deadline, self.answer(broker, question)).await.ok();
+            return timeout(time_until(deadline), self.answer(broker, question)).await.ok();
         }
         let (tell, told) = oneshot::channel();
         let number = self.asked.lock().open(|_| tell);
         self.send_until(deadline, broker, &PeerMessage::Question(number, question)).await;
-        let reply = timeout_at(deadline, told).await;
+        let reply = timeout(time_until(deadline), told).await;
         self.asked.lock().close(number);
         reply.ok()?.ok()
     }
@@ -96,4 +96,9 @@ impl Mirrors {
             }
         }
     }
+}
+
+/// The simulator's runtime has no `timeout_at`.
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
 }
