@@ -242,7 +242,10 @@ impl Replica {
         }
         // A cut before a promotion brings back producers that were forgotten there.
         let undoes_promotion = self.producers.are_own() && !super::is_promoted(self.epochs.latest());
-        let rebuilds_producers = undoes_promotion || self.producers.wrote_at_or_behind(to);
+        // A mirror copies old batches, whose producers expire at once. The cut may take one's marker, and open its transaction again.
+        let may_have_expired = self.settings.is_mirror;
+        let rebuilds_producers =
+            undoes_promotion || may_have_expired || self.producers.wrote_at_or_behind(to);
         out.push(Effect::Truncate { to, rebuilds_producers, reason });
         self.log.is_cutting = true;
         self.set_end(to);
