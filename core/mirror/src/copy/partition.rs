@@ -9,7 +9,7 @@
 use super::compare::{self, Probe, Verdict};
 use super::{BATCH_BYTES_MAX, Logs, Wanted};
 use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
-use highwater_core::batch::{self, Foreign, StampedBatch};
+use highwater_core::batch::{self, Builder, Codec, Foreign, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
 use highwater_core::replica::{Copied, CopyChange, CopyPosition};
@@ -225,7 +225,8 @@ impl Part {
 
     fn need_batches(&mut self, now: Now, logs: &dyn Logs, leader: BrokerId, position: CopyPosition) -> Need {
         let start = self.source.map_or(Offset::ZERO, |source| source.start);
-        let Some(position) = self.follow_start(now, logs, position, start) else {
+        let followed = self.follow_start(now, logs, position, start);
+        let Some(position) = followed.and_then(|position| self.end_behind_gap(logs, position)) else {
             return Need::Wait(self.look_again_at(now));
         };
         while self.unconfirmed.pop_front_if(|(end, _)| *end <= position.high_watermark).is_some() {}
@@ -275,6 +276,21 @@ impl Part {
         }
         (self.skips_to, self.last_epoch) = (start, LeaderEpoch::NONE);
         Some(position)
+    }
+
+    /// A copy that keeps its old records ends before the gap until a batch follows. If the source has none, an empty batch
+    /// brings the copy to the source's end. Otherwise it would never catch up, and could not be promoted.
+    fn end_behind_gap(&self, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
+        let is_source_empty = self.source.is_some_and(|source| source.end == self.skips_to);
+        if position.end >= self.skips_to || !is_source_empty {
+            return Some(position);
+        }
+        // It is what a cleaner leaves of a batch with one record.
+        let mut whole = Builder::new(Codec::None);
+        whole.push(Timestamp::NONE, None, None, &[]);
+        let empty = Builder::retaining(whole.build().header()).build();
+        let last = batch::stamp(&empty, self.skips_to.plus(-1), position.leader_epoch, None);
+        self.change(logs, position, CopyChange::Append(vec![last]))
     }
 
     /// Takes what the source's metadata say of the topic.
@@ -404,6 +420,12 @@ impl Part {
             }
             if !guard!(CopyMissesNoTombstone, !self.may_miss_tombstones(now, end, &batches)) {
                 self.halt(now, Stop::Outdated(end));
+                return 0;
+            }
+            // The source's log can start inside of a batch. If the copy has other batches there, no comparison has seen them.
+            let first = batches[0].header.base_offset;
+            if first < position.end && position.start < position.end {
+                self.halt(now, Stop::Diverged(first));
                 return 0;
             }
             match self.change(logs, position, CopyChange::Append(batches)) {

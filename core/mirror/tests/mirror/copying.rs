@@ -113,7 +113,7 @@ fn a_source_that_is_away_is_named_with_the_time_and_tried_again() {
 }
 
 #[test]
-fn an_earlier_leader_of_the_source_is_not_followed() {
+pub(crate) fn an_earlier_leader_of_the_source_is_not_followed() {
     let mut world = copied(source(1, 4));
     let newest = world.source.logs[0].clone();
     world.source.logs[0].lose_from(6);
@@ -126,7 +126,7 @@ fn an_earlier_leader_of_the_source_is_not_followed() {
 }
 
 #[test]
-fn lost_records_are_found_at_their_first_offset_and_cut_only_when_asked() {
+pub(crate) fn lost_records_are_found_at_their_first_offset_and_cut_only_when_asked() {
     for seed in 0..200 {
         let mut random = SplitMix64::new(seed);
         let mut below = |bound: u64| (random.next_u64() % bound) as usize;
@@ -174,7 +174,7 @@ fn the_same_last_batch_in_another_epoch_is_not_the_same_log() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_or_made_anew_keeps_its_records() {
+pub(crate) fn a_topic_that_is_deleted_or_made_anew_keeps_its_records() {
     let mut world = copied(source(1, 4));
     world.source.logs.clear();
     world.run(500);
@@ -240,6 +240,34 @@ fn a_mirror_that_keeps_longer_leaves_a_gap_unless_a_transaction_is_open() {
 }
 
 #[test]
+fn a_mirror_that_keeps_longer_reaches_the_end_of_a_source_that_has_deleted_everything() {
+    let mut world = World::with(source(1, 2), &Mirror { keeps_longer: true, ..mirror() });
+    world.run(100);
+    let log = &mut world.source.logs[0];
+    log.append(&plain("deleted", 3));
+    log.start = log.end;
+    world.run(500);
+    let report = world.report(0);
+    assert_eq!((report.start.0, report.committed, report.missed), (0, Some(Offset(9)), 3));
+}
+
+#[test]
+fn a_source_that_starts_inside_of_a_batch_over_the_copys_end_has_diverged() {
+    let mut world = World::with(source(1, 3), &Mirror { keeps_longer: true, ..mirror() });
+    world.run(100);
+    let log = &mut world.source.logs[0];
+    log.lose_from(6);
+    log.append(&plain("second", 5));
+    log.start = 9;
+    world.run(500);
+    assert_eq!(world.state(0), CopyState::Stopped(Stop::Diverged(Offset(6))));
+    world.resume(true);
+    world.run(500);
+    let report = world.report(0);
+    assert_eq!((report.state, report.start.0, report.end.0), (CopyState::Copying, 0, 11));
+}
+
+#[test]
 fn a_last_batch_that_the_sources_cleaner_removed_is_no_difference_in_a_compacted_topic() {
     for (source, state) in
         [(compacted(3), CopyState::Copying), (source(1, 3), CopyState::Stopped(Stop::Diverged(Offset(6))))]
@@ -254,7 +282,7 @@ fn a_last_batch_that_the_sources_cleaner_removed_is_no_difference_in_a_compacted
 }
 
 #[test]
-fn a_compacted_topic_stops_only_if_it_was_behind_for_long_and_the_source_has_cleaned() {
+pub(crate) fn a_compacted_topic_stops_only_if_it_was_behind_for_long_and_the_source_has_cleaned() {
     for (away_ms, is_cleaned, stops) in [(5000, true, true), (5000, false, false), (500, true, false)] {
         let mut world = copied(compacted(2));
         world.run(8000);

@@ -36,7 +36,7 @@ fn fail_over(world: &mut World) {
 }
 
 #[test]
-fn a_promotion_waits_until_nothing_is_missing() {
+pub(crate) fn a_promotion_waits_until_nothing_is_missing() {
     let mut world = copied(source(2, 2));
     world.source.logs[1].append(&plain("more", 2));
     assert_eq!(promote(&mut world), ["riders partition 1: the copy is 2 offsets behind"]);
@@ -83,7 +83,7 @@ fn a_promotion_that_has_lapsed_does_not_happen() {
 }
 
 #[test]
-fn our_producers_are_not_taken_for_those_of_the_source() {
+pub(crate) fn our_producers_are_not_taken_for_those_of_the_source() {
     let mut source = source(1, 0);
     source.logs[0].append(&filled(numbered(0, 0), "theirs", 1));
     source.logs[0].append(&marker(Marker::Commit, 1, 40));
@@ -110,7 +110,7 @@ fn our_producers_are_not_taken_for_those_of_the_source() {
 }
 
 #[test]
-fn a_failover_aborts_what_is_open() {
+pub(crate) fn a_failover_aborts_what_is_open() {
     let mut source = source(1, 1);
     for producer in [0, 1] {
         source.logs[0].append(&filled(numbered(producer, 0).transactional(), "open", 2));
@@ -181,7 +181,7 @@ fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
 }
 
 #[test]
-fn offsets_are_held_back_to_what_both_clusters_have() {
+pub(crate) fn offsets_are_held_back_to_what_both_clusters_have() {
     let offset = |topic: &str, partition, offset| SourceOffset {
         topic: topic.to_owned(),
         partition: PartitionIndex(partition),
