@@ -36,7 +36,9 @@ pub fn node_host(id: i32) -> String {
 #[derive(Debug)]
 pub struct World {
     history: Mutex<History>,
-    trace: Mutex<Trace>,
+    trace: Arc<Mutex<Trace>>,
+    /// Stands before its notes in the trace.
+    label: &'static str,
     /// The hosts of all nodes.
     pub hosts: Vec<String>,
     /// The network.
@@ -53,17 +55,35 @@ pub struct World {
 impl World {
     /// A world in which nothing has happened.
     pub fn new(nodes: usize, net: Arc<NetFaults>, is_durable: bool, is_printing: bool) -> Arc<Self> {
-        Arc::new(Self {
-            hosts: (1..).take(nodes).map(node_host).collect(),
+        let trace = Arc::new(Mutex::new(Trace::new(is_printing)));
+        Arc::new(Self::of((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))
+    }
+
+    /// The world of a second cluster, which a mirror copies. It shares the network and the trace with this one.
+    pub(crate) fn of_source(&self, nodes: usize) -> Arc<Self> {
+        let hosts = (1..=nodes).map(|id| format!("10.0.2.{id}")).collect();
+        let world = Self::of(hosts, self.net.clone(), self.is_durable, self.trace.clone());
+        Arc::new(Self { label: "source: ", ..world })
+    }
+
+    fn of(hosts: Vec<String>, net: Arc<NetFaults>, is_durable: bool, trace: Arc<Mutex<Trace>>) -> Self {
+        Self {
+            hosts,
             history: Mutex::default(),
-            trace: Mutex::new(Trace::new(is_printing)),
+            trace,
+            label: "",
             net,
             is_durable,
             forward: FastForward::default(),
             store: OnceLock::new(),
             is_calm: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-        })
+        }
+    }
+
+    /// The host of one of its nodes.
+    pub(crate) fn host(&self, id: i32) -> &str {
+        &self.hosts[id as usize - 1]
     }
 
     /// Gives the run an object store, before any node starts.
@@ -83,7 +103,7 @@ impl World {
 
     /// Notes what happens to nodes in the trace.
     pub fn note(&self, event: impl Display) {
-        self.trace().tell(event);
+        self.trace().tell(format_args!("{}{event}", self.label));
     }
 
     /// The trace.
@@ -228,7 +248,7 @@ impl Client {
 
     /// Notes an event in the trace under this client's name.
     pub fn note(&self, event: impl Display) {
-        self.world.trace().note(format_args!("{}: {event}", self.name));
+        self.world.trace().note(format_args!("{}{}: {event}", self.world.label, self.name));
     }
 
     /// From now on it speaks these versions of an API, as far as they exist.

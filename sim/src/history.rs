@@ -67,6 +67,51 @@ pub struct Totals {
     pub schemas_compacted: u64,
     /// What happened with the object store.
     pub store: TierTotals,
+    /// What happened with a mirror.
+    pub mirror: MirrorTotals,
+}
+
+/// How often something happened with a mirror.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MirrorTotals {
+    /// Partitions that had stopped after the faults, because the source had lost records.
+    pub diverged: u64,
+    /// The same, because the source had a new topic of the name.
+    pub recreated: u64,
+    /// The same, because tombstones may have come and gone.
+    pub outdated: u64,
+    /// The same, because the source had deleted the end of an open transaction.
+    pub overtaken: u64,
+    /// Partitions whose leader had missed records that the source deleted.
+    pub missed: u64,
+    /// Crashes at a step of `promote` or `failover`.
+    pub crashes_at_steps: u64,
+    /// Promotions that were given up, because their command was gone.
+    pub lapses: u64,
+    /// Promotions.
+    pub promotions: u64,
+    /// Failovers.
+    pub failovers: u64,
+    /// Copied transactions that a failover aborted.
+    pub aborted: u64,
+    /// Partitions in which a new producer had the id of a copied one.
+    pub collisions: u64,
+}
+
+impl MirrorTotals {
+    const fn add(&mut self, more: &Self) {
+        self.diverged += more.diverged;
+        self.recreated += more.recreated;
+        self.outdated += more.outdated;
+        self.overtaken += more.overtaken;
+        self.missed += more.missed;
+        self.crashes_at_steps += more.crashes_at_steps;
+        self.lapses += more.lapses;
+        self.promotions += more.promotions;
+        self.failovers += more.failovers;
+        self.aborted += more.aborted;
+        self.collisions += more.collisions;
+    }
 }
 
 /// How often something happened with the object store.
@@ -137,6 +182,7 @@ impl Totals {
         self.schemas += more.schemas;
         self.schemas_compacted += more.schemas_compacted;
         self.store.add(&more.store);
+        self.mirror.add(&more.mirror);
     }
 }
 
@@ -280,6 +326,8 @@ pub struct History {
     pub deleted: SortedSet<Uuid>,
     /// Partitions that are deleted, and come back under their id with what the object store has.
     pub restored: SortedSet<PartitionKey>,
+    /// Partitions whose committed end the mirror's oracles judge: it can fall in a cut, and leap where a copy starts over.
+    pub mirrored: SortedSet<PartitionKey>,
     /// Who leads the partitions that clients write to, as of the last look.
     pub reigns: SortedMap<PartitionKey, Reign>,
     /// The nodes that have started, by id.
@@ -354,7 +402,7 @@ impl History {
     /// Whether a partition may lose records that were committed.
     pub fn may_lose_records(&self, key: PartitionKey) -> bool {
         let is_expendable = self.partitions.get(&key).is_some_and(|known| known.is_expendable);
-        self.is_over_budget || is_expendable || self.restored.contains(&key)
+        self.is_over_budget || is_expendable || self.restored.contains(&key) || self.mirrored.contains(&key)
     }
 
     /// A partition's history.

@@ -7,7 +7,7 @@
 use crate::check::dump::{LogDump, LogReader};
 use crate::check::log::{self, Cut};
 use crate::check::{coordinator, records};
-use crate::client::{BROKER_PORT, World, node_host};
+use crate::client::{BROKER_PORT, World};
 use crate::disk::{DiskFaults, SimDisk};
 use crate::history::PartitionKey;
 use crate::meta_store::SimMetaStore;
@@ -17,7 +17,7 @@ use crate::small_scale::SMALL_SCALE;
 use crate::workload::PLACES;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
-use highwater_broker::node::{Node, NodeSetup, Platform};
+use highwater_broker::node::{Node, NodeSetup, Outside, Platform};
 use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
@@ -30,6 +30,7 @@ use highwater_core::replica::{Offline, Role};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
+use highwater_mirror_link::{OpenSource, SourceDial};
 use highwater_protocol::Uuid;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::{JoinError, JoinHandle};
@@ -148,7 +149,7 @@ impl Machine {
         for (name, value) in SMALL_SCALE {
             config.entry(name.to_owned()).or_insert_with(|| value.to_string());
         }
-        let ip = node_host(id).parse().expect("a node's host is an address");
+        let ip = world.host(id).parse().expect("a node's host is an address");
         let machine = Handle::current().create_node().name(format!("node-{id}")).ip(ip).build();
         let disk = SimDisk::new(rng.next_u64());
         Self {
@@ -287,8 +288,9 @@ impl Machine {
                 }
             };
             let open_store = crate::store::open_store(&world, config.node_id.0, &disk);
-            let outside =
-                highwater_broker::node::Outside { open_store, open_source: None, open_registry: None };
+            let dial = SimDial { faults: world.net.clone(), here: ip, disk: Some(disk.clone()) };
+            let open_source: OpenSource = Arc::new(move |_| Ok(SourceDial::new(dial.clone())));
+            let outside = Outside { open_store, open_source: Some(open_source), open_registry: None };
             let platform = Platform {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),
@@ -321,7 +323,7 @@ impl Machine {
             roles: highwater_broker::config::Roles::default(),
             data_dir: PathBuf::from("/data"),
             cluster_id: None,
-            initial_controllers: self.controllers.iter().map(|id| controller(*id)).collect(),
+            initial_controllers: self.controllers.iter().map(|id| controller(&self.world, *id)).collect(),
             bootstrap_servers: Vec::new(),
             fixed: self.config.clone(),
             endpoints: listeners
@@ -530,8 +532,13 @@ pub(crate) fn rack(id: i32) -> String {
 }
 
 /// A controller that a cluster begins with.
-fn controller(id: i32) -> InitialController {
-    InitialController { id: BrokerId(id), host: node_host(id), port: PEER_PORT, directory_id: None }
+fn controller(world: &World, id: i32) -> InitialController {
+    InitialController {
+        id: BrokerId(id),
+        host: world.host(id).to_owned(),
+        port: PEER_PORT,
+        directory_id: None,
+    }
 }
 
 async fn listen(ip: IpAddr, port: u16, world: &World, disk: &SimDisk) -> SimListen {

@@ -19,6 +19,8 @@ pub enum Tier {
     Cluster,
     /// The core machines alone: `highwater sim run`.
     Direct,
+    /// Two clusters of whole nodes, of which one mirrors the other: `cargo sim`. The seed draws all of the run.
+    Mirror,
 }
 
 /// What an operator does to the shape of a cluster while it runs.
@@ -79,6 +81,8 @@ pub struct Scenario {
     pub has_disasters: bool,
     /// Whether about half of the seeds have an object store, with its faults. Clusters only.
     pub has_store: bool,
+    /// Whether the cluster mirrors a topic of a model of a source, and then promotes it. The direct driver only.
+    pub has_mirror: bool,
     /// The guard that is to be taken out, which `expect` then notices.
     pub removed: Option<String>,
     /// The oracles of which one must complain once the guard is removed.
@@ -175,6 +179,7 @@ impl Default for Scenario {
             has_stragglers: false,
             has_disasters: false,
             has_store: false,
+            has_mirror: false,
             removed: None,
             expect: Vec::new(),
             durable: None,
@@ -306,8 +311,8 @@ impl Scenario {
         if self.tier.contains(&Tier::Madsim) && self.workload.is_some() {
             return wrong("workload: that of a node that is alone is drawn");
         }
-        if (self.varies || self.store.is_some()) && is_whole {
-            return wrong("varies, store: the direct driver only");
+        if (self.varies || self.store.is_some() || self.has_mirror) && is_whole {
+            return wrong("varies, store, has_mirror: the direct driver only");
         }
         if (self.drawn || self.roams) && self.tier != [Tier::Cluster] {
             return wrong("drawn, roams: whole nodes only");

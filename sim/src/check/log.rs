@@ -142,6 +142,10 @@ pub fn producers_match_whole_log(topic: &str, replica: &Replica, whole: &LogDump
 }
 
 fn producers_match(topic: &str, replica: &Replica, scanned: &Producers, start: Offset) -> Result<(), String> {
+    // A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
+    let nobody = Producers::new();
+    let is_just_promoted = replica.producers().are_own() && !scanned.are_own();
+    let scanned = if is_just_promoted { &nobody } else { scanned };
     let live: SortedMap<ProducerId, _> = replica.producers().iter().collect();
     for (id, producer) in scanned.iter() {
         let Some(known) = live.get(&id) else {

@@ -94,6 +94,11 @@ impl Budget {
         self.unheard_disk = Some(node);
     }
 
+    /// Whether a node has lost its disk in this run.
+    pub(super) const fn has_lost_disk(&self) -> bool {
+        self.is_wiped
+    }
+
     /// Whose new disk the metadata do not know yet.
     pub(super) const fn unheard_disk(&self) -> Option<i32> {
         self.unheard_disk

@@ -8,6 +8,7 @@ mod damage;
 mod days;
 mod disaster;
 mod liveness;
+pub mod mirror;
 mod outcome;
 mod replicas;
 mod restore;
@@ -62,6 +63,8 @@ pub struct Cluster {
     bucket_copy: Option<crate::tier::Objects>,
     /// For nodes that come back elsewhere; none if none does.
     roaming: Option<Rng>,
+    /// Its part in a run with a mirror.
+    migration: Option<(mirror::Side, Arc<mirror::Migration>)>,
 }
 
 impl Cluster {
@@ -81,6 +84,7 @@ impl Cluster {
             local_logs: tiers::LocalLogs::default(),
             bucket_copy: None,
             roaming: None,
+            migration: None,
         }
     }
 
@@ -161,9 +165,12 @@ impl Cluster {
 
     /// Ends a node.
     pub fn end(&mut self, at: usize, how: End) {
+        // A mirror may have fetched what only this node knows to be committed.
+        self.look_at_mirror();
         let machine = &mut self.machines[at];
         self.budget.ended(machine.id(), how);
         machine.end(how);
+        self.look_at_mirror();
     }
 
     /// The end that a node may come to within the budget.
@@ -239,6 +246,7 @@ impl Cluster {
                 self.end(at, End::Kill);
             }
         }
+        self.look_at_mirror();
         if !self.world.history().is_deaf {
             self.truth.look(&self.world, &self.machines, self.min_isr());
             self.starts.look(&self.world, &self.machines);

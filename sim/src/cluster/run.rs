@@ -66,7 +66,7 @@ const SHARE_CONFIG: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.num.partitions", "2"),
 ];
 
-const TRANSACTION_CONFIG: [(&str, &str); 2] =
+pub(super) const TRANSACTION_CONFIG: [(&str, &str); 2] =
     [("transaction.state.log.num.partitions", "2"), ("transaction.state.log.segment.bytes", "4096")];
 
 /// What a run is a function of, beside the build.
@@ -607,7 +607,7 @@ async fn setup(
 }
 
 /// What rarely happens in production happens all the time here, as in a run of one node; and replicas as many nodes allow.
-fn config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
+pub(super) fn config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
     let mut config = crate::run::config(rng, is_durable);
     let mut set = |name: &str, values: &[&str]| {
         config.insert(name.to_owned(), (*rng.pick(values)).to_owned());

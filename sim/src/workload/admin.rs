@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 
 /// The resource type of topics in configuration requests.
-pub(super) const TOPIC_RESOURCE: i8 = 2;
+pub(crate) const TOPIC_RESOURCE: i8 = 2;
 
 /// How many topics are made to which nobody writes.
 const IDLE_TOPICS_MAX: usize = 5;

@@ -198,7 +198,7 @@ impl Member {
 }
 
 /// A commit of offsets by partition.
-pub(super) fn commit(
+pub(crate) fn commit(
     group: &str,
     topic: &TopicInfo,
     offsets: &[(i32, i64)],
@@ -225,7 +225,7 @@ pub(super) fn commit(
 }
 
 /// The committed offsets of these partitions, each with its partition, topic by topic. Nothing after any error.
-pub(super) async fn committed(
+pub(crate) async fn committed(
     client: &mut Client,
     group: &str,
     topics: &[TopicInfo],

@@ -4,7 +4,7 @@
 mod reader;
 mod writer;
 
-pub(super) use reader::committed_records;
+pub(crate) use reader::committed_records;
 pub use reader::read_to_the_end;
 
 use super::sharing::GROUP_RESOURCE;

@@ -91,10 +91,7 @@ async fn fetch(
 }
 
 /// What Kafka's consumer hands to its program from `position` on, and where it reads next.
-pub(in crate::workload) fn committed_records(
-    data: &wire::PartitionData,
-    position: i64,
-) -> (SortedMap<i64, Bytes>, i64) {
+pub(crate) fn committed_records(data: &wire::PartitionData, position: i64) -> (SortedMap<i64, Bytes>, i64) {
     let mut announced: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     let mut aborting = SortedSet::new();
     let (mut seen, mut next) = (SortedMap::new(), position);

@@ -1,0 +1,51 @@
+//! Mirrors: whole runs of two clusters, in which no oracle may complain.
+//!
+//! `HIGHWATER_MIRROR_SEED=n cargo sim --test mirror no_oracle -- --nocapture` replays one seed, and `HIGHWATER_MIRROR_SEEDS=a..b`
+//! runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING` work as in the other sweeps.
+#![cfg(madsim)]
+
+use highwater_sim::cluster::mirror::{MirrorPlan, run};
+use highwater_sim::scenario::{Scenario, Tier};
+use highwater_sim::sweep::Sweep;
+use std::path::Path;
+
+/// How many seeds behind that of a scenario may stand in for it.
+const SEEDS_MAX: u64 = 100;
+
+#[test]
+fn no_oracle_complains() {
+    let sweep = Sweep::asked("HIGHWATER_MIRROR_SEED", 0..4);
+    let summary =
+        sweep.run(|seed| run(&MirrorPlan { seed, off: sweep.off.clone(), is_printing: sweep.is_printing }));
+    summary.print();
+    summary.assert_sound();
+    let (totals, mirror) = (summary.totals, summary.totals.mirror);
+    assert!(totals.acked > 0 && totals.seen > 0, "a workload that does nothing would find nothing");
+    assert_eq!(mirror.promotions + mirror.failovers, summary.runs, "each run ends with a move");
+    assert!(summary.runs < 4 || mirror.collisions > 0, "producer ids that never collide show nothing");
+}
+
+#[test]
+fn what_was_found_once_is_found_again() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let mut files =
+        Vec::from_iter(std::fs::read_dir(folder).expect("the scenarios").flatten().map(|it| it.path()));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
+    files.sort();
+    for file in files {
+        let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        if !scenario.tier.contains(&Tier::Mirror) {
+            continue;
+        }
+        let sound = run(&MirrorPlan { seed: scenario.seed, ..MirrorPlan::default() });
+        assert_eq!(sound.complaint, None, "{}\n{}", file.display(), sound.report());
+        let Some(guard) = scenario.removed_guard().expect("it was checked when the file was read") else {
+            continue;
+        };
+        let is_found = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
+            let complaint = run(&MirrorPlan { seed, off: vec![guard], is_printing: false }).complaint;
+            complaint.is_some_and(|complaint| scenario.expect.iter().any(|oracle| oracle == complaint.oracle))
+        });
+        assert!(is_found, "{}: without {guard:?} nobody complains", file.display());
+    }
+}
