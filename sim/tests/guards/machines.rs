@@ -65,6 +65,7 @@ pub(crate) const PROOFS: &[Proof] = &[
     ),
     (registration::a_broker_that_stood_still_tells_no_committed_offsets, &[CoordinatorLease]),
     (group_coordinator::script::static_members, &[GroupInstanceId]),
+    (group_coordinator::script::copied_offsets, &[CopiedOffsetsSpareMovedGroup]),
     (group_coordinator::script::share_groups, &[ShareMemberEpoch]),
     (group_coordinator::assigned::a_partition_waits_for_its_old_owner_also_after_a_fail_over, &[MemberEpoch]),
     (share_state::a_partition_that_comes_later_is_read_from_its_first_record, &[ShareLaterPartitionWhole]),

@@ -6,10 +6,13 @@
 
 mod bank;
 mod machines;
+mod mirror;
 mod storage;
 mod tier;
 
 use highwater_core::guard::{Guard, run as guards};
+// The tests of `core/mirror` look for these modules at the root.
+use mirror::{copying, source, world};
 use std::panic::catch_unwind;
 
 /// A test, and the guards without any one of which it fails.
@@ -23,7 +26,7 @@ const REASONS: &[(Guard, &str)] = &[(
 )];
 
 fn proofs() -> impl Iterator<Item = &'static Proof> {
-    machines::PROOFS.iter().chain(storage::PROOFS).chain(tier::PROOFS)
+    machines::PROOFS.iter().chain(mirror::PROOFS).chain(storage::PROOFS).chain(tier::PROOFS)
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Guards of the object store that take a second cluster, which no simulator has.
+//! Guards of the object store that take a second cluster on one bucket, which no simulator has.
 
 use crate::Proof;
 use highwater_core::guard::Guard::SweepHoldsClaim;
