@@ -17,13 +17,13 @@ use highwater_core::coordinator::share_state::ShareStateReply;
 use highwater_core::coordinator::transaction::TxnMessage;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{Slot, WatchNumber};
-use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex, Sequence, TopicPartition};
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The wall clock at the beginning of every run: any day will do.
-const WALL_MS_BEGIN: i64 = 1_700_000_000_000;
+pub(crate) const WALL_MS_BEGIN: i64 = 1_700_000_000_000;
 
 /// Of a thousand runs, in so many threads stand still now and then, and for how long at most.
 const PREEMPTED_RUNS_PERMILLE: u32 = 250;
@@ -53,6 +53,8 @@ pub(crate) enum Hook {
     Committed { node: usize, partition: TopicPartition },
     /// acks=all was answered for everything before `end`.
     Acked { partition: TopicPartition, end: Offset },
+    /// A batch of a producer to the mirror's topic was acknowledged.
+    MirrorAcked { writer: usize, sequence: Sequence, offset: Offset },
     /// A follower has cut its log.
     Truncated { node: usize, partition: TopicPartition },
     /// A disk has given up what lies before `to`.

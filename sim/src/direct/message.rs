@@ -208,6 +208,8 @@ pub(crate) enum Event {
     Fault(u32),
     /// The oracles read the backups in the object store.
     LookAtBackups,
+    /// The mirror, its source and its clients take a turn.
+    Mirror,
 }
 
 /// What may be due in a node.

@@ -15,6 +15,7 @@
 //!   them, `meta` for the metadata log, and `broker` for registrations. `fetching` and `sharing` serve consumers.
 //!   `config` says how they are set.
 //! - `bucket` is the object store of a run that has one, and `node::tiering` what a node does with it.
+//! - `mirror` is the mirror of a run that has one, with its source.
 //! - `clients` produce, consume and operate; `oracles` know what is true and judge each step.
 //! - `faults` is what goes wrong, `budget` how much of it may.
 //!
@@ -27,6 +28,7 @@ mod coverage;
 mod env;
 mod faults;
 mod message;
+mod mirror;
 mod network;
 mod node;
 mod oracles;

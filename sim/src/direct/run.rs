@@ -15,6 +15,7 @@ use super::clients::sharer::Sharer;
 use super::clients::transactor::Transactor;
 use super::env::{Env, Totals};
 use super::faults::FaultPlan;
+use super::mirror::Mirroring;
 use super::network::{Network, Place};
 use super::node::Node;
 use super::node::config::NodeConfig;
@@ -264,7 +265,11 @@ fn build(scenario: &Scenario, options: Options, rng: &mut Rng) -> World {
         env.bucket = Some(store.into_bucket(scenario.profile));
     }
     assert_eq!(clients.len(), client_count, "every client has a place");
-    World::new(env, nodes, clients, plan)
+    let mut world = World::new(env, nodes, clients, plan);
+    if scenario.has_mirror {
+        world.mirror = Some(Mirroring::new(scenario.seed, scenario.nodes, scenario.seconds * SECOND));
+    }
+    world
 }
 
 /// Adds an operator for the tiered topics, and a producer for the one that only a run with a store has.

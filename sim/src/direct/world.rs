@@ -4,6 +4,7 @@ use super::clients::Client;
 use super::env::{DiskMood, Env, Hook};
 use super::faults::{Fault, FaultPlan};
 use super::message::{Event, Message};
+use super::mirror::Mirroring;
 use super::network::Place;
 use super::node::here::node_of;
 use super::node::store::SimLog;
@@ -28,6 +29,8 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) clients: Vec<Client>,
     pub(crate) plan: FaultPlan,
+    /// The mirror, if the run has one.
+    pub(crate) mirror: Option<Mirroring>,
     /// Events that wait for paused nodes and clients, by place.
     waiting: Vec<Vec<Event>>,
     paused_clients: Vec<bool>,
@@ -39,7 +42,7 @@ impl World {
         let places = nodes.len() + clients.len();
         let paused_clients = vec![false; clients.len()];
         let waiting = (0..places).map(|_| Vec::new()).collect();
-        Self { env, nodes, clients, plan, waiting, paused_clients, is_healed: false }
+        Self { env, nodes, clients, plan, mirror: None, waiting, paused_clients, is_healed: false }
     }
 
     /// Starts every node, every client, and the plan of faults.
@@ -57,6 +60,9 @@ impl World {
         }
         if self.env.bucket.is_some() {
             self.env.queue.push(BACKUPS_LOOK, Event::LookAtBackups);
+        }
+        if self.mirror.is_some() {
+            self.env.queue.push(MILLI, Event::Mirror);
         }
     }
 
@@ -102,6 +108,10 @@ impl World {
                 self.clients[number].awake(&mut self.env);
             }
             Event::Fault(number) => self.fault(number),
+            Event::Mirror => {
+                let mirror = self.mirror.as_mut().expect("the run has a mirror");
+                mirror.take_turn(&mut self.env, &mut self.nodes);
+            }
             Event::LookAtBackups => {
                 self.look_at_backups();
                 self.env.queue.push(self.env.now + BACKUPS_LOOK, Event::LookAtBackups);
@@ -378,6 +388,10 @@ impl World {
                 Hook::Led { node, partition } => self.look_at_leader(node, partition),
                 Hook::Committed { node, partition } => self.look_at_commit(node, partition),
                 Hook::Acked { partition, end } => self.look_at_ack(partition, end),
+                Hook::MirrorAcked { writer, sequence, offset } => {
+                    let mirror = self.mirror.as_mut().expect("the run has a mirror");
+                    mirror.acknowledged(&mut self.env, writer, sequence, offset);
+                }
                 Hook::Loaded { node, partition } => {
                     if let Some(cell) = self.nodes[node].cell(partition) {
                         let verdict = super::oracles::check::coordinators_match_log(cell);

@@ -13,7 +13,7 @@ use highwater_core::coordinator::{Coordinator, CoordinatorConfig, Reading, coord
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{ReadLimit, Slot, WatchNumber};
 use highwater_core::guard;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Sequence, Token, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::replica::{
     Aborted, Acks, FetchFrom, Input, Isolation, ListedOffset, PartitionAnswer, PartitionChange, Recovery,
@@ -33,6 +33,8 @@ pub(crate) type Cells = SortedMap<TopicPartition, Cell>;
 pub(crate) enum Waiter {
     /// A producer, for so many records to be stored.
     Producer { caller: Caller, acks: Acks, records: i64 },
+    /// A producer to the mirror's topic, for its batch with this sequence.
+    MirrorWriter { writer: usize, sequence: Sequence },
     /// A client's fetch or its session, for news.
     Fetch { watcher: Watcher, place: (Slot, WatchNumber) },
     /// The share group, for news.
@@ -147,6 +149,12 @@ impl Cell {
         let records = i64::from(batch.header().record_count);
         let token = self.wait(Waiter::Producer { caller, acks, records });
         self.input(env, Input::Produce { token, batch, acks, leader_epoch: None });
+    }
+
+    /// A batch with acks=all, of a producer that is no client on the network.
+    pub(crate) fn produce_for(&mut self, env: &mut Env, waiter: Waiter, batch: ValidBatch) {
+        let token = self.wait(waiter);
+        self.input(env, Input::Produce { token, batch, acks: Acks::All, leader_epoch: None });
     }
 
     /// An operator deletes so many thousandths of the committed records.
@@ -384,7 +392,7 @@ impl Cell {
             }
             Waiter::Follower { broker, place } => env.local.push_back(Local::Woken { broker, place }),
             Waiter::GroupAtStore => env.local.push_back(Local::ShareStoreNews { partition: self.id() }),
-            Waiter::Producer { .. } | Waiter::Deleter { .. } => {}
+            Waiter::Producer { .. } | Waiter::MirrorWriter { .. } | Waiter::Deleter { .. } => {}
         }
     }
 
@@ -396,6 +404,13 @@ impl Cell {
                 env.totals.tier.record_deletions += 1;
             }
             return env.respond(caller, Response::RecordsDeleted);
+        }
+        if let (&Waiter::MirrorWriter { writer, sequence }, Reply::Produced(Ok(produced))) = (waiter, &reply)
+        {
+            if !env.has_died() {
+                env.hooks.push(Hook::MirrorAcked { writer, sequence, offset: produced.base_offset });
+            }
+            return;
         }
         let (Waiter::Producer { caller, acks, records }, Reply::Produced(result)) = (waiter, reply) else {
             return;

@@ -195,7 +195,7 @@ impl Node {
     }
 
     /// Lets the process take a step, and then do what that leaves to do.
-    fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut Process, &mut Env)) {
+    pub(crate) fn step(&mut self, env: &mut Env, step: impl FnOnce(&mut Process, &mut Env)) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let holds_lease = process.broker.holds_lease(env.clock());
         env.here = Here { node: self.index, life: self.life, holds_lease };

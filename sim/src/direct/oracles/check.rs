@@ -3,6 +3,7 @@
 use super::promises;
 use super::truth::Truth;
 use crate::direct::env::{Env, Hook};
+use crate::direct::mirror::has_old_records;
 use crate::direct::node::cell::Cell;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
@@ -144,7 +145,13 @@ pub(crate) fn producers_match_scan(cell: &Cell) -> Result<(), String> {
         return Ok(()); // batches below the log start may be remembered; an append is under way
     }
     let scanned = cell.log().scanned_producers();
-    if *cell.replica().producers() == scanned {
+    let producers = cell.replica().producers();
+    // A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
+    let is_just_promoted = producers.are_own() && !scanned.are_own() && producers.is_empty();
+    let may_forget = is_just_promoted || has_old_records(cell);
+    let has_same_transactions = producers.first_unstable_offset() == scanned.first_unstable_offset()
+        && producers.aborted() == scanned.aborted();
+    if *producers == scanned || (may_forget && has_same_transactions) {
         return Ok(());
     }
     Err(format!("the producers are {:?}, the log gives {scanned:?}", cell.replica().producers()))

@@ -90,6 +90,9 @@ fn is_well(world: &World) -> Result<(), Complaint> {
         world.env.truth.migrants.is_settled(&topics)?;
     }
     world.env.truth.schemas.is_settled()?;
+    if let Some(mirror) = &world.mirror {
+        mirror.is_done(&world.env, &world.nodes)?;
+    }
     transactions_have_ended(world)?;
     share_group_has_finished(world)?;
     world.store_is_tidy()

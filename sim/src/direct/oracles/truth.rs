@@ -7,6 +7,7 @@ use super::groups::Groups;
 use super::locks::Locks;
 use super::tiers::Tiers;
 use crate::check::sharing::{Ledger, Reign};
+use crate::direct::mirror::COPIED;
 use crate::direct::node::sharing::Begins;
 use crate::direct::node::store::{Batch, CHAIN_EMPTY, SimLog, Stored, value_of, whole};
 use crate::direct::run::EXPENDABLE;
@@ -165,7 +166,8 @@ impl Truth {
 
     /// Notes a partition that is to be watched.
     pub(crate) fn watch(&mut self, partition: TopicPartition, name: &str, is_coordinator: bool) {
-        if self.deleted_topics.contains(&partition.topic_id) {
+        // A mirror's topic has its own oracles.
+        if self.deleted_topics.contains(&partition.topic_id) || name == COPIED {
             return;
         }
         let known = || PartitionTruth {

@@ -1,0 +1,402 @@
+//! A source with two brokers and one topic. It answers as Kafka does, and remembers every batch that it ever had.
+
+use super::COPIED;
+use crate::direct::env::{Env, WALL_MS_BEGIN};
+use crate::direct::node::store::whole;
+use crate::direct::queue::{MILLI, Time};
+use crate::rng::Rng;
+use highwater_core::batch::{
+    BatchHeader, Builder, Codec, Marker, StampedBatch, TransactionNumber, ValidBatch, stamp,
+};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
+use highwater_mirror::catalog::{Catalog, SourceTopic};
+use highwater_mirror::promotion::{SourceEnd, SourceEnds};
+use highwater_protocol::{ErrorCode, Uuid, messages as wire};
+
+pub(super) const CLUSTER: &str = "source";
+
+/// The id of its topic, until that is created anew.
+pub(super) const FIRST_ID: TopicId = TopicId([1; 16]);
+
+/// The producers from this id on are transactional. Those before it are idempotent.
+pub(super) const FIRST_TRANSACTIONAL: i64 = 2;
+const PRODUCERS: u64 = 4;
+const PARTITIONS_MAX: usize = 3;
+
+/// Kafka's time for the start of a log.
+const EARLIEST: i64 = -2;
+
+/// Names a batch: its partition, offset and checksum. No two batches of a run have the same time, so none have the same bytes.
+pub(super) type BatchName = (i32, Offset, u32);
+
+pub(super) const fn name_of(partition: i32, batch: &BatchHeader) -> BatchName {
+    (partition, batch.base_offset, batch.crc)
+}
+
+/// A partition. All its batches are committed.
+#[derive(Debug)]
+pub(super) struct SourceLog {
+    pub(super) start: Offset,
+    /// With those before the start, which nobody can fetch.
+    pub(super) batches: Vec<StampedBatch>,
+    leader: BrokerId,
+    epoch: LeaderEpoch,
+    /// A new leader tells no latest offset before this time (KIP-207).
+    knows_end_at: Time,
+}
+
+/// A fetch session: the epoch of its next fetch, and its partitions with the start and end that were last told.
+#[derive(Debug, Default)]
+struct Session {
+    epoch: i32,
+    partitions: SortedMap<i32, (wire::FetchPartition, Option<(i64, i64)>)>,
+    topic_id: Uuid,
+}
+
+#[derive(Debug)]
+pub(super) struct Source {
+    rng: Rng,
+    pub(super) id: TopicId,
+    pub(super) logs: Vec<SourceLog>,
+    sessions: SortedMap<(usize, BrokerId), Session>,
+    keeps_sessions: bool,
+    /// Of a thousand turns, so many bring a fault.
+    faults_permille: u32,
+    /// The timestamp of its next batch.
+    time: i64,
+    /// Every batch that it ever had, with the checksum of the batch before it.
+    pub(super) parents: SortedMap<BatchName, Option<u32>>,
+    /// The batches that unclean elections have taken, or that went with their topic.
+    pub(super) lost: SortedSet<BatchName>,
+    /// The largest start that each partition has had.
+    pub(super) deleted_before: [Offset; PARTITIONS_MAX],
+}
+
+impl SourceLog {
+    fn new(rng: &mut Rng) -> Self {
+        // Our epochs begin at 0, and reach a dozen or two.
+        let epoch = LeaderEpoch(*rng.pick(&[0, 0, 1000]));
+        Self { start: Offset::ZERO, batches: Vec::new(), leader: BrokerId(1), epoch, knows_end_at: 0 }
+    }
+
+    pub(super) fn end(&self) -> Offset {
+        self.batches.last().map_or(Offset::ZERO, |last| last.header.next_offset())
+    }
+
+    fn last_of(&self, producer: ProducerId) -> Option<&BatchHeader> {
+        self.batches.iter().rev().map(|batch| &batch.header).find(|batch| batch.producer_id == producer)
+    }
+
+    /// The producers whose last batch is not the marker of its transaction.
+    fn open_producers(&self) -> impl Iterator<Item = ProducerId> {
+        let is_open = |id: &ProducerId| self.last_of(*id).is_some_and(|last| !last.attributes.is_control());
+        (FIRST_TRANSACTIONAL..PRODUCERS as i64).map(ProducerId).filter(is_open)
+    }
+
+    fn check_leader(&self, broker: BrokerId, epoch: i32) -> ErrorCode {
+        if epoch < self.epoch.0 {
+            ErrorCode::FencedLeaderEpoch
+        } else if epoch > self.epoch.0 {
+            ErrorCode::UnknownLeaderEpoch
+        } else if broker != self.leader {
+            ErrorCode::NotLeaderOrFollower
+        } else {
+            ErrorCode::None
+        }
+    }
+
+    fn read(&self, broker: BrokerId, asked: &wire::FetchPartition) -> wire::PartitionData {
+        let error_code = self.check_leader(broker, asked.current_leader_epoch);
+        let mut data =
+            wire::PartitionData { partition_index: asked.partition, error_code, ..Default::default() };
+        if error_code.is_error() {
+            return data;
+        }
+        let offset = Offset(asked.fetch_offset);
+        let later =
+            self.batches.partition_point(|batch| batch.header.leader_epoch.0 <= asked.last_fetched_epoch);
+        let epoch_end = self.batches.get(later).map_or(self.end(), |batch| batch.header.base_offset);
+        (data.high_watermark, data.log_start_offset) = (self.end().0, self.start.0);
+        if asked.last_fetched_epoch >= 0 && offset >= self.start && epoch_end < offset {
+            data.diverging_epoch.end_offset = epoch_end.0;
+        } else if !(self.start..=self.end()).contains(&offset) {
+            data.error_code = ErrorCode::OffsetOutOfRange;
+        } else {
+            // Answers are short, and may end inside of a batch. Only the first batch always comes whole.
+            let first = self.batches.partition_point(|batch| batch.header.next_offset() <= offset);
+            let batches = Vec::from_iter(self.batches[first..].iter().take(12).map(whole));
+            let bytes_max =
+                (asked.partition_max_bytes as usize).min(700).max(batches.first().map_or(0, |it| it.len()));
+            let mut bytes = batches.concat();
+            bytes.truncate(bytes_max);
+            data.records = Some(bytes.into());
+        }
+        data
+    }
+}
+
+impl Source {
+    /// The producers of old records expire here as soon as their transactions have ended.
+    pub(super) fn new(mut rng: Rng, has_old_records: bool) -> Self {
+        Self {
+            id: FIRST_ID,
+            logs: vec![SourceLog::new(&mut rng), SourceLog::new(&mut rng)],
+            sessions: SortedMap::new(),
+            keeps_sessions: rng.happens(800),
+            faults_permille: *rng.pick(&[0, 5, 15, 40]),
+            time: if has_old_records { 0 } else { WALL_MS_BEGIN },
+            parents: SortedMap::new(),
+            lost: SortedSet::new(),
+            deleted_before: [Offset::ZERO; PARTITIONS_MAX],
+            rng,
+        }
+    }
+
+    /// Its producers write, and now and then something goes wrong.
+    pub(super) fn work(&mut self, env: &mut Env) {
+        let index = self.rng.below(self.logs.len() as u64) as usize;
+        if self.rng.happens(400) {
+            self.write(index);
+        }
+        if !self.rng.happens(self.faults_permille) {
+            return;
+        }
+        let what = match self.rng.below(20) {
+            0..=5 => self.elect(env, index),
+            6..=10 => {
+                self.lose_records(index);
+                self.elect(env, index)
+            }
+            11..=15 => self.delete_records(index),
+            16 | 17 => {
+                self.sessions.clear();
+                "forgets its sessions".to_owned()
+            }
+            18 if self.logs.len() < PARTITIONS_MAX => {
+                self.logs.push(SourceLog::new(&mut self.rng));
+                "adds a partition".to_owned()
+            }
+            _ => {
+                self.id.0[0] += 1;
+                for (index, log) in (0..).zip(&mut self.logs) {
+                    self.lost.extend(log.batches.iter().map(|batch| name_of(index, &batch.header)));
+                    *log = SourceLog::new(&mut self.rng);
+                }
+                "creates the topic anew".to_owned()
+            }
+        };
+        env.trace.tell(env.now, "source", what);
+    }
+
+    /// Its producers have stopped. Their open transactions time out, and leaders still move.
+    pub(super) fn wind_down(&mut self, env: &mut Env) {
+        let index = self.rng.below(self.logs.len() as u64) as usize;
+        let open = self.logs[index].open_producers().next();
+        if let Some(producer) = open.filter(|_| self.rng.happens(100)) {
+            self.end_transaction(index, producer, Marker::Abort);
+        }
+        if self.rng.happens(self.faults_permille / 10) {
+            let what = self.elect(env, index);
+            env.trace.tell(env.now, "source", what);
+        }
+    }
+
+    fn write(&mut self, index: usize) {
+        let producer = ProducerId(self.rng.below(PRODUCERS) as i64);
+        let log = &self.logs[index];
+        if log.open_producers().any(|open| open == producer) && self.rng.happens(400) {
+            let marker = *self.rng.pick(&[Marker::Commit, Marker::Abort]);
+            return self.end_transaction(index, producer, marker);
+        }
+        let is_its_records =
+            |batch: &&BatchHeader| batch.producer_id == producer && !batch.attributes.is_control();
+        let last = log.batches.iter().rev().map(|batch| &batch.header).find(is_its_records);
+        let sequence = last.map_or(Sequence(0), |last| last.last_sequence().plus(1));
+        let mut builder = Builder::new(Codec::None).idempotent(producer, ProducerEpoch(0), sequence);
+        if producer.0 >= FIRST_TRANSACTIONAL {
+            builder = builder.transactional();
+        }
+        for _ in 0..self.rng.within(1, 3) {
+            builder.push(Timestamp(self.time), None, Some(b"theirs"), &[]);
+        }
+        self.append(index, &builder.build());
+    }
+
+    fn end_transaction(&mut self, index: usize, producer: ProducerId, marker: Marker) {
+        let number =
+            TransactionNumber { coordinator_epoch: LeaderEpoch(7), number: TransactionNumber::UNNUMBERED };
+        self.append(index, &marker.batch((producer, ProducerEpoch(0)), number, Timestamp(self.time)));
+    }
+
+    fn append(&mut self, index: usize, batch: &ValidBatch) {
+        self.time += 1;
+        let log = &mut self.logs[index];
+        let batch = stamp(batch, log.end(), log.epoch, None);
+        self.parents
+            .insert(name_of(index as i32, &batch.header), log.batches.last().map(|last| last.header.crc));
+        log.batches.push(batch);
+    }
+
+    fn elect(&mut self, env: &Env, index: usize) -> String {
+        let log = &mut self.logs[index];
+        log.leader = BrokerId(self.rng.within(1, 2) as i32);
+        log.epoch = LeaderEpoch(log.epoch.0 + 1);
+        log.knows_end_at = env.now + self.rng.below(100 * MILLI);
+        format!("partition {index} has epoch {} from {} on", log.epoch, log.end())
+    }
+
+    fn lose_records(&mut self, index: usize) {
+        let log = &mut self.logs[index];
+        for _ in 0..*self.rng.pick(&[1, 3, 30]) {
+            let lost = log.batches.pop_if(|last| last.header.base_offset >= log.start);
+            self.lost.extend(lost.map(|batch| name_of(index as i32, &batch.header)));
+        }
+    }
+
+    fn delete_records(&mut self, index: usize) -> String {
+        let log = &mut self.logs[index];
+        log.start = log.end().plus(-*self.rng.pick(&[0, 1, 10, 100])).max(log.start);
+        self.deleted_before[index] = self.deleted_before[index].max(log.start);
+        format!("partition {index} starts at {}", log.start)
+    }
+
+    pub(super) fn catalog(&self) -> Catalog {
+        let partitions = self.logs.len() as i32;
+        let topic =
+            SourceTopic { name: COPIED.to_owned(), id: self.id, partitions, ..SourceTopic::default() };
+        Catalog { cluster_id: CLUSTER.to_owned(), topics: vec![topic], ..Catalog::default() }
+    }
+
+    pub(super) fn ends(&self) -> SourceEnds {
+        let end = |log: &SourceLog| {
+            // The promotion asks only whether a transaction is open.
+            let stable = log.end().plus(-(log.open_producers().count() as i64));
+            SourceEnd { leader_epoch: log.epoch, end: log.end(), stable }
+        };
+        SourceEnds { id: self.id, partitions: self.logs.iter().map(end).collect() }
+    }
+
+    /// Now and then a broker answers that has not heard of the last election.
+    pub(super) fn metadata(&mut self) -> wire::MetadataResponse {
+        let lag = i32::from(self.rng.happens(50));
+        let partition = |(partition_index, log): (i32, &SourceLog)| wire::MetadataResponsePartition {
+            partition_index,
+            leader_id: log.leader.0,
+            leader_epoch: (log.epoch.0 - lag).max(0),
+            ..Default::default()
+        };
+        let topic = wire::MetadataResponseTopic {
+            name: Some(COPIED.to_owned()),
+            topic_id: Uuid(self.id.0),
+            partitions: (0..).zip(&self.logs).map(partition).collect(),
+            ..Default::default()
+        };
+        wire::MetadataResponse {
+            cluster_id: Some(CLUSTER.to_owned()),
+            topics: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn list_offsets(
+        &self,
+        now: Time,
+        broker: BrokerId,
+        request: &wire::ListOffsetsRequest,
+    ) -> wire::ListOffsetsResponse {
+        let list = |asked: &wire::ListOffsetsPartition| {
+            let log = &self.logs[asked.partition_index as usize];
+            let error_code = match log.check_leader(broker, asked.current_leader_epoch) {
+                ErrorCode::None if asked.timestamp != EARLIEST && now < log.knows_end_at => {
+                    ErrorCode::OffsetNotAvailable
+                }
+                code => code,
+            };
+            let offset = if asked.timestamp == EARLIEST { log.start } else { log.end() };
+            wire::ListOffsetsPartitionResponse {
+                partition_index: asked.partition_index,
+                error_code,
+                offset: offset.0,
+                ..Default::default()
+            }
+        };
+        let partitions = request.topics.iter().flat_map(|topic| &topic.partitions).map(list).collect();
+        let topics = vec![wire::ListOffsetsTopicResponse { name: COPIED.to_owned(), partitions }];
+        wire::ListOffsetsResponse { topics, ..Default::default() }
+    }
+
+    /// Takes a fetch of one of our nodes into its session (KIP-227).
+    pub(super) fn begin_fetch(
+        &mut self,
+        key: (usize, BrokerId),
+        request: &wire::FetchRequest,
+    ) -> Result<(), ErrorCode> {
+        if request.session_epoch == 0 {
+            self.sessions.insert(key, Session::default());
+        }
+        let session = self.sessions.get_mut(&key).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if request.session_epoch != session.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        session.epoch += 1;
+        for index in request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions) {
+            session.partitions.remove(index);
+        }
+        for topic in &request.topics {
+            session.topic_id = topic.topic_id;
+            for asked in &topic.partitions {
+                session.partitions.entry(asked.partition).or_default().0 = asked.clone();
+            }
+        }
+        Ok(())
+    }
+
+    /// The answer to that fetch. Nothing while it may wait, and has neither records nor an error.
+    pub(super) fn finish_fetch(
+        &mut self,
+        key: (usize, BrokerId),
+        may_wait: bool,
+    ) -> Option<wire::FetchResponse> {
+        let Some(session) = self.sessions.get_mut(&key) else {
+            return Some(wire::FetchResponse {
+                error_code: ErrorCode::FetchSessionIdNotFound,
+                ..Default::default()
+            });
+        };
+        let read = |asked: &wire::FetchPartition| {
+            if session.topic_id.0 == self.id.0 {
+                return self.logs[asked.partition as usize].read(key.1, asked);
+            }
+            wire::PartitionData {
+                partition_index: asked.partition,
+                error_code: ErrorCode::UnknownTopicId,
+                ..Default::default()
+            }
+        };
+        let mut partitions = Vec::from_iter(session.partitions.values().map(|(asked, _)| read(asked)));
+        let is_urgent = |data: &wire::PartitionData| {
+            let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+            has_records || data.error_code.is_error() || data.diverging_epoch.end_offset >= 0
+        };
+        if may_wait && !partitions.iter().any(is_urgent) {
+            return None;
+        }
+        partitions.retain(|data| {
+            let ends = Some((data.log_start_offset, data.high_watermark));
+            let told = &mut session.partitions.get_mut(&data.partition_index).expect("it was just read").1;
+            std::mem::replace(told, ends) != ends || is_urgent(data)
+        });
+        let responses = vec![wire::FetchableTopicResponse {
+            topic_id: session.topic_id,
+            partitions,
+            ..Default::default()
+        }];
+        Some(wire::FetchResponse {
+            session_id: i32::from(self.keeps_sessions),
+            responses,
+            ..Default::default()
+        })
+    }
+}
