@@ -181,6 +181,10 @@ impl Log for Disk<'_> {
         if !self.env.disk_operation() {
             return LogResult::Owed;
         }
+        // The append of the batch in which the new start lies has failed.
+        if self.storage.has_failed && to > self.storage.log.end() {
+            return LogResult::Failed;
+        }
         let partition = self.storage.id;
         if to > self.storage.log.start() {
             self.env.tell(format_args!("drops {} before {to}", self.env.truth.name_of(partition)));
