@@ -103,6 +103,11 @@ impl Replica {
             return Err(NotReplicated::Stale);
         }
         match &replicated.outcome {
+            ReplicatedOutcome::Data { batches, log_start, .. }
+                if self.has_other_history(batches, *log_start) =>
+            {
+                Ok(())
+            }
             ReplicatedOutcome::Data { batches, .. } => self.check_batches(batches, position.leader_epoch),
             ReplicatedOutcome::Diverging(_)
             | ReplicatedOutcome::OutOfRange { .. }
@@ -139,11 +144,38 @@ impl Replica {
         self.log.local_start == self.log.end
     }
 
+    /// Whether the leader's log starts at this one's end, inside of a batch that this one lacks. Then the records here are not
+    /// the leader's, and no epoch shows it: the leader has none from before its start.
+    fn has_other_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
+        let overlaps = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
+        overlaps && log_start == self.log.end && !self.is_empty()
+    }
+
+    /// Whether this empty copy starts behind its leader's. A cut has moved the leader's start back, and an empty log has no
+    /// epoch that would show it. The topic may have been promoted since.
+    fn starts_too_late(
+        &self,
+        batches: &[StampedBatch],
+        log_start: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> bool {
+        let gets_copied = batches.first().is_some_and(|first| !super::is_promoted(first.header.leader_epoch));
+        let is_copy = self.settings.is_mirror || (super::is_promoted(leader_epoch) && gets_copied);
+        let may_start_in_store = self.settings.tiers || self.border_end().is_some();
+        is_copy && !may_start_in_store && self.is_empty() && log_start < self.log.start
+    }
+
     pub(super) fn replicate(&mut self, now: Now, replicated: Replicated, out: &mut Outbox<Effect>) {
         if self.check_replicated(&replicated).is_err() {
             return;
         }
         match replicated.outcome {
+            ReplicatedOutcome::Data { log_start, batches, .. }
+                if self.has_other_history(&batches, log_start)
+                    || self.starts_too_late(&batches, log_start, replicated.leader_epoch) =>
+            {
+                self.start_over(log_start, CutReason::BehindLogStart, out);
+            }
             ReplicatedOutcome::Data { high_watermark, log_start, batches } => {
                 let Role::Follower(follower) = &mut self.role else {
                     unreachable!("only a follower has a fetch position")
@@ -171,6 +203,10 @@ impl Replica {
             // waited for: there is nothing to lose, and storage effects run in order.
             out.push(Effect::StartOver { at: first.header.base_offset, reason: CutReason::WithinBatch });
             self.log.start_kept = self.log.start_kept.min(first.header.base_offset);
+            // Deleted batches at these offsets were of another history, and so is what they say of their producers.
+            if self.producers.wrote_at_or_behind(first.header.base_offset) {
+                self.producers = super::Producers::new();
+            }
         }
         let starts_within = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         for batch in batches {
