@@ -160,7 +160,7 @@ impl Replica {
         leader_epoch: LeaderEpoch,
     ) -> bool {
         let gets_copied = batches.first().is_some_and(|first| !super::is_promoted(first.header.leader_epoch));
-        let is_copy = self.settings.is_mirror || (super::is_promoted(leader_epoch) && gets_copied);
+        let is_copy = if super::is_promoted(leader_epoch) { gets_copied } else { self.settings.is_mirror };
         let may_start_in_store = self.settings.tiers || self.border_end().is_some();
         is_copy && !may_start_in_store && self.is_empty() && log_start < self.log.start
     }
