@@ -528,10 +528,13 @@ impl SendResult {
     fn may_be_appended(&self) -> bool {
         match self {
             Self::Unknown => true,
-            // A batch in the leader's log that too few replicas have in time.
-            Self::Refused(refusal) => {
-                matches!(refusal.code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
-            }
+            Self::Refused(refusal) => match refusal.code {
+                // A batch in the leader's log that too few replicas have in time.
+                ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend => true,
+                // A log may fail while its batches wait for followers. Only a full disk refuses before it appends.
+                ErrorCode::KafkaStorageError => !refusal.is_of_full_disk(),
+                _ => false,
+            },
             Self::Appended { .. } | Self::NotSent => false,
         }
     }

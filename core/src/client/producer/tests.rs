@@ -175,6 +175,17 @@ fn a_broker_that_does_not_know_the_producer_gets_one_batch_first() {
 }
 
 #[test]
+fn a_batch_that_a_failed_log_has_refused_may_be_appended() {
+    let mut accumulator = known(Settings::default());
+    push_batches(&mut accumulator, 0..1);
+    let sent = accumulator.take_ready(at(0), true);
+    accumulator.settle(at(1), &lane(0), sent[0].id, refused(ErrorCode::KafkaStorageError));
+    let again = accumulator.take_ready(at(5000), true);
+    let told = accumulator.settle(at(5001), &lane(0), again[0].id, refused(ErrorCode::InvalidRecord));
+    assert!(told[0].result.as_ref().is_err_and(|error| error.may_be_appended), "{told:?}");
+}
+
+#[test]
 fn a_producer_that_stops_at_a_failure_sends_nothing_after_it() {
     let full =
         || ProduceRefusal { message: Some("the disk is full".into()), ..ErrorCode::KafkaStorageError.into() };
