@@ -147,6 +147,8 @@ pub(crate) struct ControllerSetup<'a> {
 /// The controller while a node starts: nothing runs beside it, so several plans share one flush.
 pub(crate) struct StartingController {
     state: State,
+    /// How many damaged files of the quorum this start has found.
+    repairs: u64,
 }
 
 impl fmt::Debug for StartingController {
@@ -160,7 +162,8 @@ impl StartingController {
     /// with [`StartingController::commit`].
     pub(crate) fn open(setup: &ControllerSetup<'_>) -> Result<Self, MetadataError> {
         let now = setup.now;
-        let mut state = recovery::open(setup)?;
+        let mut repairs = 0;
+        let mut state = recovery::open(setup, &mut repairs)?;
         // A sole voter campaigns, stores its vote if it must, and leads.
         for _ in 0..SOLE_STEPS_MAX {
             if !state.cell.quorum().is_sole_voter() || state.cell.is_leading() {
@@ -179,7 +182,7 @@ impl StartingController {
                 return Err(MetadataError::Log(LogError::Poisoned { cause: why }));
             }
         }
-        Ok(Self { state })
+        Ok(Self { state, repairs })
     }
 
     /// Whether this node alone is the quorum, so that it can plan while it starts.
@@ -251,6 +254,7 @@ impl StartingController {
         data_dir: Arc<DataDir>,
         host: Weak<dyn Host>,
     ) -> Arc<ControllerCell> {
+        shell.integrity.damages.fetch_add(self.repairs, Ordering::Relaxed);
         Arc::new_cyclic(|me| ControllerCell {
             node_id: self.state.cell.quorum().me().id,
             shell,

@@ -34,8 +34,8 @@ impl Place {
     }
 }
 
-/// Opens the quorum's files. Damage is repaired where another node can have a copy.
-pub(super) fn open(setup: &ControllerSetup<'_>) -> Result<State, MetadataError> {
+/// Opens the quorum's files. Damage is repaired where another node can have a copy, and counted in `repairs`.
+pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<State, MetadataError> {
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let read_vote = || vote_file::read(disk, path).map_err(MetadataError::Vote);
     let vote = match read_vote() {
@@ -46,6 +46,7 @@ pub(super) fn open(setup: &ControllerSetup<'_>) -> Result<State, MetadataError> 
             } else {
                 repair::become_new_replica(setup, &damage)?;
             }
+            *repairs += 1;
             read_vote()?
         }
         vote => vote?,
@@ -53,6 +54,7 @@ pub(super) fn open(setup: &ControllerSetup<'_>) -> Result<State, MetadataError> 
     match open_with(setup, vote) {
         Err(damage) if damage.is_damage() && bootstrap::names_others(setup) => {
             repair::become_new_replica(setup, &damage)?;
+            *repairs += 1;
             open_with(setup, read_vote()?)
         }
         opened => opened,
