@@ -67,6 +67,7 @@ impl Foundation {
         .map_err(|error| error.with_advice(data_dir.path()))?;
         check_roles(&config, &starting)?;
         if are_named {
+            check_named_controllers(&config, &data_dir, &starting)?;
             tell_of_others(&config, &starting);
         }
         let knows_nobody = starting.knows_nobody();
@@ -138,6 +139,30 @@ fn remembered_controllers(data_dir: &DataDir) -> Result<Vec<InitialController>, 
         path: data_dir.path().to_owned(),
         cause: format!("of the controllers in its meta.properties, {error}"),
     })
+}
+
+/// Refuses a node that is named as one of several controllers, but has founded a cluster on a start without their names. It
+/// would look healthy, and take the records of whoever means the others.
+fn check_named_controllers(
+    config: &NodeSetup,
+    data_dir: &DataDir,
+    starting: &StartingController,
+) -> Result<(), StartError> {
+    let (image, here) = (starting.image(), config.node_id);
+    let has_founded_alone =
+        data_dir.initial_controllers().is_none() && starting.is_leading() && is_alone(image, here);
+    let is_named_beside_others = config.initial_controllers.len() > 1
+        && config.initial_controllers.iter().any(|controller| controller.id == here);
+    let is_survivor = image.owed_votes().next().is_some();
+    if !has_founded_alone || !is_named_beside_others || is_survivor {
+        return Ok(());
+    }
+    Err(StartError::Roles(format!(
+        "--initial-controllers names other nodes, but the data directory {} has founded a cluster of its own. To join \
+         the others, start with an empty directory. To keep this cluster, start without --initial-controllers, and \
+         let new nodes name only this one",
+        config.data_dir.display()
+    )))
 }
 
 /// Tells an operator who wants a node to join others that its directory keeps it where it is.
