@@ -44,6 +44,8 @@ pub fn log_dir(
     }
     let as_bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let (total_bytes, usable_bytes) = match node.data_dir().space() {
+        // The little that a full disk has left is for its metadata.
+        Ok(space) if !node.data_dir().spare_room().has_room() => (as_bytes(space.total), 0),
         Ok(space) => (as_bytes(space.total), as_bytes(space.available)),
         Err(_) => (-1, -1),
     };

@@ -3,6 +3,7 @@
 //!
 //! Every command may be interrupted and typed again: it reads from the cluster what is done already, and does the rest.
 
+mod disks;
 mod drain;
 mod each;
 mod elect;

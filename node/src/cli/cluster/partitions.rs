@@ -2,7 +2,7 @@
 
 use super::internal::{self, REMEDY, Short};
 use super::state::{self, Look, Partition, until_none_left};
-use super::{quorum, reassign};
+use super::{disks, quorum, reassign};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
@@ -126,6 +126,7 @@ async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
         }
     };
     let mut partitions = seen.partitions;
+    note_failed_logs(client, &mut partitions).await;
     if let Some(quorum) = quorum {
         for partition in &mut partitions {
             partition.isr.retain(|id| !quorum.is_silent(*id));
@@ -135,6 +136,21 @@ async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
     }
     partitions.retain(|partition| !partition.is_whole());
     Ok(Verdict::Known(partitions))
+}
+
+/// The only broker of a cluster stays the leader of a log that has failed, so it is asked itself.
+async fn note_failed_logs(client: &Client, partitions: &mut [Partition]) {
+    let Some(only) = partitions.first().and_then(|partition| partition.replicas.first().copied()) else {
+        return;
+    };
+    if partitions.iter().any(|partition| partition.replicas != [only]) {
+        return;
+    }
+    let Some(open) = disks::open_logs(client, only).await else { return };
+    for failed in partitions.iter_mut().filter(|partition| !open.contains(&partition.place())) {
+        failed.leader = None;
+        failed.isr.clear();
+    }
 }
 
 impl Lacking {

@@ -1,5 +1,6 @@
 //! `highwater cluster rebalance-replicas`: the replicas of all topics, spread over the brokers that are there.
 
+use super::disks::{self, Unfit};
 use super::moving::Placement;
 use super::reassign::{self, Pace, ShownMove};
 use super::spread::{self, Places, TooFew};
@@ -24,7 +25,7 @@ use serde::Serialize;
       moves it, at 20 MB a second at most on each node
 
 Internal topics move, too. Every partition keeps its number of replicas, and racks come apart where they can. Nodes that are \
-drained or down keep what they have and get nothing. Replicas of nodes that the cluster has forgotten are made anew on the \
+drained, full or down keep what they have and get nothing. Replicas of nodes that the cluster has forgotten are made anew on the \
 others. After an interruption, run it again.")]
 pub(in crate::cli) struct RebalanceReplicasArgs {
     /// Move the replicas; without it the command shows its plan
@@ -70,6 +71,8 @@ struct Share {
 enum NodeState {
     Active,
     Drained,
+    /// Its disk has no room.
+    Full,
     /// It is registered, and may come back.
     Down,
     /// It has replicas, and is not registered.
@@ -138,11 +141,16 @@ async fn nodes(client: &Client) -> Result<(Places, SortedMap<i32, NodeState>), C
     let usable = reassign::usable(client, &[]).await?;
     let mut places = Places::new();
     let mut states = SortedMap::new();
-    for broker in state::brokers(client).await?.brokers {
-        let state = match (broker.is_fenced, usable.contains_key(&broker.broker_id)) {
-            (true, _) => NodeState::Down,
-            (false, true) => NodeState::Active,
-            (false, false) => NodeState::Drained,
+    let brokers = state::brokers(client).await?.brokers;
+    let unfenced = brokers.iter().filter(|broker| !broker.is_fenced);
+    let unfit = disks::unfit(client, unfenced.map(|broker| broker.broker_id)).await;
+    for broker in brokers {
+        let state = match unfit.get(&broker.broker_id) {
+            _ if broker.is_fenced => NodeState::Down,
+            Some(Unfit::Silent) => NodeState::Down,
+            Some(Unfit::Full) => NodeState::Full,
+            None if usable.contains_key(&broker.broker_id) => NodeState::Active,
+            None => NodeState::Drained,
         };
         states.insert(broker.broker_id, state);
         places.insert(broker.broker_id, broker.rack);
@@ -210,6 +218,7 @@ fn remark(Share { id, state, .. }: &Share) -> Option<String> {
         NodeState::Drained => {
             format!("is drained, and is left out; `highwater cluster undrain {id}` ends that")
         }
+        NodeState::Full => "has a full disk, and is left out: make room there".to_owned(),
         NodeState::Down => format!(
             "is down, and is left out: start it, or if it is gone for good, `highwater cluster decommission {id}` moves its \
              replicas"

@@ -78,6 +78,7 @@ fn a_full_disk_hands_over_keeps_its_only_copies_readable_and_catches_up_with_roo
     assert!(produce(&one, "orders", 8000), "{}", full.log());
     until_partition(&one, "orders", |partition| is_led_without(partition, 3));
     assert!(refused(&one, "cluster elect orders").contains("its disk is full"));
+    assert!(run(&one, "cluster rebalance-replicas").contains("node 3 has a full disk, and is left out"));
     assert_eq!(count_records(&one, "only"), 10);
 
     drop(ballast);
