@@ -15,6 +15,7 @@ mod faults;
 mod file;
 mod names;
 mod state;
+mod volatile;
 
 pub use faults::DiskFaults;
 pub use state::{Damage, Operation, SimDisk};

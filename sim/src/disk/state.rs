@@ -3,6 +3,7 @@
 use super::faults::{DiskFaults, LOW_ROOM_BYTES};
 use super::file::Inode;
 use super::names::{Dir, NameChange, Node};
+use super::volatile::VolatileFile;
 use highwater_broker::storage::disk::{
     Completion, DirEntry, DirLock, Disk, DiskFile, EntryKind, OpId, OpenMode, Space, Submitted,
 };
@@ -52,6 +53,7 @@ struct Contents {
     inodes: SortedMap<u64, Inode>,
     dirs: SortedMap<u64, Dir>,
     next_inode: u64,
+    volatile: SortedMap<PathBuf, Vec<u8>>,
 }
 
 const ROOT: u64 = 0;
@@ -109,7 +111,12 @@ impl SimDisk {
             is_low: false,
             is_excuse: false,
             image_dir_last: ROOT,
-            contents: Contents { inodes: SortedMap::new(), dirs, next_inode: ROOT + 1 },
+            contents: Contents {
+                inodes: SortedMap::new(),
+                dirs,
+                next_inode: ROOT + 1,
+                volatile: SortedMap::new(),
+            },
             frozen: None,
             freeze_at: None,
             freeze_with: None,
@@ -245,6 +252,15 @@ impl SimDisk {
         Ok(())
     }
 
+    /// The bytes of a volatile file. An incarnation that is over gets some of its own.
+    pub(super) fn with_volatile<T>(&self, path: &Path, work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let mut state = self.state();
+        if state.incarnation != self.incarnation {
+            return work(&mut Vec::new());
+        }
+        work(state.contents.volatile.entry(path.to_owned()).or_default())
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -305,6 +321,8 @@ impl State {
         let inode = self.contents.inode_mut(inode);
         if fails {
             inode.fail_sync();
+            // The oracles excuse what a failed sync loses, so the node is not to report it as damage.
+            self.contents.volatile.clear();
             return Err(io::Error::other("injected sync error"));
         }
         inode.sync();
@@ -436,6 +454,10 @@ impl Disk for SimDisk {
             (_, Err(e)) => return Err(e),
         };
         Ok(self.file(path, inode))
+    }
+
+    fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(VolatileFile { disk: self.clone(), path: path.to_owned() }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -650,126 +672,4 @@ impl DiskFile for SimFile {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn write(disk: &SimDisk, path: &str, at: u64, bytes: &[u8]) {
-        let file = disk.open(Path::new(path), OpenMode::Write);
-        let file = file.or_else(|_| disk.open(Path::new(path), OpenMode::CreateNew)).unwrap();
-        file.append(at, &[IoSlice::new(bytes)]).now().unwrap();
-    }
-
-    fn sync(disk: &SimDisk, path: &str) {
-        disk.open(Path::new(path), OpenMode::Read).unwrap().sync().now().unwrap();
-        disk.sync_dir(Path::new("/")).now().unwrap();
-    }
-
-    fn read(disk: &SimDisk, path: &str) -> Option<Vec<u8>> {
-        highwater_broker::storage::disk::read_all(disk, Path::new(path), 1 << 20).ok()
-    }
-
-    #[test]
-    fn what_is_synced_survives_and_what_is_not_may_do_anything() {
-        let (mut lost, mut torn, mut kept, mut nameless) = (0, 0, 0, 0);
-        for seed in 0..1000 {
-            let disk = SimDisk::new(seed);
-            write(&disk, "/f", 0, &[1; 600]);
-            sync(&disk, "/f");
-            write(&disk, "/f", 600, &[2; 2000]);
-            write(&disk, "/g", 0, &[3; 10]);
-            let disk = disk.power_cut();
-            let f = read(&disk, "/f").expect("the name was synced");
-            assert_eq!(f[..600], [1; 600]);
-            match f[600..].iter().filter(|b| **b == 2).count() {
-                0 => lost += 1,
-                2000 => kept += 1,
-                _ => torn += 1,
-            }
-            nameless += usize::from(read(&disk, "/g").is_none());
-        }
-        assert!(lost > 100 && torn > 100 && kept > 100 && nameless > 300, "{lost} {torn} {kept} {nameless}");
-    }
-
-    #[test]
-    fn a_kill_loses_nothing() {
-        let disk = SimDisk::new(1);
-        write(&disk, "/f", 0, b"unsynced");
-        let next = disk.kill();
-        assert_eq!(read(&next, "/f").unwrap(), b"unsynced");
-        assert_eq!(disk.page_cache_id().unwrap(), next.page_cache_id().unwrap());
-        write(&disk, "/f", 0, b"zombie");
-        assert_eq!(read(&next, "/f").unwrap(), b"unsynced", "an incarnation that is over changes nothing");
-        assert_ne!(next.power_cut().page_cache_id().unwrap(), disk.kill().page_cache_id().unwrap() + "x");
-    }
-
-    #[test]
-    fn a_failed_sync_drops_the_writes_for_good() {
-        let disk = SimDisk::new(1);
-        write(&disk, "/f", 0, b"first");
-        sync(&disk, "/f");
-        write(&disk, "/f", 0, b"later");
-        disk.inject(DiskFaults { sync_error_permille: 1000, ..DiskFaults::default() });
-        assert!(disk.open(Path::new("/f"), OpenMode::Read).unwrap().sync().now().is_err());
-        disk.inject(DiskFaults::default());
-        sync(&disk, "/f");
-        assert_eq!(read(&disk, "/f").unwrap(), b"later", "reads do not show it");
-        assert_eq!(read(&disk.power_cut(), "/f").unwrap(), b"first");
-    }
-
-    #[test]
-    fn a_frozen_disk_answers_but_keeps_nothing() {
-        let disk = SimDisk::new(1);
-        write(&disk, "/f", 0, b"aa");
-        disk.freeze_after(1);
-        write(&disk, "/f", 2, b"bb");
-        assert!(disk.is_frozen());
-        write(&disk, "/f", 4, b"cc");
-        disk.rename(Path::new("/f"), Path::new("/g")).unwrap();
-        assert_eq!(read(&disk, "/g").unwrap(), b"aabbcc");
-        let disk = disk.kill();
-        assert_eq!(read(&disk, "/f").unwrap(), b"aabb");
-    }
-
-    #[test]
-    fn a_rename_is_never_half_done() {
-        for seed in 0..200 {
-            let disk = SimDisk::new(seed);
-            write(&disk, "/f", 0, b"old");
-            sync(&disk, "/f");
-            write(&disk, "/new", 0, b"new");
-            disk.open(Path::new("/new"), OpenMode::Read).unwrap().sync().now().unwrap();
-            disk.rename(Path::new("/new"), Path::new("/f")).unwrap();
-            let found = read(&disk.power_cut(), "/f").unwrap();
-            assert!(found == b"old" || found == b"new");
-        }
-    }
-
-    #[test]
-    fn a_full_disk_takes_what_fits_and_says_so() {
-        let disk = SimDisk::new(1);
-        disk.inject(DiskFaults { capacity_bytes: Some(10), ..DiskFaults::default() });
-        let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
-        file.append(0, &[IoSlice::new(&[1; 8])]).now().unwrap();
-        let error = file.append(8, &[IoSlice::new(&[2; 8])]).now().unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert_eq!(file.len().unwrap(), 10);
-        assert_eq!(disk.space(Path::new("/")).unwrap().available, 0);
-    }
-
-    #[test]
-    fn slow_operations_end_when_the_stall_is_over() {
-        let disk = SimDisk::new(1);
-        let slow = DiskFaults { slow_permille: 1000, is_stalled: true, ..DiskFaults::default() };
-        disk.inject(slow.clone());
-        let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
-        let Submitted::Pending(id) = file.append(0, &[IoSlice::new(b"x")]) else { panic!("it is slow") };
-        let mut done = Vec::new();
-        disk.completions(&mut done);
-        assert!(done.is_empty());
-        disk.inject(DiskFaults { is_stalled: false, ..slow });
-        while done.is_empty() {
-            disk.completions(&mut done);
-        }
-        assert_eq!(done[0].id, id);
-    }
-}
+mod tests;

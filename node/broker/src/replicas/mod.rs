@@ -231,7 +231,7 @@ impl LocalReplicas {
             opening.open()
         };
         let opened = open(false).or_else(|error| match self.has_last_copy(id) && error.is_corruption() {
-            true => open(true).inspect(|opened| tell_lost(opened, &error)).map_err(|_| error),
+            true => open(true).inspect(|opened| self.tell_lost(opened, &error)).map_err(|_| error),
             false => Err(error),
         });
         let lacks_room = opened.as_ref().is_err_and(OpenError::is_disk_full);
@@ -272,6 +272,17 @@ impl LocalReplicas {
         if !is_online {
             self.membership.log_failed(id);
         }
+    }
+
+    /// Tells the operator what the last copy of a partition has lost.
+    fn tell_lost(&self, opened: &Opened, error: &OpenError) {
+        opened.report.lost.iter().for_each(|damage| opened.partition.tell_damage(damage, false));
+        if opened.report.lost.is_empty() {
+            // Its end is gone, and has left no damaged stretch to count.
+            self.shell.integrity.damages.fetch_add(1, Ordering::Relaxed);
+        }
+        let (topic, partition) = (opened.partition.topic(), opened.partition.id().partition.0);
+        tracing::warn!(%topic, partition, %error, "a corrupt log is served without what is lost: there is no other copy");
     }
 
     /// Whether no other replica has all records of a partition, so that what is left of a corrupt log here is to be served.
@@ -377,11 +388,4 @@ impl LocalReplicas {
         self.data_dir.sync_names()?;
         first_error.into_inner().map_or(Ok(()), Err)
     }
-}
-
-/// A corrupt log is served, as there is no other copy: tells what is lost, and why.
-fn tell_lost(opened: &Opened, error: &OpenError) {
-    opened.report.lost.iter().for_each(|damage| opened.partition.tell_damage(damage, false));
-    let (topic, partition) = (opened.partition.topic(), opened.partition.id().partition.0);
-    tracing::warn!(%topic, partition, %error, "a corrupt log is served without what is lost: there is no other copy");
 }

@@ -161,6 +161,10 @@ impl Disk for MeteredDisk {
         Ok(Arc::new(MeteredFile { file: self.disk.open(path, mode)?, meter: self.meter.clone() }))
     }
 
+    fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open_volatile(path)
+    }
+
     fn sync_dir(&self, dir: &Path) -> Submitted<()> {
         self.meter.syncs.measure(|| self.disk.sync_dir(dir))
     }

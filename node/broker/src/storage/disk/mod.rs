@@ -145,6 +145,14 @@ pub trait Disk: Debug + Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
+    /// Opens or makes a file that is never synced, and of which nothing is expected after a power cut.
+    fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        match self.open(path, OpenMode::Write) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.open(path, OpenMode::CreateNew),
+            opened => opened,
+        }
+    }
+
     /// Renames a file or directory, replacing a file of the new name atomically.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 

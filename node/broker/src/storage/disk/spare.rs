@@ -257,6 +257,10 @@ impl Disk for RoomyDisk {
         Ok(Arc::new(RoomyFile { file, room: self.0.clone() }))
     }
 
+    fn open_volatile(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.0.disk.open_volatile(path)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.0.with_room(|| self.0.disk.rename(from, to))
     }

@@ -29,6 +29,7 @@ pub(super) struct PendingAppend {
     pub(super) appended: Appended,
     /// Where its first batch lies in the active segment.
     position: u64,
+    submitted_at: Timestamp,
 }
 
 /// A batch that is to be written: `head` and then `rest` are exactly the batch of the header.
@@ -100,7 +101,7 @@ impl Log {
         });
         let batches = &batches[..=in_order.count()];
         let batches = &batches[..self.active().fitting(batches, &self.config, now)];
-        (batches.len(), self.write(batches, has_rolled))
+        (batches.len(), self.write(batches, has_rolled, now))
     }
 
     /// Checks that the batch may come next, and begins a new segment if it needs one. Whether it did.
@@ -121,7 +122,12 @@ impl Log {
         Ok(true)
     }
 
-    fn write(&mut self, batches: &[NewBatch<'_>], has_rolled: bool) -> Submitted<Appended, LogError> {
+    fn write(
+        &mut self,
+        batches: &[NewBatch<'_>],
+        has_rolled: bool,
+        now: Timestamp,
+    ) -> Submitted<Appended, LogError> {
         let active = self.segments.last_mut().expect("a log has at least one segment");
         let position = active.size;
         let written = active.append(batches, &self.config, &self.context.writeback);
@@ -137,9 +143,19 @@ impl Log {
             self.remember(located);
         }
         let appended = Appended { base_offset: batches[0].header.base_offset, end: self.end(), has_rolled };
-        let Some(id) = owed else { return Submitted::Done(Ok(appended)) };
-        self.pending = Some(PendingAppend { id, appended, position });
+        let Some(id) = owed else {
+            self.note_end(position, now);
+            return Submitted::Done(Ok(appended));
+        };
+        self.pending = Some(PendingAppend { id, appended, position, submitted_at: now });
         Submitted::Pending(id)
+    }
+
+    /// An append at `position` has succeeded. The first of a segment is always noted, so that no file can go unnoticed.
+    fn note_end(&self, position: u64, now: Timestamp) {
+        if !self.is_deleted && (position == 0 || self.points.ends.take_turn(now)) {
+            self.points.ends.note(self.tp, self.end());
+        }
     }
 
     /// Takes the outcome of an append that was `Pending`.
@@ -152,6 +168,7 @@ impl Log {
         }
         let written = result.map_err(LogError::io("append to", &self.active().file.path()));
         self.poison_on_error(written)?;
+        self.note_end(pending.position, pending.submitted_at);
         Ok(pending.appended)
     }
 

@@ -7,6 +7,7 @@
 
 use super::data_dir::LOCK_FILE;
 use super::error::{Corruption, LogError};
+use super::log_ends::LogEnds;
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicPartition};
@@ -86,6 +87,8 @@ pub struct RecoveryPoints {
     content: Mutex<Content>,
     /// What the file says of each log. Held across a write, so that an older content never replaces a newer one.
     written: Mutex<SortedMap<TopicPartition, Offset>>,
+    /// What is known of the logs behind their points.
+    pub(super) ends: LogEnds,
 }
 
 impl RecoveryPoints {
@@ -126,6 +129,8 @@ impl RecoveryPoints {
             broker_epoch: content.broker_epoch,
             known_epoch: content.broker_epoch,
         };
+        let was_killed = !last_run.was_clean && last_run.is_page_cache_kept;
+        let ends = LogEnds::open(&*disk, dir, was_killed);
         // Nothing shows that there was a power cut, so damage in a log is reported, and not cut off as a torn tail.
         last_run.is_page_cache_kept |= content.page_cache_id == REBUILT;
         let is_complete = guard!(LostTailEndsLife, last_run.was_clean || last_run.is_page_cache_kept);
@@ -139,8 +144,8 @@ impl RecoveryPoints {
         if !needs_recovery {
             content.page_cache_id.clone_from(&page_cache_id);
         }
-        let points =
-            Self { disk, path, page_cache_id, content: Mutex::new(content), written: Mutex::default() };
+        let content = Mutex::new(content);
+        let points = Self { disk, path, page_cache_id, content, written: Mutex::default(), ends };
         points.write()?;
         Ok((Arc::new(points), last_run))
     }
@@ -189,6 +194,7 @@ impl RecoveryPoints {
     /// Forgets a deleted log.
     pub fn forget(&self, tp: TopicPartition) {
         self.content.lock().points.remove(&tp);
+        self.ends.forget(tp);
     }
 
     /// Replaces the file by what is noted now. Returns once it is on the device.

@@ -16,7 +16,7 @@
 //! | compact | [`Log::plan_cleaning`], [`Cleaning::step`] outside the lock, [`Log::swap_cleaned`] |
 //!
 //! Files: [`append`], [`segment`], [`blocks`] and [`index`] (one segment), [`scan`] (walking batches), [`recovery`] (opening),
-//! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`data_dir`] (the directory
+//! [`flush`], [`cleaner`] and [`newest_keys`] (compaction), [`checkpoint`] (recovery points), [`log_ends`], [`data_dir`] (the directory
 //! of all logs), [`owner`] (whose it is), [`removal`] (logs that go), [`file`] (descriptors), [`trust`] and [`damage`]
 //! (what is checked before it is read, and what is done about damage), [`aborted`] and [`markers`] (transactions), [`tier`] (uploads),
 //! [`snapshots`] (producers before a cut).
@@ -37,6 +37,7 @@ mod file;
 mod flush;
 mod identity;
 mod index;
+mod log_ends;
 mod markers;
 mod newest_keys;
 mod owner;
@@ -333,6 +334,7 @@ impl Log {
         };
         // Recovery relies on a batch, or a segment's beginning, at the recovery point.
         self.points.lower(self.tp, end.min(self.segments[holder].base), end)?;
+        self.points.ends.lower(self.tp, end);
         self.flush.truncated(end, self.segments[holder].base);
         self.recent.clear();
         self.remove_segments(holder + 1)?;
@@ -372,6 +374,7 @@ impl Log {
     fn reset_files(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
         let start = self.log_start.min(offset);
         self.points.lower(self.tp, start, start)?;
+        self.points.ends.forget(self.tp);
         self.recent.clear();
         self.remove_segments(0)?;
         // The old names must be gone for good before the recovery point says that the log begins here.

@@ -2,6 +2,7 @@
 
 use super::checkpoint::RecoveryPoints;
 use super::data_dir::{DataDirConfig, DataDirError, FORMAT_VERSION, LOCK_FILE, io_error};
+use super::log_ends::LOG_ENDS_FILE;
 use super::{RECOVERY_POINTS_FILE, identity};
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::ids::{BrokerId, DirectoryId};
@@ -147,6 +148,7 @@ pub(super) fn format(disk: &Arc<dyn Disk>, config: &DataDirConfig) -> Result<Own
         name == LOCK_FILE
             || name == "lost+found"
             || name.starts_with(RECOVERY_POINTS_FILE)
+            || name == LOG_ENDS_FILE
             || name == "meta.new"
     };
     if let Some(other) = entries.iter().find(|e| !is_ours(&e.name)) {

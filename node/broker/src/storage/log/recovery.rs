@@ -163,6 +163,7 @@ impl Opening<'_> {
             // Nothing in the files would tell of the gap once the log has grown again: it stays closed in any case.
             return Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)));
         }
+        self.check_reached(active)?;
         let end = active.end;
         let epoch = segments.iter().rev().find(|s| s.size > 0).map_or(LeaderEpoch::NONE, |s| s.index.epoch());
         let generation = segments.iter().map(|s| s.index.generation()).max().unwrap_or(0);
@@ -192,6 +193,22 @@ impl Opening<'_> {
         };
         log.note_point();
         Ok((log, report))
+    }
+
+    /// Checks that the log has what a killed process had [written](super::log_ends) to it. The last copy goes on without
+    /// these records, as it would after a power cut.
+    fn check_reached(&self, active: &Segment) -> Result<(), LogError> {
+        let Some(reached) = self.points.ends.reached(self.tp).filter(|reached| *reached > active.end) else {
+            return Ok(());
+        };
+        if self.keeps_damaged {
+            self.points.ends.lower(self.tp, active.end);
+            return Ok(());
+        }
+        let cause = format!(
+            "the log ends here, but it had reached offset {reached}: files were removed or shortened"
+        );
+        Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)))
     }
 
     /// The segment files and their lengths. What an unfinished cleaning left goes.

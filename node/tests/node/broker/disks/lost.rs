@@ -71,3 +71,32 @@ fn partitions_whose_nodes_are_gone_for_good_begin_anew_elsewhere() {
     assert_eq!(count_records(&one, "orders"), 1);
     run(&one, commit);
 }
+
+#[test]
+fn a_log_that_is_removed_or_shortened_after_a_kill_of_all_nodes_does_not_lead() {
+    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let start = || start_together([1, 2, 3].map(|id| nodes.in_dir(id, root.path())));
+    let brokers = start();
+    for topic in ["removed", "shortened"] {
+        topic_on(&brokers[0], topic, &[1, 2, 3]);
+        (0..3).for_each(|_| assert!(produce(&brokers[0], topic, 10)));
+    }
+    brokers.into_iter().for_each(Broker::kill);
+    std::fs::remove_dir_all(root.path().join("1/removed-0")).unwrap();
+    let segment = root.path().join("1/shortened-0/00000000000000000000.log");
+    std::fs::File::options().write(true).open(segment).unwrap().set_len(15_000).unwrap();
+
+    let [one, _two, _three] = start();
+    one.says("files were removed or shortened");
+    until_whole(&one);
+    assert_eq!(["removed", "shortened"].map(|topic| count_records(&one, topic)), [30, 30]);
+}
+
+#[test]
+fn a_node_that_has_founded_a_cluster_of_its_own_does_not_pass_for_a_member() {
+    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    Serve::at(&root.path().join("3")).args(["--node-id", "3"]).start().stop_cleanly();
+    let (code, said) = nodes.in_dir(3, root.path()).refused();
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("has founded a cluster of its own") && said.contains("empty directory"), "{said}");
+}
