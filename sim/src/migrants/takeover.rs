@@ -45,7 +45,13 @@ impl Ledger {
             }
             let Some((epoch, partitions)) = logged(durable, standing, topics) else { continue };
             let mut of_main = standing.working.iter().filter(|task| task.source == Source::Main);
-            if epoch < standing.epoch || of_main.any(|task| !partitions.contains(&task.partition)) {
+            // A classic group gives out a generation at the join, and logs it at the sync. That may be before the change commits.
+            let has_joined_since = LoggedAs::of(durable) == Some(LoggedAs::Classic)
+                && standing.is_busy
+                && standing.epoch == epoch + 1;
+            if (epoch < standing.epoch && !has_joined_since)
+                || of_main.any(|task| !partitions.contains(&task.partition))
+            {
                 return Err(format!(
                     "{GROUP:?} has changed to {:?}, and took member {number} over in epoch {epoch} with {partitions:?}; it is {standing:?}",
                     LoggedAs::of(durable)
