@@ -82,10 +82,10 @@ impl State {
         self.wanted_after.is_some_and(|time| !self.is_copied_after(time))
     }
 
-    fn is_due(&self, interval: Duration) -> bool {
+    fn is_due(&self, now: Instant, interval: Duration) -> bool {
         let is_old = self.copied.is_none_or(|(began, took)| {
             let rest = (took * REST_PER_READING).min(REST_MAX).max(interval * IDLE_ROUNDS_MIN);
-            began.elapsed() >= took + rest
+            now >= began + took + rest
         });
         is_old || self.failure.is_some() || self.is_wanted()
     }
@@ -170,7 +170,8 @@ async fn round(
     };
     let began = Instant::now();
     let has_news = copier.has_news().await?;
-    if !has_news && !run.schemas.state.lock().is_due(Duration::from_millis(run.mirror.interval_ms.into())) {
+    let interval = Duration::from_millis(run.mirror.interval_ms.into());
+    if !has_news && !run.schemas.state.lock().is_due(Instant::now(), interval) {
         return Ok(());
     }
     let mut conflicts = copier.copy(changes).await?;
@@ -199,5 +200,21 @@ fn allowed_changes(mirrors: &Mirrors, run: &Running) -> Option<SchemaChanges> {
         0 => Some(SchemaChanges::All),
         own if own < members.len() => Some(SchemaChanges::Additions),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registry_without_news_is_read_after_six_intervals_or_later_if_that_takes_long() {
+        let (began, interval) = (Instant::now(), Duration::from_secs(10));
+        for (took_seconds, due_seconds) in [(0, 60), (2, 202), (100, 3700)] {
+            let state =
+                State { copied: Some((began, Duration::from_secs(took_seconds))), ..State::default() };
+            let is_due = |seconds| state.is_due(began + Duration::from_secs(seconds), interval);
+            assert_eq!([due_seconds - 1, due_seconds].map(is_due), [false, true], "{took_seconds} s");
+        }
     }
 }

@@ -32,9 +32,10 @@ fn a_registry_comes_along_with_its_ids_and_follows() {
     mirror(&source, &ours, "100ms");
     until("the registry is copied", || export(&ours) == export(&source));
 
-    register(&source, "new-value", "\"double\"");
     source.run("schema level orders-value --set NONE").ok();
     source.run("schema delete a-value").ok();
+    // A new subject makes the mirror read everything. Without one it rests for a hundred times as long as its last reading took.
+    register(&source, "new-value", "\"double\"");
     until("the changes follow", || export(&ours) == export(&source));
 }
 
