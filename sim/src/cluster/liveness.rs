@@ -268,7 +268,7 @@ async fn read_partition(
     topic: &TopicInfo,
     partition: i32,
 ) -> Option<(i64, SortedMap<i64, Found>)> {
-    let mut found = SortedMap::new();
+    let (mut found, mut at) = (SortedMap::new(), 0);
     for _ in 0..STEPS_MAX {
         if client.world.is_stopping() {
             return Some((i64::MAX, found));
@@ -282,7 +282,8 @@ async fn read_partition(
             continue;
         };
         let (start, end) = (start.offset, end.offset);
-        let mut at = start;
+        // As a consumer does, it goes on where it was. A session may expire sooner than the store gives a whole partition.
+        at = at.max(start);
         while at < end {
             let Some(read) = read_from(client, topic, partition, at).await else { break };
             let Some(last) = read.records.last() else { break };
