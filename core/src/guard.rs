@@ -480,7 +480,7 @@ AssignmentEpoch,
     CleanedLogUploadedAnew,
     /// The sweep spares objects that a leader can still propose (O72).
     SweepSparesUploads,
-    /// Only the cluster with the newest claim deletes objects (O72).
+    /// Only the cluster with the newest claim and its lease deletes objects, and no upload under an older claim counts (O72).
     SweepHoldsClaim,
 }
 

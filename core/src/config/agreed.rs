@@ -56,6 +56,8 @@ pub(crate) const AGREED: &[Agreed] = &[
     Agreed::of_brokers("producer.id.expiration.ms"),
     Agreed::of_brokers("offsets.retention.minutes"),
     Agreed::of_brokers("transactional.id.expiration.ms"),
+    // A leader without this setting would end the backup of its partitions.
+    Agreed { safer: Safer::Is(true), ..Agreed::of_brokers("highwater.tiering.backup") },
     // A broker's lease is a part of its own time-out, and must end before the controller fences it.
     Agreed { is_controllers: true, ..Agreed::of_brokers("broker.session.timeout.ms") },
     Agreed {
@@ -89,7 +91,12 @@ impl Agreed {
     /// What a node with these `fixed` settings would use by itself, in the form that [`Agreed::safer`] gives.
     pub(crate) fn value_in(&self, fixed: &ConfigMap) -> String {
         const NOTHING: &ConfigMap = &ConfigMap::new();
-        let layers = Layers { dynamic: NOTHING, dynamic_default: NOTHING, fixed };
+        self.value_under(&Layers { dynamic: NOTHING, dynamic_default: NOTHING, fixed })
+    }
+
+    /// The same under these layers of settings.
+    pub(crate) fn value_under(&self, layers: &Layers<'_>) -> String {
+        const NOTHING: &ConfigMap = &ConfigMap::new();
         let definition = self.definition();
         let found = match self.of_topics {
             Some(_) => layers.topic(NOTHING, definition),

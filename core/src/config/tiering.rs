@@ -25,6 +25,12 @@ pub struct StoreSettings {
     pub is_path_style: Option<bool>,
     /// `highwater.tiering.ca.file`
     pub ca_file: Option<String>,
+    /// `highwater.tiering.proxy`
+    pub proxy: Option<String>,
+    /// `highwater.tiering.kms.key.id`
+    pub kms_key_id: Option<String>,
+    /// `highwater.tiering.storage.class`
+    pub storage_class: Option<String>,
 }
 
 impl fmt::Debug for StoreSettings {
@@ -57,6 +63,8 @@ pub struct TieringConfig {
     pub delete_delay: Duration,
     /// `highwater.tiering.metadata.interval.ms`
     pub backup_interval: Duration,
+    /// `highwater.tiering.stop.timeout.ms`
+    pub stop_timeout: Duration,
     /// `highwater.tiering.request.timeout.ms`
     pub request_timeout: Duration,
     /// `highwater.tiering.read.memory.bytes`
@@ -98,6 +106,7 @@ impl TieringConfig {
             page_entries: size("highwater.tiering.page.entries"),
             delete_delay: millis("highwater.tiering.delete.delay.ms"),
             backup_interval: millis("highwater.tiering.metadata.interval.ms"),
+            stop_timeout: millis("highwater.tiering.stop.timeout.ms"),
             request_timeout: millis("highwater.tiering.request.timeout.ms"),
             read_memory_bytes: size("highwater.tiering.read.memory.bytes"),
             upload_memory_bytes: size("highwater.tiering.upload.memory.bytes"),
@@ -167,6 +176,9 @@ impl StoreSettings {
             )
             .and_then(|text| parse_boolean(&text)),
             ca_file: filled(read, "highwater.tiering.ca.file"),
+            proxy: filled(read, "highwater.tiering.proxy"),
+            kms_key_id: filled(read, "highwater.tiering.kms.key.id"),
+            storage_class: filled(read, "highwater.tiering.storage.class"),
         })
     }
 }

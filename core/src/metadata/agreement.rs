@@ -12,7 +12,7 @@
 use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
 use crate::config::agreed::{AGREED, Agreed, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::config::{ConfigMap, TOPIC, parse_long};
+use crate::config::{ConfigMap, Layers, TOPIC, parse_long};
 use crate::ids::{BrokerId, TopicId};
 use std::borrow::Cow;
 use std::fmt;
@@ -42,7 +42,7 @@ impl BrokerRegistration {
         setting.takes(value).then_some(value)
     }
 
-    fn announces_settings(&self) -> bool {
+    pub(super) fn announces_settings(&self) -> bool {
         self.features.iter().any(|feature| feature.name.starts_with(PREFIX))
     }
 }
@@ -103,7 +103,7 @@ impl MetadataImage {
     /// A node's `fixed` settings, with the values on which the brokers have agreed in place of its own.
     pub(super) fn agreed_instead_of<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(fixed);
-        for setting in AGREED {
+        for setting in AGREED.iter().filter(|setting| self.can_apply(setting, fixed)) {
             if let Some(agreed) = self.instead_of(setting, &setting.value_in(fixed)) {
                 settings.to_mut().insert(setting.name.to_owned(), agreed);
             }
@@ -123,7 +123,26 @@ impl MetadataImage {
             let is_default = own == setting.value_in(&ConfigMap::new());
             Some(Overruled { name: setting.name, own, is_default, agreed, by })
         };
-        AGREED.iter().filter(|setting| !of_cluster.contains_key(setting.name)).filter_map(overruled).collect()
+        let applied = AGREED.iter().filter(|setting| self.can_apply(setting, fixed));
+        applied.filter(|setting| !of_cluster.contains_key(setting.name)).filter_map(overruled).collect()
+    }
+
+    /// A node without an object store cannot follow the others' settings for one.
+    fn can_apply(&self, setting: &Agreed, fixed: &ConfigMap) -> bool {
+        const URLS: [&str; 2] = ["highwater.tiering.url", "rsm.config.storage.s3.bucket.name"];
+        let has_store = |settings: &ConfigMap| URLS.iter().any(|name| settings.contains_key(*name));
+        !setting.name.starts_with("highwater.tiering.")
+            || has_store(fixed)
+            || has_store(self.config(&ConfigResource::BrokerDefault))
+    }
+
+    /// The values that applied to all brokers, for those of the agreed settings of which these metadata tell.
+    pub fn known_defaults(&self) -> ConfigMap {
+        let dynamic_default = self.config(&ConfigResource::BrokerDefault);
+        let layers = Layers { dynamic: &ConfigMap::new(), dynamic_default, fixed: &self.agreed };
+        let is_known =
+            |it: &&Agreed| self.agreed.contains_key(it.name) || dynamic_default.contains_key(it.name);
+        AGREED.iter().filter(is_known).map(|it| (it.name.to_owned(), it.value_under(&layers))).collect()
     }
 
     /// With how few replicas in sync a leader commits records of a topic. No file of the node that asks has a part in this.

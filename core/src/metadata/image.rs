@@ -66,6 +66,7 @@ pub struct MetadataImage {
     pointers: CowMap<TopicPartition, Pointer>,
     store_mark: Option<u64>,
     restored_generation: u32,
+    store_lease: Arc<super::StoreLease>,
     mirrors: Mirrors,
 }
 
@@ -133,6 +134,11 @@ impl MetadataImage {
         self.restored_generation
     }
 
+    /// The cluster's lease on its object store.
+    pub fn store_lease(&self) -> &super::StoreLease {
+        &self.store_lease
+    }
+
     /// Records that lead from what `before` knows of the cluster's claim to what this image does.
     pub(super) fn claim_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
@@ -141,6 +147,9 @@ impl MetadataImage {
         }
         if self.restored_generation != before.restored_generation {
             records.push(Record::Restored { generation: self.restored_generation });
+        }
+        if self.store_lease != before.store_lease {
+            records.push(Record::StoreLease(self.store_lease().clone()));
         }
         records
     }
@@ -325,6 +334,7 @@ impl MetadataImage {
                 self.store_mark = Some(*mark);
             }
             Record::Restored { generation } => self.restored_generation = *generation,
+            Record::StoreLease(lease) => self.store_lease = Arc::new(lease.clone()),
             Record::ProducerIds { next } => {
                 assert!(*next >= self.next_producer_id, "producer ids were given out twice");
                 self.next_producer_id = *next;

@@ -25,6 +25,7 @@ mod placement;
 mod records;
 pub mod rescue;
 pub mod restoration;
+mod store_lease;
 pub(crate) mod topic_name;
 pub mod voting;
 
@@ -53,6 +54,7 @@ pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,
     Record, RecordError,
 };
+pub use store_lease::{CHECKS_ACLS, HAS_STORE, StoreLease};
 pub use topic_name::{
     InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_closed, is_internal, validate as validate_topic_name,
 };

@@ -7,6 +7,7 @@
 
 use super::disks::DiskFault;
 use super::mirrors::MirrorRecord;
+use super::store_lease::StoreLease;
 use crate::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
@@ -149,6 +150,8 @@ pub enum Record {
         /// The fault; `None` if it is well.
         fault: Option<DiskFault>,
     },
+    /// The cluster's lease on its object store changed; from level 7 on.
+    StoreLease(StoreLease),
 }
 
 /// Who holds and leads a partition.
@@ -449,6 +452,7 @@ mod tests {
                 true,
             )),
             Record::DiskHealth { broker, epoch: BrokerEpoch(5), fault: Some(DiskFault::Stalled) },
+            Record::StoreLease(StoreLease { tokens: vec![5], held_in: Some(LeaderEpoch(3)), place: Some(9) }),
         ]
     }
 
@@ -542,6 +546,7 @@ mod tests {
         "011101{7}01 016d {8} 03010a 0001 02 0106 01020406",
         "011102016d 0100016b 01",
         "0112020a0101",
+        "0113 0105 0106 0109",
     ];
 
     fn golden(line: &str) -> String {

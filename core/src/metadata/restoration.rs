@@ -8,6 +8,7 @@ use crate::config::ConfigMap;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::security::{Acls, SecurityRecord, decides_logins};
 use crate::tier::Pointer;
+use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,20 @@ pub struct Restoration {
     pub records: Vec<Record>,
     /// No producer of a lost cluster has this id or a higher one.
     pub next_producer_id: ProducerId,
+    /// They follow the other fields, where earlier releases neither write nor read them.
+    #[serde(skip)]
+    pub terms: Terms,
+}
+
+/// What the controller needs to compare the old cluster with its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// See [`MetadataImage::known_defaults`].
+    pub old_defaults: ConfigMap,
+    /// The time by which the records' ages are judged.
+    pub now: Option<Timestamp>,
+    /// Whether the operator accepts that ACLs are not enforced, or that offsets expire sooner.
+    pub allows_weaker: bool,
 }
 
 /// A topic of a [`Restoration`].
@@ -125,12 +140,14 @@ impl Survey {
 impl Restoration {
     /// The bytes of the request.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can write all of it").into()
+        postcard::to_allocvec(&(self, &self.terms)).expect("postcard can write all of it").into()
     }
 
     /// Reads what [`Restoration::encode`] has written.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok()
+        let (restoration, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        let terms = if rest.is_empty() { Terms::default() } else { postcard::from_bytes(rest).ok()? };
+        Some(Self { terms, ..restoration })
     }
 
     /// The ACLs of a cluster that has the `present` ones and takes this restoration.

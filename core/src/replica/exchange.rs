@@ -136,7 +136,9 @@ pub enum Input {
         /// The first offset that stays on the disk.
         before: Offset,
     },
-    /// Batches of a restored backup, for a replica that waits to lead.
+    /// The epochs of the backup, for a replica that waits to lead. It cuts off what it has of another history.
+    BackupEpochs(super::Epochs),
+    /// Batches of a backup, for a replica that waits to lead.
     Downloaded {
         /// Whole batches in order. Those that the log has already are left out.
         batches: Vec<StampedBatch>,

@@ -61,7 +61,7 @@ pub use producers::{EndedTransaction, Producer, ProducerBatches, Producers};
 pub use queries::{ActiveProducer, FetchBounds, FetchFrom, Isolation, ListedOffset};
 pub use recovery::{CorruptLog, Recovered, Recovery};
 pub use session::{ReplicaSession, SessionConfig, SessionRefusal};
-pub use settings::Settings;
+pub use settings::{BackupUse, Settings};
 pub use tier::TierNeed;
 pub use transactions::{Aborted, AbortedBatches, AbortedIndex};
 
@@ -695,6 +695,7 @@ impl Machine for Replica {
             Input::Border(border) => self.take_border(now, border, out),
             Input::DeleteLocal { before } => self.delete_local(before, out),
             Input::Downloaded { batches, is_last } => self.take_downloaded(now, batches, is_last, out),
+            Input::BackupEpochs(epochs) => self.take_backup_epochs(&epochs, out),
             Input::WatchStore { token } => self.watch_store(token, out),
             Input::StoreAnswered => self.wake_cold_readers(out),
             Input::Forget { token } => self.forget(token),
@@ -709,6 +710,9 @@ impl Machine for Replica {
                 self.settings = settings;
                 if self.settings.acks_durable {
                     self.ask_flush(out);
+                }
+                if self.waits_to_lead() {
+                    self.follow_pointer(now, out);
                 }
                 self.advance(out);
             }

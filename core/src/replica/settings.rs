@@ -28,6 +28,8 @@ pub struct Settings {
     pub deletes: bool,
     /// `remote.storage.enable` of a topic that is not compacted: old records are to leave the disk for the object store.
     pub tiers: bool,
+    /// What the partition's backup is to a replica that is elected with less.
+    pub backup: BackupUse,
     /// The topic is a mirror, and not promoted: its batches come from another cluster.
     pub is_mirror: bool,
     /// `highwater.transaction.aborted.per.read.max`.
@@ -48,8 +50,20 @@ impl Default for Settings {
             lag_max: Duration::from_millis(30_000),
             deletes: true,
             tiers: false,
+            backup: BackupUse::None,
             is_mirror: false,
             aborted_per_read_max: 500,
         }
     }
+}
+
+/// Whether a replica takes records from its partition's backup before it leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupUse {
+    /// No: a mirror's source has the records.
+    None,
+    /// If its log is shorter. Compaction removes records, so the epochs of two good logs may differ.
+    IfShorter,
+    /// Also if its log goes on in an epoch that the backup has left behind.
+    IfDifferent,
 }

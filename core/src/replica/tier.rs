@@ -4,7 +4,7 @@
 //!  Pointer ──▶ the log agrees with it ──▶ the log starts where the pointer does
 //!     │              └─ Border, DeleteLocal ──▶ uploaded segments leave the disk
 //!     └──────▶ it does not ──▶ Border ──▶ the log starts over at the border      (tiered)
-//!                       └────▶ Downloaded ──▶ the log grows to the pointer's end  (restoring)
+//!                       └────▶ Downloaded ──▶ the log grows to the pointer's end  (restoring, saved)
 //! ```
 //!
 //! The store wins. A replica that was elected, but lacks records of the store or has other ones, leads only once that is mended.
@@ -13,7 +13,7 @@
 //! The replica never talks to the store. Its uploader asks [`Replica::tier_need`] and brings what is missing.
 
 use super::exchange::CutReason;
-use super::{Effect, FollowerState, Leadership, Replica, Role};
+use super::{BackupUse, Effect, Epochs, FollowerState, Leadership, Replica, Role};
 use crate::batch::StampedBatch;
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, Token};
@@ -42,7 +42,7 @@ pub(super) struct Tier {
     skips_ahead: bool,
     /// The leader no longer has the next offset on its disk, so it is not asked again before this time.
     pub(super) asks_again_at: Option<Instant>,
-    /// Everything of a restored backup is in the log.
+    /// Everything that the backup can give is in the log.
     is_downloaded: bool,
     /// Readers that wait for the store.
     pub(super) watches: SortedSet<Token>,
@@ -130,8 +130,7 @@ impl Replica {
             return None;
         }
         match pointer.kind {
-            PointerKind::Saved => None,
-            PointerKind::Restoring => {
+            PointerKind::Saved | PointerKind::Restoring => {
                 let downloads = self.waits_to_lead() && self.must_catch_up();
                 downloads.then_some(TierNeed::Batches(self.log.next))
             }
@@ -157,10 +156,52 @@ impl Replica {
     pub(super) fn must_catch_up(&self) -> bool {
         let pointer = &self.tier.pointer;
         match pointer.kind {
-            PointerKind::Saved => false,
+            PointerKind::Saved => self.lacks_saved_records() && !self.tier.is_downloaded,
             PointerKind::Restoring => self.log.next < pointer.end && !self.tier.is_downloaded,
             PointerKind::Tiered if !pointer.has_records() => self.log.next < pointer.end,
             PointerKind::Tiered => !guard!(StoreWins, self.agrees_with_pointer()),
+        }
+    }
+
+    /// Whether the backup has records that this log has lost with a disk, a power cut or an unclean election.
+    fn lacks_saved_records(&self) -> bool {
+        let (pointer, epoch) = (&self.tier.pointer, self.epochs.latest());
+        // A log that has gone on in a later epoch was led without its backup, which now follows it.
+        if !pointer.has_records() || self.log.local_start >= pointer.end || epoch > pointer.last_epoch {
+            return false;
+        }
+        match self.settings.backup {
+            BackupUse::None => false,
+            BackupUse::IfShorter => self.log.next < pointer.end,
+            BackupUse::IfDifferent => self.log.next < pointer.end || epoch < pointer.last_epoch,
+        }
+    }
+
+    /// Up to where this log is a prefix of a backup with these epochs (KIP-101, KIP-279).
+    pub fn common_end(&self, theirs: &Epochs) -> Offset {
+        let mut end = self.log.next;
+        for ours in self.epochs.entries().iter().rev() {
+            let found = theirs.end_offset_for(ours.epoch, self.tier.pointer.end);
+            if theirs.entries().iter().any(|entry| entry.epoch == ours.epoch) {
+                return end.min(found.end);
+            }
+            end = end.min(ours.start);
+        }
+        end
+    }
+
+    pub(super) fn take_backup_epochs(&mut self, theirs: &Epochs, out: &mut Outbox<Effect>) {
+        if self.tier_need().is_none() || self.tier.pointer.is_tiered() || !self.is_settled() {
+            return;
+        }
+        let end = self.common_end(theirs);
+        if end >= self.log.next {
+            return;
+        }
+        if end > self.log.local_start {
+            self.cut(end, CutReason::BehindStore, out);
+        } else {
+            self.start_over(self.tier.pointer.start, CutReason::BehindStore, out);
         }
     }
 
@@ -215,7 +256,7 @@ impl Replica {
     }
 
     fn needs_no_border(&self) -> bool {
-        self.tier.pointer.kind == PointerKind::Restoring || !self.tier.pointer.has_records()
+        !self.tier.pointer.is_tiered() || !self.tier.pointer.has_records()
     }
 
     /// The log starts in the store if that reaches up to this disk, and on this disk if not.
@@ -306,7 +347,7 @@ impl Replica {
         let Some(leader_epoch) = self.tier.elected.as_ref().map(|leadership| leadership.leader_epoch) else {
             return;
         };
-        let is_wanted = self.tier.pointer.kind == PointerKind::Restoring && self.must_catch_up();
+        let is_wanted = !self.tier.pointer.is_tiered() && self.must_catch_up();
         if !is_wanted || !self.is_settled() {
             return;
         }
@@ -332,6 +373,7 @@ impl Replica {
         self.role = Role::Follower(follower);
         self.tier.elected = None;
         self.tier.asks_again_at = None;
+        self.tier.is_downloaded = false;
         // An election in which nothing was written leaves no trace: the index is a function of the log again.
         self.epochs.truncate_end(self.log.next);
     }

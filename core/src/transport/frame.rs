@@ -62,11 +62,13 @@ pub enum FrameKind {
     SchemasReply = 12,
     /// A question of the active controller about a mirror, or a broker's answer.
     Mirror = 13,
+    /// A request for an upload or a backup now, or the answer to one.
+    Backup = 14,
 }
 
 impl FrameKind {
     /// Every kind that handlers see.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -80,6 +82,7 @@ impl FrameKind {
         Self::Schemas,
         Self::SchemasReply,
         Self::Mirror,
+        Self::Backup,
     ];
 
     /// The kind of a code, if this build knows it.
@@ -99,6 +102,7 @@ impl FrameKind {
             11 => Self::Schemas,
             12 => Self::SchemasReply,
             13 => Self::Mirror,
+            14 => Self::Backup,
             _ => return None,
         })
     }
@@ -125,6 +129,7 @@ impl FrameKind {
             Self::Schemas => "schemas",
             Self::SchemasReply => "schemas_reply",
             Self::Mirror => "mirror",
+            Self::Backup => "backup",
         }
     }
 }

@@ -218,6 +218,7 @@ fn can_follow(image: &MetadataImage, record: &Record) -> bool {
         | Record::DiskHealth { .. }
         | Record::Security(_)
         | Record::Mirror(_)
+        | Record::StoreLease(_)
         | Record::Restored { .. } => true,
     }
 }

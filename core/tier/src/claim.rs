@@ -10,6 +10,7 @@ use crate::backup::{self, BackupError};
 use crate::sealed::{self, FormatError, Tag};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use highwater_core::metadata::MetadataImage;
+use highwater_core::tier::{Pointer, PointerKind};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -118,7 +119,8 @@ impl fmt::Display for ClaimError {
             }
             Self::WrongStore => f.write_str(
                 "this cluster has uploaded records, but the store has neither its claim nor its backups. Check \
-                 highwater.tiering.url; all nodes must share a file:// directory",
+                 highwater.tiering.url; all nodes must share a file:// directory, and it must be mounted. If the \
+                 store is lost for good, `highwater backup reclaim` begins anew there",
             ),
             Self::ForeignBackup(cluster_id) => write!(
                 f,
@@ -227,12 +229,38 @@ pub async fn claim(
     }
 }
 
+/// Whether a cluster may take a store back: it has had a claim there, or the store has no backup of another one.
+pub async fn was_ever_of(
+    store: &dyn Store,
+    owner: &Owner,
+    image: &MetadataImage,
+) -> Result<bool, ClaimError> {
+    let generation = image.restored_generation();
+    match store.get(&name(generation), None).await {
+        Ok(bytes) if decode(generation, &bytes).is_ok_and(|claim| claim.owner == *owner) => return Ok(true),
+        Err(error) if error.kind != StoreErrorKind::NotFound => return Err(error.into()),
+        // Its claim may be damaged, or deleted.
+        _ => {}
+    }
+    let Some(newest) = backup::list(store).await?.pop() else { return Ok(true) };
+    let writer = backup::load(store, newest).await.map_err(ClaimError::Backup)?.image;
+    Ok(Owner::of(&writer).as_ref() == Some(owner))
+}
+
+/// Whether a new store must have a pointer's objects. Otherwise the disks have its records, and upload them again.
+pub fn is_needed(image: &MetadataImage, pointer: &Pointer) -> bool {
+    pointer.has_records() && (pointer.kind != PointerKind::Saved || !image.takes_store_lease())
+}
+
 /// What the active controller does about a store that is not the cluster's. It claims a store that nobody has used, and writes
 /// the cluster's claim again if somebody has deleted it. It never takes a store from another cluster.
+///
+/// `may_be_unmounted`: the store is a directory that the cluster has used before. That it is empty does not show that it is lost.
 pub async fn establish(
     store: &dyn Store,
     standing: Standing,
     image: &MetadataImage,
+    may_be_unmounted: bool,
     now: Timestamp,
 ) -> Result<Standing, ClaimError> {
     let Some(owner) = Owner::of(image).filter(|_| image.takes_pointers()) else { return Ok(standing) };
@@ -253,7 +281,10 @@ pub async fn establish(
     if standing != Standing::Unclaimed {
         return Ok(standing);
     }
-    if image.pointers().any(|(_, pointer)| pointer.has_records()) {
+    if image
+        .pointers()
+        .any(|(_, pointer)| is_needed(image, pointer) || (may_be_unmounted && pointer.has_records()))
+    {
         return Err(ClaimError::WrongStore);
     }
     claim(store, image.restored_generation(), &owner, now).await

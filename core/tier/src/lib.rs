@@ -10,7 +10,8 @@
 //! | [`piece`], [`list`] | a run of batches, and the list of a partition's pieces |
 //! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
 //! | [`probe`] | trying a store before a cluster relies on it |
-//! | [`claim`], [`backup`], [`sweep`] | whose the store is, backups of the metadata, and deleting what no backup needs |
+//! | [`claim`], [`lease`] | whose the store is, and which running cluster writes there |
+//! | [`backup`], [`sweep`], [`control`] | backups of the metadata, deleting what no backup needs, and `highwater backup` |
 //! | [`cold`] | reads of records that only the store has |
 //! | [`restore`] | the plan by which a cluster or a deleted topic comes back |
 //!
@@ -23,6 +24,8 @@
 pub mod backup;
 pub mod claim;
 pub mod cold;
+pub mod control;
+pub mod lease;
 pub mod list;
 pub mod memory;
 pub mod names;

@@ -3,6 +3,7 @@
 use crate::claim::{self, CLAIMS, ClaimError, Owner, Standing};
 use crate::names::ObjectName;
 use crate::store::{Store, StoreError, StoreErrorKind};
+use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use std::cmp::Reverse;
 use std::fmt;
@@ -54,11 +55,15 @@ impl From<StoreError> for Unfit {
     }
 }
 
-/// Whether the store lets us list, write, read and delete.
+/// Whether the store lets us list, read, delete, and write with the condition that claims and leases need.
 pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
     // First, because some servers create a missing bucket at a PUT.
     store.list(CLAIMS, None).await?;
-    store.put(PROBE, Vec::new()).await?;
+    match store.put_new(PROBE, Bytes::new()).await {
+        // Another node has written it.
+        Err(error) if error.kind == StoreErrorKind::Exists => store.put(PROBE, Vec::new()).await?,
+        put => put?,
+    }
     let read = store.get(PROBE, None).await;
     store.delete(PROBE).await?;
     match read {
@@ -76,7 +81,8 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
         None => newest.map_or(Standing::Unclaimed, Standing::Foreign),
     };
     let lists = newest_lists(image);
-    let can_be_restored_into = lists.is_empty() && image.topics().all(|topic| topic.is_internal());
+    let can_be_restored_into =
+        image.pointers().all(|(_, it)| !it.has_records()) && image.topics().all(|topic| topic.is_internal());
     match standing {
         Standing::Foreign(claim) if !can_be_restored_into => {
             return Err(Unfit::Foreign(claim.owner.cluster_id));
@@ -97,10 +103,11 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
     Ok(check_access(store).await?)
 }
 
-/// The names of the lists that were uploaded last.
+/// The names of the lists that were uploaded last, of those that a store must have.
 fn newest_lists(image: &MetadataImage) -> Vec<String> {
     let mut lists: Vec<_> = image
         .pointers()
+        .filter(|(_, pointer)| claim::is_needed(image, pointer))
         .filter_map(|(partition, pointer)| {
             Some((pointer.uploaded_at, ObjectName::list(partition, pointer.list?)))
         })

@@ -51,6 +51,8 @@ pub enum StoreErrorKind {
     Exists,
     /// The store refuses until somebody changes something: a key, the bucket, the region, the clock.
     Refused,
+    /// The object lies in an archive class, from which somebody has to bring it back.
+    Archived,
     /// The store is away, slow or busy.
     Unavailable,
 }

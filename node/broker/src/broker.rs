@@ -93,9 +93,14 @@ impl Broker {
 
     /// The orderly end: others lead what this broker led, clients get the answers they wait for, everything is flushed, the directory is marked clean.
     pub async fn shutdown(self) -> Result<(), LogError> {
+        // Backup, hand-over and wait together stay below the 10 seconds after which Docker kills a container, as a rule.
+        let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
+        // A leader must upload before it hands over. The only node goes on leading, and so can wait for its last client.
+        let hands_over = self.node.membership().hands_over();
+        if hands_over {
+            self.node.backups().back_up_before_stop().await;
+        }
         if self.node.broker_config().controlled_shutdown {
-            // Hand-over and wait together stay below the 10 seconds after which Docker kills a container.
-            let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
             self.node.membership().leave(HAND_OVER_TIME_MAX).await;
             linger(self.node.view(), self.node.presence(), self.node.clock(), deadline).await;
         }
@@ -104,6 +109,9 @@ impl Broker {
         for accepting in self.accepting {
             // It has ended, or panicked and said so.
             let _ = accepting.await;
+        }
+        if !hands_over {
+            self.node.backups().back_up_before_stop().await;
         }
         self.node.end_store_tasks().await;
         wait_for_disk(&self.node).await;

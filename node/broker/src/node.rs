@@ -37,7 +37,7 @@ use crate::storage::flusher::Flusher;
 use crate::storage::integrity::Integrity;
 use crate::storage::log::{DataDir, LogError};
 use crate::storage::metered::DiskMeter;
-use crate::tiering::{Bucket, ColdReader, Duties, StoreTasks, UploadTurns, Uploads, run_cold_reads};
+use crate::tiering::{Bucket, ColdReader, Duties, Orders, StoreTasks, UploadTurns, Uploads, run_cold_reads};
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::disk_watch::DiskWatch;
 use crate::upkeep::housekeeping::{House, Housekeeper};
@@ -95,6 +95,7 @@ pub struct Node {
     halted: watch::Sender<Option<String>>,
     timers_tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     store_tasks: Arc<StoreTasks>,
+    backups: Arc<Orders>,
 }
 
 impl fmt::Debug for Node {
@@ -137,7 +138,7 @@ impl Node {
         node.note_presence(&node.image());
         node.replicas.start()?;
         node.start_workers(&control);
-        node.start_store_duties();
+        node.backups.start();
         node.start_uploads();
         node.mirrors().look_again();
         node.ask_bootstrap_servers(&control, knows_nobody);
@@ -232,6 +233,8 @@ impl Node {
                 membership: membership.clone(),
                 replicas: replicas.clone(),
             });
+            let duties = Duties::new(&shell, &view, &controller, &data_dir);
+            let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
             let parts =
                 mirrors::Parts::new(&view, &controller, &shell.peers, &data_dir, &shares, registry, seed);
@@ -259,7 +262,8 @@ impl Node {
                 workers: Mutex::default(),
                 halted: watch::Sender::new(None),
                 timers_tasks: Mutex::default(),
-                store_tasks: Arc::default(),
+                backups: Orders::new(duties, shell.peers.clone(), store_tasks.clone(), random::mix(seed ^ 1)),
+                store_tasks,
                 config,
                 shell,
                 view,
@@ -333,6 +337,7 @@ impl Node {
             start("hw-jobs", shell.jobs.clone(), shell.jobs.bell()),
             start("hw-housekeeper", housekeeper, shell.rolled.bell()),
             start("hw-cold-reads", cold.clone(), cold.bell()),
+            start("hw-store-checks", shell.cold.checks().clone(), shell.cold.checks().bell()),
             start("hw-scrubber", scrubber.clone(), scrubber.bell()),
         ];
         let quorum = self.controller.start(&self.config.initial_controllers);
@@ -356,17 +361,9 @@ impl Node {
         self.timers_tasks.lock().extend(tasks);
     }
 
-    fn start_store_duties(&self) {
-        let Shell { bucket, jobs, .. } = &*self.shell;
-        if bucket.can_open() {
-            let duties = Duties {
-                bucket: bucket.clone(),
-                view: self.view.clone(),
-                controller: self.controller.clone(),
-                jobs: jobs.clone(),
-            };
-            self.store_tasks.add(duties.start(self.random_u64()));
-        }
+    /// Backups that somebody waits for.
+    pub(crate) const fn backups(&self) -> &Arc<Orders> {
+        &self.backups
     }
 
     /// What it knows now, for whoever needs no more of it.
@@ -628,6 +625,7 @@ impl Node {
     /// Ends uploads, backups and sweeps, and waits until they have let go of the data directory.
     pub(crate) async fn end_store_tasks(&self) {
         self.store_tasks.end().await;
+        self.backups.release_lease().await;
     }
 
     /// The orderly end: everyone who waits is answered, everything is flushed, checkpoints are written, and the
@@ -681,6 +679,7 @@ impl Host for Node {
                     if let Some(address) = peer_address(registration) {
                         self.controller.voter_is_at(*id, &address);
                     }
+                    self.shell.bucket.look_again();
                 }
                 Record::Feature { .. } | Record::StoreMark { .. } | Record::Restored { .. } => {
                     self.shell.bucket.look_again();
@@ -688,6 +687,7 @@ impl Host for Node {
                 _ => {}
             }
         }
+        self.shell.bucket.follow_lease(image, &self.controller);
         let mut changes = Changes::of(&committed.records, self.id());
         changes.are_settings |= image.has_other_agreement(&before);
         self.security.applied(&committed.records, &changes);
@@ -744,6 +744,7 @@ impl Host for Node {
         self.membership.controller_changed();
         self.forwarder.controller_changed();
         self.mirrors().look_again();
+        self.shell.bucket.follow_lease(&self.image(), &self.controller);
         self.shell.bucket.look_again();
     }
 

@@ -1,6 +1,7 @@
 //! The command line: for people first, `--json` for machines.
 
 mod acl;
+mod backup;
 mod cluster;
 mod completions;
 mod config;
@@ -115,7 +116,10 @@ enum Command {
     /// Copy another cluster with its offsets, and move applications here
     #[command(subcommand, alias = "mirrors")]
     Mirror(mirror::MirrorCommand),
-    /// Bring a cluster or a deleted topic back from an object store
+    /// Show the backups in the object store, or write one now
+    #[command(subcommand, alias = "backups")]
+    Backup(backup::BackupCommand),
+    /// Bring a cluster or a topic back from an object store
     Restore(restore::RestoreArgs),
     /// Print or check the data in a directory
     #[command(subcommand)]
@@ -165,6 +169,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         Command::User(command) => user::run(command, output),
         Command::Acl(command) => acl::run(command, output),
         Command::Mirror(command) => mirror::run(command, output),
+        Command::Backup(command) => backup::run(command, output),
         Command::Restore(args) => restore::run(args, output),
         Command::Log(command) => log::run(command, output),
         Command::Bench(args) => bench::run(args, output),

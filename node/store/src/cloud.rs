@@ -2,21 +2,26 @@
 
 use crate::connect::Connector;
 use crate::failure::{Answer, Context, Failure, causes};
-use crate::http::Http;
-use crate::location::Bucket;
-use crate::providers::{Client, Environment, Setup};
+use crate::http::{ContentMd5, Http};
+use crate::location::{Bucket, Provider};
+use crate::providers::{Client, Environment, Setup, check_header};
 use crate::runner::Runner;
 use crate::{READ_BYTES_MAX, exists, refused, too_large, unavailable};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use highwater_core::config::StoreSettings;
+use highwater_tier::probe::PROBE;
 use highwater_tier::store::{LISTED_MAX, Listed, Pending, Store, StoreError};
+use md5::{Digest, Md5};
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{Attribute, GetOptions, GetRange, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub(crate) struct Cloud {
     objects: Arc<Objects>,
@@ -28,7 +33,13 @@ struct Objects {
     /// Empty, or with a slash at its end.
     prefix: String,
     context: Context,
+    storage_class: Option<String>,
+    /// Whether the server has asked for a digest of each upload. That costs more CPU than all else, so it is not sent unasked.
+    wants_digest: AtomicBool,
 }
+
+/// Objects of these classes cannot be read until somebody brings them back.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 impl fmt::Debug for Cloud {
     /// Leaves out the client, which has the keys.
@@ -43,11 +54,35 @@ impl Cloud {
         settings: &StoreSettings,
         environment: &Environment,
     ) -> Result<Self, StoreError> {
-        let http = Http::new(Connector::new(settings.ca_file.as_deref())?);
+        check_options(bucket, settings)?;
+        let http = Http::new(Connector::new(settings)?);
         let (client, context) = Setup { bucket, settings, environment, http }.build()?;
-        let objects = Objects { client, prefix: bucket.prefix.clone(), context };
+        let objects = Objects {
+            client,
+            prefix: bucket.prefix.clone(),
+            context,
+            storage_class: settings.storage_class.clone(),
+            wants_digest: AtomicBool::new(false),
+        };
         Ok(Self { objects: Arc::new(objects), runner: Runner::start()? })
     }
+}
+
+fn check_options(bucket: &Bucket, settings: &StoreSettings) -> Result<(), StoreError> {
+    if settings.kms_key_id.is_some() && !matches!(bucket.provider, Provider::S3) {
+        return Err(refused(
+            "highwater.tiering.kms.key.id is for s3://. Give this bucket a default key instead",
+        ));
+    }
+    let Some(class) = &settings.storage_class else { return Ok(()) };
+    // Google's class ARCHIVE can be read at once, and Azure's tier of that name cannot.
+    let is_offline = matches!(bucket.provider, Provider::Azure) && class.eq_ignore_ascii_case("archive");
+    if is_offline || ARCHIVE_CLASSES.iter().any(|archive| class.eq_ignore_ascii_case(archive)) {
+        return Err(refused(format!(
+            "objects of the class {class} cannot be read at once: choose another highwater.tiering.storage.class"
+        )));
+    }
+    check_header("highwater.tiering.storage.class", class)
 }
 
 impl Store for Cloud {
@@ -80,10 +115,39 @@ impl Objects {
         payload: PutPayload,
         mode: PutMode,
     ) -> Result<(), StoreError> {
-        match self.client.put_opts(&self.path(&name)?, payload, mode.into()).await {
-            Ok(_) => Ok(()),
-            Err(error) if self.answered(&error, Answer::is_name_taken) => Err(exists(&name)),
-            Err(error) => Err(self.explain(&error)),
+        let (path, is_conditional) = (self.path(&name)?, mode == PutMode::Create);
+        let mut options = PutOptions::from(mode);
+        // Cheaper classes bill a least size and a least time, which lists and leases are far below. The probe shows
+        // that the server knows the class.
+        if let Some(class) = self.storage_class.clone().filter(|_| name.ends_with(".piece") || name == PROBE)
+        {
+            options.attributes.insert(Attribute::StorageClass, class.into());
+        }
+        loop {
+            let has_digest = self.wants_digest.load(Relaxed);
+            if has_digest {
+                let digest =
+                    payload.iter().fold(Md5::new(), |digest, part| digest.chain_update(part)).finalize();
+                options
+                    .extensions
+                    .insert(ContentMd5(STANDARD.encode(digest).parse().expect("Base64 fits a header")));
+            }
+            let Err(error) = self.client.put_opts(&path, payload.clone(), options.clone()).await else {
+                return Ok(());
+            };
+            if !has_digest && self.answered(&error, Answer::wants_digest) {
+                self.wants_digest.store(true, Relaxed);
+            } else if self.answered(&error, Answer::is_name_taken) {
+                return Err(exists(&name));
+            } else if is_conditional && self.answered(&error, Answer::is_not_implemented) {
+                return Err(refused(format!(
+                    "the server has no conditional writes (If-None-Match), without which two clusters could use one \
+                     store. Choose another server: {}",
+                    self.explain(&error)
+                )));
+            } else {
+                return Err(self.explain(&error));
+            }
         }
     }
 

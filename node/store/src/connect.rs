@@ -1,6 +1,8 @@
 //! Connections to a store's server, with TLS for `https`.
 
+use crate::proxy::Proxy;
 use crate::refused;
+use highwater_core::config::StoreSettings;
 use highwater_tier::store::StoreError;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
@@ -19,7 +21,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+/// Uploads that fill a slow line delay every packet by seconds.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// After this much silence the kernel asks whether the server is still there.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Larger files of certificates are somebody's mistake.
@@ -41,17 +44,18 @@ impl Connection for Box<dyn Stream> {
 pub(crate) struct Connector {
     tcp: HttpConnector,
     tls: Arc<ClientConfig>,
+    proxy: Option<Proxy>,
 }
 
 impl Connector {
-    /// Trusts the certificates in `ca_file`, or else those of the operating system.
+    /// Trusts the certificates in the settings' file, or else those of the operating system.
     #[allow(
         deprecated,
         reason = "ring has no post-quantum key exchange; aws-lc, which has, adds minutes to every build"
     )]
-    pub(crate) fn new(ca_file: Option<&str>) -> Result<Self, StoreError> {
+    pub(crate) fn new(settings: &StoreSettings) -> Result<Self, StoreError> {
         let mut roots = RootCertStore::empty();
-        match ca_file {
+        match settings.ca_file.as_deref() {
             Some(path) => trust_file(path, &mut roots)
                 .map_err(|error| refused(format!("highwater.tiering.ca.file={path}: {error}")))?,
             None => {
@@ -71,7 +75,9 @@ impl Connector {
         // A server that takes no bytes must not keep a cancelled upload in memory for ever.
         #[cfg(target_os = "linux")]
         tcp.set_tcp_user_timeout(Some(KEEPALIVE * 2));
-        Ok(Self { tcp, tls: Arc::new(tls) })
+        let proxy =
+            settings.proxy.as_deref().map(|it| Proxy::new(it, settings.endpoint.as_deref(), tcp.clone()));
+        Ok(Self { proxy: proxy.transpose()?, tcp, tls: Arc::new(tls) })
     }
 }
 
@@ -101,10 +107,13 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let connecting = self.tcp.call(uri.clone());
+        let (mut direct, proxy) = (self.tcp.clone(), self.proxy.clone().filter(|proxy| proxy.carries(&uri)));
         let tls = TlsConnector::from(self.tls.clone());
         Box::pin(async move {
-            let tcp = connecting.await?.into_inner();
+            let tcp = match proxy {
+                Some(proxy) => tokio::time::timeout(KEEPALIVE, proxy.connect(&uri)).await??,
+                None => direct.call(uri.clone()).await?.into_inner(),
+            };
             let stream: Box<dyn Stream> = if uri.scheme_str() == Some("https") {
                 let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
                 let handshake = tls.connect(ServerName::try_from(host.to_owned())?, tcp);

@@ -238,7 +238,8 @@ impl Files {
         if was_seen {
             let root = self.root.display();
             return Err(unavailable(format!(
-                "{root}/{INCOMING} has vanished: is the store's file system mounted?"
+                "{root}/{INCOMING} has vanished: is the store's file system mounted? If the store is lost for good, \
+                 `highwater backup reclaim` begins anew there"
             )));
         }
         Ok(false)

@@ -1,7 +1,8 @@
 //! Why a request to a bucket failed, in words that name the setting to change.
 
+use crate::proxy::ProxyFailure;
 use crate::{refused, unavailable};
-use highwater_tier::store::StoreError;
+use highwater_tier::store::{StoreError, StoreErrorKind};
 use hyper::StatusCode;
 use hyper::http::response::Parts;
 use std::error::Error;
@@ -11,7 +12,7 @@ use std::{fmt, io};
 /// Stores refuse a signature whose time is 15 minutes off, some of them earlier.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
 /// How much of a server's own words is shown.
-const QUOTED_CHARS_MAX: usize = 200;
+const QUOTED_CHARS_MAX: usize = 500;
 
 /// A request that got no success.
 #[derive(Debug)]
@@ -99,6 +100,17 @@ impl Answer {
         self.status == StatusCode::RANGE_NOT_SATISFIABLE
     }
 
+    /// A bucket with Object Lock takes no PUT without a digest.
+    pub(crate) fn wants_digest(&self) -> bool {
+        let said = format!("{} {}", self.code, self.message).to_ascii_lowercase();
+        self.status == StatusCode::BAD_REQUEST
+            && ["md5", "checksum", "object lock"].iter().any(|it| said.contains(it))
+    }
+
+    pub(crate) fn is_not_implemented(&self) -> bool {
+        self.status == StatusCode::NOT_IMPLEMENTED
+    }
+
     fn explain(&self, context: &Context) -> StoreError {
         let Context { bucket, server, keys_from, .. } = context;
         let code = &*self.code;
@@ -109,6 +121,12 @@ impl Answer {
             return unavailable(
                 format!("{server} cannot serve the request now ({said}) {message}").trim_end(),
             );
+        }
+        if matches!(code, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") {
+            let why = format!(
+                "the object lies in an archive class: bring it back, and remove the bucket's rule that archives ({said}) {message}"
+            );
+            return StoreError::new(StoreErrorKind::Archived, why.trim_end());
         }
         let is_denied = matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let clock_error = self.clock_error.filter(|error| *error >= CLOCK_ERROR_MAX);
@@ -148,9 +166,12 @@ impl Answer {
             ("ExpiredToken" | "InvalidToken" | "TokenRefreshRequired", _) => {
                 format!("{server} says that the keys have expired: renew {keys_from} ({said})")
             }
+            _ if code.contains("Quota") || code.contains("StorageFull") => {
+                format!("the bucket {bucket} is full: raise its quota ({said}) {message}")
+            }
             _ if is_denied => format!(
                 "{server} denies access to the bucket {bucket}: check {keys_from}, and that the key may list, read, \
-                 write and delete there ({said})"
+                 write and delete there ({said}) {message}"
             ),
             ("", _) => {
                 // Also a proxy whose store is restarting, so it must not keep a node from starting.
@@ -187,6 +208,9 @@ impl Failure {
         let cause = match tls {
             Some(rustls::Error::InvalidCertificate(why)) => Cause::Certificate(why.to_string()),
             Some(rustls::Error::InvalidMessage(_)) => Cause::NoTls,
+            _ if let Some(proxy) = causes(error).find_map(|cause| cause.downcast_ref::<ProxyFailure>()) => {
+                Cause::Unreachable(proxy.to_string())
+            }
             _ => Cause::Unreachable(causes(error).last().map(ToString::to_string).unwrap_or_default()),
         };
         Self { server, cause }

@@ -28,6 +28,10 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 /// What each connection may buffer. A pool of connections with hyper's default would hold megabytes.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 
+/// The header `Content-MD5` of a request. `object_store` cannot send it, and S3 does not need it signed.
+#[derive(Clone, Debug)]
+pub(crate) struct ContentMd5(pub(crate) HeaderValue);
+
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     client: Client<Connector, HttpRequestBody>,
@@ -46,6 +50,9 @@ impl Http {
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        if let Some(ContentMd5(digest)) = request.extensions().get().cloned() {
+            request.headers_mut().insert("content-md5", digest);
+        }
         // hyper leaves out the length of an empty body, and the servers that hand out keys demand it.
         if request.method() == Method::PUT && request.body().content_length() == 0 {
             request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));

@@ -17,6 +17,7 @@ mod failure;
 mod http;
 mod location;
 mod providers;
+mod proxy;
 mod runner;
 
 use highwater_core::config::StoreSettings;

@@ -105,6 +105,10 @@ impl Setup<'_> {
             // Other stores refuse this header, or ignore it.
             builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
         }
+        if let Some(key) = &settings.kms_key_id {
+            check_header("highwater.tiering.kms.key.id", key)?;
+            builder = builder.with_sse_kms_encryption(key);
+        }
         let client = builder
             .with_bucket_name(&bucket.name)
             .with_region(region)
@@ -255,7 +259,7 @@ fn one_retry() -> RetryConfig {
 }
 
 /// `object_store` panics on a value that cannot be in a header.
-fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
+pub(crate) fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
     if value.chars().all(|c| c.is_ascii_graphic()) {
         return Ok(());
     }

@@ -27,8 +27,10 @@ fn a_cluster_that_was_overtaken_deletes_nothing() {
     let before = store.objects();
 
     let claim = standing.claim().expect("the store was unclaimed");
-    let swept =
-        finish(sweep(&store, Sweep { claim, now: Timestamp(1000), delay: Duration::ZERO, present: &image }));
+    let swept = finish(sweep(
+        &store,
+        Sweep { claim, lease: None, now: Timestamp(1000), delay: Duration::ZERO, present: &image },
+    ));
     assert_eq!(store.objects(), before);
     assert_eq!(swept, Err(SweepError::Overtaken));
 }

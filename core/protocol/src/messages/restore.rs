@@ -24,7 +24,7 @@ pub struct RestoreResponse {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// The survey, if the request had no restoration.
+    /// The survey, if the request had no restoration; or the answer to a command of `highwater backup`.
     pub survey: Bytes,
     /// Where the cluster differs from the backup, in sentences for the operator.
     pub notes: Vec<String>,

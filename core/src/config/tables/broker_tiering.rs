@@ -11,7 +11,7 @@ definitions! {
          settings, the node looks for them in its environment.";
     "highwater.tiering.backup", Boolean, Some("false"), Valid::Any, High, ClusterWide, Implemented,
         "Whether every topic is saved in the object store, also those that stay whole on the disk.";
-    "highwater.tiering.block.bytes", Int, Some("2097152"),
+    "highwater.tiering.block.bytes", Int, Some("1048576"),
         Valid::Between(1, 268_435_456), Low, ClusterWide, Implemented,
         "Bytes of a piece that one request reads from the object store. Larger blocks need fewer \
          requests and more memory.";
@@ -31,6 +31,9 @@ definitions! {
     "highwater.tiering.interval.ms", Long, Some("900000"), Valid::AtLeast(1), High, ClusterWide, Implemented,
         "Milliseconds after which new records are uploaded even if they do not fill a piece. A restore \
          loses the records that were not uploaded.";
+    "highwater.tiering.kms.key.id", String, None, Valid::Any, Medium, ClusterWide, Implemented,
+        "Id, alias or ARN of the KMS key with which S3 encrypts each new object. Without it, the \
+         bucket's own encryption applies.";
     "highwater.tiering.metadata.interval.ms", Long, Some("60000"),
         Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two backups of the cluster's metadata in the object store, while they \
@@ -45,6 +48,9 @@ definitions! {
         Valid::Between(1, 268_435_456), Medium, ClusterWide, Implemented,
         "Bytes of records that a leader collects for one object. Larger pieces need fewer requests \
          and more memory.";
+    "highwater.tiering.proxy", Password, None, Valid::Any, Medium, ClusterWide, Implemented,
+        "HTTP proxy through which the node reaches the object store: http://HOST:PORT, or \
+         http://USER:PASSWORD@HOST:PORT.";
     "highwater.tiering.read.memory.bytes", Long, Some("67108864"),
         Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Bytes of memory for all that a node reads from the object store, however many clients read.";
@@ -54,9 +60,15 @@ definitions! {
     "highwater.tiering.request.timeout.ms", Long, Some("30000"),
         Valid::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds after which a node gives up a request to the object store, and tries again. A \
-         whole piece must get there in this time.";
+         request gets one more second for every 64 KiB that it carries.";
     "highwater.tiering.secret.access.key", Password, None, Valid::Any, High, ClusterWide, Implemented,
         "Secret of the access key for S3, or the key of the storage account for Azure.";
+    "highwater.tiering.stop.timeout.ms", Long, Some("5000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
+        "Milliseconds for which a node that stops in order, or the deletion of a topic, waits for \
+         the backup to become current. A deletion waits 5 seconds at most.";
+    "highwater.tiering.storage.class", String, None, Valid::Any, Low, ClusterWide, Implemented,
+        "Storage class of new pieces, such as STANDARD_IA; at Azure their access tier. Archive classes \
+         are refused, because their objects cannot be read at once.";
     "highwater.tiering.upload.memory.bytes", Long, Some("50331648"),
         Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Bytes of memory for the pieces that a node is uploading.";

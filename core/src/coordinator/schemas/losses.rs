@@ -1,18 +1,18 @@
-//! Ids after an unclean election. The new leader may lack schemas, and nobody knows which ids those had.
+//! Ids after an unclean election or a restore. The new leader may lack schemas, and nobody knows which ids those had.
 //!
 //! So the controller lets the leader epoch leap, and each leap moves new ids into a range of their own. Records that name a
 //! lost id find no schema, and never a wrong one. An import may still bring the old ids back.
 
 use crate::ids::LeaderEpoch;
 
-/// The epochs between two losses. A restore from a backup leaps by far less.
+/// The epochs between two losses.
 const EPOCHS_PER_LOSS: i32 = 1 << 24;
 
 /// The ids between two losses.
 pub const IDS_PER_LOSS: i64 = 100_000_000;
 
 /// The leader epoch in which the registry goes on after a loss; `None` if no range of ids is left.
-pub(crate) fn epoch_after_loss(before: LeaderEpoch) -> Option<LeaderEpoch> {
+pub fn epoch_after_loss(before: LeaderEpoch) -> Option<LeaderEpoch> {
     let epoch = LeaderEpoch((before.0 / EPOCHS_PER_LOSS + 1).checked_mul(EPOCHS_PER_LOSS)?);
     (first_id(epoch) <= i64::from(i32::MAX)).then_some(epoch)
 }

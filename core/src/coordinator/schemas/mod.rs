@@ -19,8 +19,7 @@ mod values;
 
 pub use catalog::{Basis, Catalog, Counts, Use, Versions};
 pub use change::{Change, Changed, Registration, SchemaRefusal};
-pub use losses::IDS_PER_LOSS;
-pub(crate) use losses::epoch_after_loss;
+pub use losses::{IDS_PER_LOSS, epoch_after_loss};
 pub use subject::{InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
 pub use values::{Compatibility, Mode, Reference, Settings, StoredSchema, Version};
 

@@ -23,6 +23,7 @@ mod pointers;
 mod quotas;
 mod reassignment;
 mod restore;
+mod restore_terms;
 mod schemas_topic;
 mod sessions;
 mod store_mark;

@@ -52,6 +52,13 @@ impl Controller {
                 return false;
             }
         }
+        // The sweep takes all objects of an earlier claim for finished.
+        let new_list = pointer.list.filter(|_| pointer.list != before.list);
+        if new_list
+            .is_some_and(|id| !guard!(SweepHoldsClaim, id.generation >= self.latest.restored_generation()))
+        {
+            return false;
+        }
         let leads = state.leader == Some(sender) && state.leader_epoch == *leader_epoch;
         guard!(PointerLeaderEpoch, leads) && guard!(PointerVersion, pointer.version == before.version + 1)
     }

@@ -5,6 +5,7 @@
 //!
 //! Whatever the new cluster has set itself stays: a backup adds, and replaces only the internal topics that early clients caused.
 
+use super::restore_terms::{Compared, Retained, retained};
 use super::{ApiError, Controller, Plan, PlanContext, configs, drained, resource_type};
 use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
 use crate::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
@@ -12,7 +13,7 @@ use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::Placement;
 use crate::metadata::records::{ConfigResource, PartitionState, Record, at};
 use crate::metadata::restoration::{
-    PresentTopic, RESTORATION_BYTES_MAX, Restoration, RestoredTopic, Survey, is_restored,
+    PresentTopic, RESTORATION_BYTES_MAX, Restoration, RestoredTopic, Survey, Terms, is_restored,
 };
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
 use crate::metadata::{FORMAT_FEATURE, FORMAT_TIERING};
@@ -129,7 +130,10 @@ impl Draft<'_> {
                 self.add([Record::ProducerIds { next: restoration.next_producer_id }]);
             }
         }
-        self.add_topics(&restoration.topics)?;
+        let mut compared = self.controller.compare_with_old(self.context, restoration)?;
+        self.notes.append(&mut compared.notes);
+        let topics = self.keep_records(&restoration.topics, &compared, &restoration.terms)?;
+        self.add_topics(&topics)?;
         self.add(restoration.generation.map(|generation| Record::Restored { generation }));
 
         let bytes: usize =
@@ -314,6 +318,56 @@ impl Draft<'_> {
         }
         self.add(plan.records);
         Ok(())
+    }
+
+    /// The topics, with settings under which this cluster keeps the records that the old one did.
+    fn keep_records(
+        &mut self,
+        topics: &[RestoredTopic],
+        compared: &Compared,
+        terms: &Terms,
+    ) -> Result<Vec<RestoredTopic>, ApiError> {
+        let image = self.controller.latest.clone();
+        let fixed = image.agreed_instead_of(self.context.fixed);
+        let layers = image.layers(self.context.node, &fixed);
+        let mut added: SortedMap<String, Vec<&str>> = SortedMap::new();
+        let (mut expiring, mut in_doubt, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        for topic in topics {
+            let mut settings = topic.settings.clone();
+            for setting in compared.keep_old_defaults(topic, &mut settings) {
+                added.entry(setting).or_default().push(&topic.name);
+            }
+            // Settings that are wrong are refused when the topic is added.
+            if validate_topic(&layers, &settings).is_ok() {
+                match retained(topic, &settings, &TopicConfig::resolve(&layers, &settings), terms) {
+                    Retained::All => {}
+                    Retained::AsBefore => expiring.push(topic.name.as_str()),
+                    Retained::Unknown => in_doubt.push(topic.name.as_str()),
+                }
+            }
+            kept.push(RestoredTopic { settings, ..topic.clone() });
+        }
+        if !in_doubt.is_empty() {
+            let message = format!(
+                "The default retention of this cluster would delete restored records of {}, and the backup does not \
+                 tell the old default. Name it, for example with --set retention.ms=-1 --set retention.bytes=-1.",
+                listed(&in_doubt)
+            );
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+        for (setting, names) in &added {
+            let names = listed(names);
+            self.notes.push(format!(
+                "These topics keep the old cluster's default {setting} as their own: {names}."
+            ));
+        }
+        if !expiring.is_empty() {
+            self.notes.push(format!(
+                "These topics have records beyond their retention, which are deleted as in the old cluster: {}.",
+                listed(&expiring)
+            ));
+        }
+        Ok(kept)
     }
 
     fn add_topics(&mut self, topics: &[RestoredTopic]) -> Result<(), ApiError> {

@@ -49,16 +49,26 @@ impl AsRef<[u8]> for Leased {
 impl CheckedBlock {
     /// Checks bytes from the store against the footer's entry.
     pub(super) fn new(bytes: Bytes, block: &Block, aborted: Vec<Aborted>) -> Result<Self, FormatError> {
+        block.check(&bytes)?;
+        Self::of_intact(bytes, block.first..block.end, aborted)
+    }
+
+    /// The same for bytes whose checksums hold, and whose batches have these offsets.
+    pub(super) fn of_intact(
+        bytes: Bytes,
+        offsets: Range<Offset>,
+        aborted: Vec<Aborted>,
+    ) -> Result<Self, FormatError> {
         const MALFORMED: FormatError =
             FormatError::Malformed("its batches are not those that the footer names");
-        block.check(&bytes)?;
         let mut marks: Vec<Mark> = Vec::new();
         let mut position = 0;
-        let mut next_offset = block.first;
+        let mut next_offset = offsets.start;
         while position < bytes.len() {
             let header = BatchHeader::parse(&bytes[position..]).map_err(|_| MALFORMED)?;
             let BatchHeader { base_offset, max_timestamp, .. } = header;
-            if base_offset < next_offset || base_offset >= block.end || header.next_offset() <= base_offset {
+            if base_offset < next_offset || base_offset >= offsets.end || header.next_offset() <= base_offset
+            {
                 return Err(MALFORMED);
             }
             match marks.last_mut().filter(|mark| position - mark.position < MARK_DISTANCE_BYTES) {
@@ -68,7 +78,7 @@ impl CheckedBlock {
             position += header.size_bytes();
             next_offset = header.next_offset();
         }
-        if position != bytes.len() || next_offset != block.end {
+        if position != bytes.len() || next_offset != offsets.end {
             return Err(MALFORMED);
         }
         Ok(Self { bytes, marks, aborted })

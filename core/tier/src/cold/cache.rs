@@ -1,5 +1,6 @@
 //! The lists, pages, footers and blocks in memory, and what has to go when another one needs room.
 
+use super::ReaderId;
 use super::block::Lease;
 use super::get::Content;
 use highwater_core::ids::{Offset, TopicPartition};
@@ -61,7 +62,9 @@ pub(super) struct Part {
     pub(super) is_read_ahead: bool,
     /// The reads that it has answered, and whose readers have not come back yet.
     pub(super) pins: usize,
-    bytes: usize,
+    /// The client for which a block was loaded, until that has read it.
+    pub(super) holder: Option<ReaderId>,
+    pub(super) bytes: usize,
     rank: Rank,
     used_at: Instant,
     loaded_at: Instant,
@@ -86,6 +89,8 @@ pub(super) struct Cache {
     bytes: usize,
     /// The size of the parts that are no blocks.
     index_bytes: usize,
+    /// The blocks that each reader holds, and their size.
+    held: SortedMap<ReaderId, (SortedSet<Key>, usize)>,
 }
 
 impl Cache {
@@ -130,13 +135,27 @@ impl Cache {
     }
 
     /// Sets memory aside for a part that is about to be asked for. [`Cache::make_room`] comes first.
-    pub(super) fn reserve(&mut self, now: Instant, key: Key, bytes: usize, is_read_ahead: bool) -> Lease {
+    pub(super) fn reserve(
+        &mut self,
+        now: Instant,
+        key: Key,
+        bytes: usize,
+        reader: ReaderId,
+        is_read_ahead: bool,
+    ) -> Lease {
         let lease = Lease::default();
+        let holder = Some(reader).filter(|reader| key.level == Key::BLOCK && *reader != ReaderId::Broker);
+        if let Some(holder) = holder {
+            let (keys, held) = self.held.entry(holder).or_default();
+            keys.insert(key);
+            *held += bytes;
+        }
         let part = Part {
             content: None,
             lease: lease.clone(),
             is_read_ahead,
             pins: 0,
+            holder,
             bytes,
             rank: if key.level == Key::BLOCK { Rank::Unconsumed } else { Rank::Index },
             used_at: now,
@@ -150,6 +169,32 @@ impl Cache {
         let before = self.parts.insert(key, part);
         assert!(before.is_none(), "a part is asked for once");
         lease
+    }
+
+    /// The size of the blocks that a reader holds.
+    pub(super) fn held_by(&self, reader: ReaderId) -> usize {
+        self.held.get(&reader).map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// The loaded blocks of a reader that `is_unwanted` picks, by their keys and last uses, belong to nobody from now on.
+    pub(super) fn release(&mut self, reader: ReaderId, is_unwanted: impl Fn(&Key, Instant) -> bool) {
+        let Some((keys, _)) = self.held.get(&reader) else { return };
+        let is_released =
+            |key: &&Key| self.parts[*key].content.is_some() && is_unwanted(key, self.parts[*key].used_at);
+        for key in Vec::from_iter(keys.iter().filter(is_released).copied()) {
+            self.take_from_holder(key);
+        }
+    }
+
+    fn take_from_holder(&mut self, key: Key) {
+        let Some(part) = self.parts.get_mut(&key) else { return };
+        let Some(holder) = part.holder.take() else { return };
+        let (keys, held) = self.held.get_mut(&holder).expect("a holder has its blocks");
+        keys.remove(&key);
+        *held -= part.bytes;
+        if keys.is_empty() {
+            self.held.remove(&holder);
+        }
     }
 
     /// A reserved part has arrived. If it is larger than was guessed, the caller has to make room.
@@ -175,6 +220,9 @@ impl Cache {
 
     /// A reader has got batches of a block.
     pub(super) fn note_read(&mut self, now: Instant, key: Key, is_consumed: bool) {
+        if is_consumed {
+            self.take_from_holder(key);
+        }
         let part = self.place(now, key, if is_consumed { Rank::Consumed } else { Rank::Unconsumed });
         part.kept_until =
             if is_consumed { now } else { (now + NEXT_READ_WITHIN).min(part.loaded_at + BLOCK_KEPT_MAX) };
@@ -192,6 +240,7 @@ impl Cache {
 
     /// Takes a part out. Its memory counts for as long as somebody has it.
     pub(super) fn remove(&mut self, key: Key) {
+        self.take_from_holder(key);
         let Some(part) = self.parts.remove(&key) else { return };
         self.order.remove(&(part.rank, part.used_at, key));
         if part.rank == Rank::Index {
@@ -215,8 +264,20 @@ impl Cache {
     }
 
     /// Removes parts up to a rank until so many more bytes fit into `limit`. Whether they do.
-    pub(super) fn make_room(&mut self, now: Instant, bytes: usize, limit: usize, rank_max: Rank) -> bool {
+    ///
+    /// A `reader` that holds blocks takes none from another that would then have less.
+    pub(super) fn make_room(
+        &mut self,
+        now: Instant,
+        reader: ReaderId,
+        bytes: usize,
+        limit: usize,
+        rank_max: Rank,
+    ) -> bool {
         self.take_back_lent();
+        let own = self.held_by(reader);
+        let is_fair =
+            |part: &Part| own == 0 || part.holder.is_none_or(|holder| self.held_by(holder) > own + bytes);
         let bytes_max = limit.saturating_sub(bytes);
         let mut left = self.bytes;
         let mut index_left = self.index_bytes;
@@ -234,7 +295,7 @@ impl Cache {
                     break;
                 }
                 index_left -= part.bytes;
-            } else if !part.can_go(now) {
+            } else if !part.can_go(now) || !is_fair(part) {
                 continue;
             }
             left -= part.bytes;
@@ -278,6 +339,17 @@ impl Cache {
             let is_listed = self.order.contains(&(part.rank, part.used_at, *key));
             assert_eq!(is_listed, part.content.is_some(), "{key:?} can leave once it is loaded");
             assert_eq!(part.pins, pins.get(key).copied().unwrap_or(0), "{key:?} is pinned by its reads");
+        }
+        for (reader, (keys, bytes)) in self.held.iter() {
+            assert!(
+                keys.iter().all(|key| self.parts[key].holder == Some(*reader)),
+                "{reader:?} holds its blocks"
+            );
+            assert_eq!(
+                *bytes,
+                keys.iter().map(|key| self.parts[key].bytes).sum::<usize>(),
+                "they are counted"
+            );
         }
         assert!(pins.keys().all(|key| self.parts.contains_key(key)), "a block stays for its readers");
     }

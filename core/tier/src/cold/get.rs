@@ -21,6 +21,8 @@ pub(super) enum Source {
     List(ObjectId, Pointer),
     Page(Entry),
     Footer(Entry),
+    /// A piece that is read whole, and kept as one block.
+    SmallPiece(Entry),
     /// A block of this piece, and the aborted transactions that touch it.
     Block(ObjectId, Block, Vec<Aborted>),
 }
@@ -29,7 +31,7 @@ impl Source {
     pub(super) const fn id(&self) -> ObjectId {
         match self {
             Self::List(id, _) | Self::Block(id, ..) => *id,
-            Self::Page(entry) | Self::Footer(entry) => entry.id,
+            Self::Page(entry) | Self::Footer(entry) | Self::SmallPiece(entry) => entry.id,
         }
     }
 
@@ -40,6 +42,7 @@ impl Source {
             Self::Footer(entry) => {
                 usize::try_from(entry.footer_bytes).unwrap_or(usize::MAX).min(memory_bytes)
             }
+            Self::SmallPiece(entry) => usize::try_from(entry.footer_range().end).unwrap_or(usize::MAX),
             Self::Block(_, block, aborted) => block.bytes as usize + size_of_val(&aborted[..]),
         }
     }
@@ -100,7 +103,7 @@ impl Get {
         let kind = match self.source {
             Source::List(..) => ObjectKind::List,
             Source::Page(_) => ObjectKind::Page,
-            Source::Footer(_) | Source::Block(..) => ObjectKind::Piece,
+            Source::Footer(_) | Source::SmallPiece(_) | Source::Block(..) => ObjectKind::Piece,
         };
         ObjectName { partition: self.key.partition, id: self.source.id(), kind }
     }
@@ -110,6 +113,7 @@ impl Get {
         match &self.source {
             Source::List(..) | Source::Page(_) => None,
             Source::Footer(entry) => Some(entry.footer_range()),
+            Source::SmallPiece(entry) => Some(0..entry.footer_range().end),
             Source::Block(_, block, _) => Some(block.range()),
         }
     }
@@ -132,6 +136,19 @@ fn decode(source: Source, bytes: Bytes) -> Result<Content, FormatError> {
         Source::List(_, pointer) => Content::Entries(List::decode(&bytes, &pointer)?.entries),
         Source::Page(entry) => Content::Entries(Page::decode(&bytes, &entry)?.entries),
         Source::Footer(entry) => Content::Footer(entry.id, Footer::decode(&bytes, &entry)?),
+        Source::SmallPiece(entry) => Content::Block(small_piece(&entry, &bytes)?),
         Source::Block(_, block, aborted) => Content::Block(CheckedBlock::new(bytes, &block, aborted)?),
     })
+}
+
+fn small_piece(entry: &Entry, object: &Bytes) -> Result<CheckedBlock, FormatError> {
+    let batch_bytes = usize::try_from(entry.bytes).unwrap_or(usize::MAX);
+    let (batches, footer) = object.split_at_checked(batch_bytes).ok_or(FormatError::Checksum)?;
+    // The footer checks that its blocks add up to the entry's size, which is not 0.
+    let footer = Footer::decode(footer, entry)?;
+    for block in &footer.blocks {
+        block.check(&batches[block.position as usize..][..block.bytes as usize])?;
+    }
+    let aborted = footer.aborted_within(entry.start, entry.end);
+    CheckedBlock::of_intact(object.slice(..batch_bytes), footer.blocks[0].first..entry.end, aborted)
 }

@@ -18,13 +18,15 @@
 //!
 //! - One limit covers blocks on their way, in the cache and in answers. Only a block that is larger than the limit exceeds it,
 //!   and that one is alone in memory.
-//! - Reads get memory in the order in which they began, and a block stays until its reader has had time to come back.
+//! - The reads of one reader get memory in the order in which they began, and the reader that holds least goes first.
+//! - A block stays until its reader has had time to come back, and longer if no reader with less needs the room.
 //! - A read goes on when its fetch has ended. Those who want the same block share one request.
 //! - Objects never change, so the cache is ordered by offsets, and a new pointer costs no request.
 
 mod block;
 mod cache;
 mod get;
+mod readers;
 mod reads;
 mod search;
 mod walk;
@@ -51,6 +53,17 @@ pub struct ColdSettings {
     pub gets_max: usize,
     /// `remote.log.manager.fetch.max.bytes.per.second`
     pub bytes_per_second: Option<u64>,
+    /// `highwater.tiering.block.bytes`. A piece that is no larger is read with one request.
+    pub block_bytes: usize,
+}
+
+/// Who reads. Readers share the memory and the requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReaderId {
+    /// The broker itself, for a search or a share group. Its blocks belong to nobody.
+    Broker,
+    /// The fetches of one connection.
+    Client(u64),
 }
 
 impl ColdSettings {
@@ -60,6 +73,7 @@ impl ColdSettings {
             memory_bytes: config.read_memory_bytes,
             gets_max: config.reads_max,
             bytes_per_second: config.fetch_bytes_per_second,
+            block_bytes: config.block_bytes,
         }
     }
 }

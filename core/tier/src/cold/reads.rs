@@ -2,8 +2,11 @@
 
 use super::cache::{Cache, Key, Rank};
 use super::get::{Content, Failure, Get, Loaded, Source};
+use super::readers::{self, Readers, Ticket};
 use super::walk::{Cursor, Outcome, Walked, walk};
-use super::{Batches, ColdFigures, ColdLog, ColdSettings, Damage, Effect, Found, Goal, Unread, Wanted};
+use super::{
+    Batches, ColdFigures, ColdLog, ColdSettings, Damage, Effect, Found, Goal, ReaderId, Unread, Wanted,
+};
 use crate::names::ObjectName;
 use highwater_core::cell::{Origin, PartitionRead};
 use highwater_core::error_code::ErrorCode;
@@ -30,6 +33,9 @@ const DAMAGE_RETRY_AFTER: Duration = Duration::from_secs(10);
 const DAMAGE_KEPT: Duration = Duration::from_secs(600);
 /// So many blocks are asked for ahead of a reader that is known to go on. One request alone is much slower than a download.
 const READ_AHEAD_BLOCKS: usize = 3;
+/// It asks for more of them until they amount to so many full blocks, or are so many.
+const READ_AHEAD_FULL_BLOCKS: usize = 6;
+const READ_AHEAD_PARTS_MAX: usize = 32;
 /// The rate of the past so long may be made up for.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
 /// Nobody says when an answer has left, so the first read in the queue looks for memory: at first soon, then less often.
@@ -57,7 +63,7 @@ enum ReadState {
 #[derive(Debug)]
 struct Progress {
     /// Reads get their turns in this order.
-    ticket: u64,
+    ticket: Ticket,
     log: ColdLog,
     cursor: Cursor,
 }
@@ -67,7 +73,7 @@ struct Progress {
 struct Need {
     goals: SortedSet<Goal>,
     /// Its place in the queue; `None` once it is on its way.
-    ticket: Option<u64>,
+    ticket: Option<Ticket>,
 }
 
 /// A part that was wrong or missing.
@@ -85,7 +91,7 @@ pub struct ColdReads {
     cache: Cache,
     reads: SortedMap<ReadKey, Read>,
     needs: SortedMap<Key, Need>,
-    queue: SortedMap<(u64, Key), Source>,
+    readers: Readers,
     suspects: SortedMap<Key, Suspect>,
     ticket_last: u64,
     /// Requests that are under way.
@@ -114,7 +120,7 @@ impl ColdReads {
             cache: Cache::default(),
             reads: SortedMap::new(),
             needs: SortedMap::new(),
-            queue: SortedMap::new(),
+            readers: Readers::default(),
             suspects: SortedMap::new(),
             ticket_last: 0,
             gets: 0,
@@ -134,13 +140,14 @@ impl ColdReads {
     pub fn fetch(
         &mut self,
         now: Instant,
+        reader: ReaderId,
         log: &ColdLog,
         (from, bounds): (FetchFrom, FetchBounds),
         limit: ReadLimit,
     ) -> Result<PartitionRead<Batches>, ErrorCode> {
         let FetchFrom { offset, isolation, .. } = from;
         let wanted = Wanted { offset, until: bounds.end, offsets_max: usize::MAX, isolation, limit };
-        let (records, origin) = match self.read(now, log, &wanted) {
+        let (records, origin) = match self.read_for(now, reader, log, &wanted) {
             Ok(batches) => (batches, Origin::Store),
             Err(Unread::Later(_)) => (Batches::default(), Origin::Later),
             Err(Unread::Unavailable) => (Batches::default(), Origin::StoreFails),
@@ -154,27 +161,38 @@ impl ColdReads {
 
     /// Reads batches at a cold offset. A read with no room for any still begins to load them.
     pub fn read(&mut self, now: Instant, log: &ColdLog, wanted: &Wanted) -> Result<Batches, Unread> {
+        self.read_for(now, ReaderId::Broker, log, wanted)
+    }
+
+    pub(super) fn read_for(
+        &mut self,
+        now: Instant,
+        reader: ReaderId,
+        log: &ColdLog,
+        wanted: &Wanted,
+    ) -> Result<Batches, Unread> {
         let goal = Goal::Offset(wanted.offset);
-        let Outcome::Batch(key, position) = self.ask(now, log, goal)? else {
+        let Outcome::Batch(key, position) = self.ask(now, reader, log, goal)? else {
             unreachable!("a piece ends with a batch, so every offset in it leads to one")
         };
         let part = self.cache.get(&key).expect("a block stays for its reader");
         let Some(Content::Block(block)) = &part.content else { unreachable!("a batch lies in a block") };
         let (batches, is_consumed) = block.read(position, wanted, &part.lease);
         if batches.bytes.is_empty() {
+            self.cache.touch(now, key);
             return Ok(batches);
         }
         let goes_on = is_consumed || part.is_read_ahead;
         self.cache.note_read(now, key, is_consumed);
         self.end_read((log.partition, goal));
         self.start_gets(now);
-        self.read_ahead(now, log, key.end, if goes_on { READ_AHEAD_BLOCKS } else { 1 });
+        self.read_ahead(now, reader, log, key.end, goes_on);
         Ok(batches)
     }
 
     /// Looks for one batch or one timestamp.
     pub fn find(&mut self, now: Instant, log: &ColdLog, goal: Goal) -> Result<Found, Unread> {
-        let found = match self.ask(now, log, goal)? {
+        let found = match self.ask(now, ReaderId::Broker, log, goal)? {
             Outcome::Time(time) => Found::Time(time),
             Outcome::NoneBefore(offset) => Found::NoneBefore(offset),
             Outcome::Batch(key, position) => {
@@ -204,14 +222,19 @@ impl ColdReads {
     }
 
     /// The outcome of a read, which begins here unless it is known.
-    fn ask(&mut self, now: Instant, log: &ColdLog, goal: Goal) -> Result<Outcome, Unread> {
+    fn ask(&mut self, now: Instant, reader: ReaderId, log: &ColdLog, goal: Goal) -> Result<Outcome, Unread> {
         let key = (log.partition, goal);
+        self.readers.asks(now, reader);
         if let Some(read) = self.reads.get_mut(&key) {
             read.asked_at = now;
             match &mut read.state {
-                ReadState::Waits(_, progress) => {
+                ReadState::Waits(part, progress) => {
                     // The objects of an old pointer may be deleted.
                     progress.log.pointer = log.pointer;
+                    progress.ticket.reader = reader;
+                    let part = *part;
+                    self.take_over(now, part, reader);
+                    self.start_gets(now);
                     return Err(Unread::Later(goal));
                 }
                 ReadState::Answered(outcome, at) if outcome.is_ok() || now.since(*at) < ANSWER_KEPT => {
@@ -228,13 +251,13 @@ impl ColdReads {
         if self.reads.len() >= READS_MAX {
             return Err(Unread::Unavailable);
         }
+        if matches!(&walked, Walked::Needs(part, _) if self.cache.get(part).is_none()) {
+            // The reader has left what was loaded for it here.
+            self.cache.release(reader, |key, _| key.partition == log.partition);
+        }
         self.ticket_last += 1;
-        let state = self.settle(
-            now,
-            goal,
-            walked,
-            Box::new(Progress { ticket: self.ticket_last, log: *log, cursor }),
-        );
+        let ticket = Ticket { reader, number: self.ticket_last };
+        let state = self.settle(now, goal, walked, Box::new(Progress { ticket, log: *log, cursor }));
         let outcome = match state {
             ReadState::Waits(..) => Err(Unread::Later(goal)),
             ReadState::Answered(outcome, _) => outcome,
@@ -244,9 +267,21 @@ impl ColdReads {
         outcome
     }
 
+    /// Moves a part into this reader's queue if it is held up in that of another.
+    fn take_over(&mut self, now: Instant, key: Key, reader: ReaderId) {
+        let Some(need) = self.needs.get_mut(&key) else { return };
+        let Some(ticket) = need.ticket.filter(|ticket| ticket.reader != reader) else { return };
+        if self.readers.due(now, ticket.reader, &self.cache, self.settings.memory_bytes).is_none() {
+            let source = self.readers.dequeue(ticket, key).expect("a ticket is a place in a queue");
+            let ticket = Ticket { reader, ..ticket };
+            need.ticket = Some(ticket);
+            self.readers.enqueue(ticket, key, source);
+        }
+    }
+
     /// Walks on, but not into a part that is known to be damaged.
     fn walk(&mut self, now: Instant, log: &ColdLog, goal: Goal, cursor: &mut Cursor) -> Walked {
-        let walked = walk(&mut self.cache, now, log, goal, cursor);
+        let walked = walk(&mut self.cache, now, log, goal, cursor, self.settings.block_bytes);
         if let Walked::Needs(key, source) = &walked
             && let Some(suspect) = self.suspects.get(key).filter(|suspect| suspect.id == source.id())
             && suspect.attempts >= ATTEMPTS_MAX
@@ -271,11 +306,12 @@ impl ColdReads {
                     let is_on_its_way = self.cache.get(&key).is_some();
                     let ticket = (!is_on_its_way).then_some(progress.ticket);
                     if let Some(ticket) = ticket {
-                        self.queue.insert((ticket, key), source);
+                        self.readers.enqueue(ticket, key, source);
                     }
                     Need { goals: SortedSet::new(), ticket }
                 });
                 need.goals.insert(goal);
+                self.take_over(now, key, progress.ticket.reader);
                 ReadState::Waits(key, progress)
             }
         }
@@ -295,7 +331,7 @@ impl ColdReads {
                 if need.goals.is_empty()
                     && let Some(Need { ticket: Some(ticket), .. }) = self.needs.remove(&part)
                 {
-                    self.queue.remove(&(ticket, part));
+                    self.readers.dequeue(ticket, part);
                 }
             }
             Some(ReadState::Answered(..)) | None => {}
@@ -305,37 +341,37 @@ impl ColdReads {
 
 /// The requests to the store.
 impl ColdReads {
-    /// Asks for the parts in the queue. None overtakes another, so a large block is not starved by small ones.
+    /// Asks for the parts whose turn it is. None overtakes one that waits for memory, so a large block is not starved by small ones.
     fn start_gets(&mut self, now: Instant) {
         let limit = self.settings.memory_bytes;
-        while let Some((_, source)) = self.queue.first_key_value() {
-            if self.gets >= self.settings.gets_max.max(1) {
-                break;
-            }
+        while self.gets < self.settings.gets_max.max(1)
+            && let Some((ticket, key, bytes)) = self.readers.next(now, &self.cache, limit)
+        {
             if self.rate_spent_until > now {
                 self.retry_at = Some(self.rate_spent_until);
                 return;
             }
-            if !self.cache.make_room(now, source.bytes(limit), limit, Rank::Index) {
-                self.lacks_memory_since.get_or_insert(now);
+            if !self.cache.make_room(now, ticket.reader, bytes, limit, Rank::Index) {
+                let has_nothing = self.cache.held_by(ticket.reader) == 0;
+                self.lacks_memory_since = has_nothing.then(|| self.lacks_memory_since.unwrap_or(now));
                 let at = now + self.memory_poll;
                 self.retry_at = Some(self.retry_at.map_or(at, |planned| planned.min(at)));
                 return;
             }
-            let ((_, key), source) = self.queue.pop_first().expect("the queue has a first part");
+            let source = self.readers.dequeue(ticket, key).expect("a ticket is a place in a queue");
             self.needs.get_mut(&key).expect("a part in the queue is needed").ticket = None;
             self.memory_poll = MEMORY_POLL.start;
             self.retry_at = None;
             self.lacks_memory_since = None;
-            self.start_get(now, key, source, false);
+            self.start_get(now, key, source, ticket.reader, false);
         }
         self.lacks_memory_since = None;
         self.retry_at = None;
     }
 
-    fn start_get(&mut self, now: Instant, key: Key, source: Source, is_read_ahead: bool) {
+    fn start_get(&mut self, now: Instant, key: Key, source: Source, reader: ReaderId, is_read_ahead: bool) {
         let bytes = source.bytes(self.settings.memory_bytes);
-        let lease = self.cache.reserve(now, key, bytes, is_read_ahead);
+        let lease = self.cache.reserve(now, key, bytes, reader, is_read_ahead);
         if key.level <= Key::FOOTER {
             self.spend_rate(now, bytes);
         }
@@ -352,29 +388,43 @@ impl ColdReads {
     }
 
     /// Asks for the next parts from an offset on, with what the reads that wait leave of requests, rate and memory.
-    fn read_ahead(&mut self, now: Instant, log: &ColdLog, mut from: Offset, parts: usize) {
-        // The last quarter is for readers that would have to wait.
-        let limit = self.settings.memory_bytes - self.settings.memory_bytes / 4;
-        for _ in 0..parts {
-            let is_busy =
-                !self.queue.is_empty() || self.gets >= self.settings.gets_max || self.rate_spent_until > now;
-            if is_busy || from >= log.end {
+    /// A reader that is not known to go on gets one part.
+    fn read_ahead(&mut self, now: Instant, reader: ReaderId, log: &ColdLog, mut from: Offset, goes_on: bool) {
+        let ColdSettings { memory_bytes, block_bytes, .. } = self.settings;
+        let is_waited_for =
+            self.readers.has_queue(reader) || self.readers.next(now, &self.cache, memory_bytes).is_some();
+        // The last quarters are for reads that would have to wait.
+        let [limit, share] = [memory_bytes, readers::share(memory_bytes)].map(|bytes| bytes - bytes / 4);
+        let mut bytes_ahead = 0;
+        for parts in 0..if goes_on { READ_AHEAD_PARTS_MAX } else { 1 } {
+            let is_far_enough =
+                parts >= READ_AHEAD_BLOCKS && bytes_ahead >= READ_AHEAD_FULL_BLOCKS * block_bytes;
+            let is_busy = is_waited_for || self.gets >= self.settings.gets_max || self.rate_spent_until > now;
+            if is_far_enough || is_busy || from >= log.end {
                 return;
             }
             let goal = Goal::Offset(from);
-            from = match self.walk(now, log, goal, &mut Cursor::of(goal)) {
-                Walked::Done(Ok(Outcome::Batch(key, _))) => key.end,
+            let key = match self.walk(now, log, goal, &mut Cursor::of(goal)) {
+                Walked::Done(Ok(Outcome::Batch(key, _))) => key,
                 Walked::Done(_) => return,
-                Walked::Needs(key, _) if self.cache.get(&key).is_some() => key.end,
+                Walked::Needs(key, _) if self.cache.get(&key).is_some() => key,
+                Walked::Needs(key, _) if self.needs.contains_key(&key) => return,
                 Walked::Needs(key, source) => {
-                    let bytes = source.bytes(self.settings.memory_bytes);
-                    if bytes > limit || !self.cache.make_room(now, bytes, limit, Rank::Consumed) {
+                    let bytes = source.bytes(memory_bytes);
+                    let has_share = reader != ReaderId::Broker && self.cache.held_by(reader) + bytes > share;
+                    if has_share
+                        || bytes > limit
+                        || !self.cache.make_room(now, reader, bytes, limit, Rank::Consumed)
+                    {
                         return;
                     }
-                    self.start_get(now, key, source, true);
-                    key.end
+                    self.start_get(now, key, source, reader, true);
+                    key
                 }
             };
+            let block = self.cache.get(&key).filter(|_| key.level == Key::BLOCK);
+            bytes_ahead += block.map_or(2 * block_bytes, |part| part.bytes);
+            from = key.end;
         }
     }
 
@@ -394,6 +444,9 @@ impl ColdReads {
                 Ok(content) => {
                     self.suspects.remove(&key);
                     self.cache.fill(now, key, content);
+                    if let Some(holder) = self.cache.get(&key).and_then(|part| part.holder) {
+                        self.readers.has_news(holder);
+                    }
                     goals.iter().for_each(|goal| self.go_on(now, (key.partition, *goal)));
                 }
                 Err(failure) => {
@@ -403,7 +456,7 @@ impl ColdReads {
                 }
             }
         }
-        self.cache.make_room(now, 0, self.settings.memory_bytes, Rank::Index);
+        self.cache.make_room(now, ReaderId::Broker, 0, self.settings.memory_bytes, Rank::Index);
         self.start_gets(now);
     }
 
@@ -469,7 +522,7 @@ impl ColdReads {
             self.rate_spent_until = Instant::ZERO;
         }
         self.settings = settings;
-        self.cache.make_room(now, 0, settings.memory_bytes, Rank::Index);
+        self.cache.make_room(now, ReaderId::Broker, 0, settings.memory_bytes, Rank::Index);
         self.start_gets(now);
     }
 
@@ -528,6 +581,7 @@ impl ColdReads {
             over.into_iter().for_each(|key| self.end_read(key));
             self.suspects.retain(|_, suspect| now.since(suspect.failed_at) < DAMAGE_KEPT);
             self.cache.remove_idle(now);
+            self.readers.tidy(&mut self.cache);
         }
         self.start_gets(now);
     }
@@ -571,14 +625,11 @@ impl ColdReads {
         }
         assert_eq!(waiting, self.figures().waiting_reads, "only reads that wait need parts");
         for (key, need) in self.needs.iter() {
-            let is_queued = need.ticket.is_some_and(|ticket| self.queue.contains_key(&(ticket, *key)));
+            let is_queued = need.ticket.is_some_and(|ticket| self.readers.is_queued(ticket, *key));
             let is_on_its_way = self.cache.get(key).is_some_and(|part| part.content.is_none());
             assert!(is_queued != is_on_its_way, "{key:?} is in the queue or on its way");
         }
-        assert!(
-            self.queue.is_empty() || self.gets > 0 || self.retry_at.is_some(),
-            "something moves the queue on"
-        );
+        assert!(self.needs.is_empty() || self.next_timeout().is_some(), "something moves the queues on");
         self.cache.assert_invariants(&pins);
     }
 }

@@ -58,13 +58,14 @@ enum Step {
     Done(Result<Outcome, Unread>),
 }
 
-/// Walks on from the cursor.
+/// Walks on from the cursor. A piece of `block_bytes` at most counts as a block.
 pub(super) fn walk(
     cache: &mut Cache,
     now: Instant,
     log: &ColdLog,
     goal: Goal,
     cursor: &mut Cursor,
+    block_bytes: usize,
 ) -> Walked {
     let mut child = None;
     loop {
@@ -83,7 +84,7 @@ pub(super) fn walk(
             },
         };
         let step = match cache.get(&key).and_then(|part| part.content.as_ref()).expect("the part is loaded") {
-            Content::Entries(entries) => in_entries(log, entries, goal, cursor),
+            Content::Entries(entries) => in_entries(log, entries, goal, cursor, block_bytes),
             Content::Footer(id, footer) => in_footer(key, *id, footer, goal, cursor),
             Content::Block(block) => match goal {
                 Goal::LargestTime(..) => {
@@ -166,7 +167,7 @@ fn choose(
     None
 }
 
-fn in_entries(log: &ColdLog, entries: &[Entry], goal: Goal, cursor: &mut Cursor) -> Step {
+fn in_entries(log: &ColdLog, entries: &[Entry], goal: Goal, cursor: &mut Cursor, block_bytes: usize) -> Step {
     let entries = &entries[entries.partition_point(|entry| entry.end <= cursor.from)..];
     let Some(chosen) = choose(entries.iter().map(|entry| (entry.start, entry.max_timestamp)), goal, cursor)
     else {
@@ -178,6 +179,9 @@ fn in_entries(log: &ColdLog, entries: &[Entry], goal: Goal, cursor: &mut Cursor)
     match goal {
         _ if !entry.is_piece() => Step::Descend(key, Source::Page(entry)),
         Goal::WrittenAt(_) => Step::Done(Ok(Outcome::Time(entry.ages_from))),
+        _ if (1..=block_bytes as u64).contains(&entry.bytes) => {
+            Step::Descend(Key { level: Key::BLOCK, ..key }, Source::SmallPiece(entry))
+        }
         _ => Step::Descend(key, Source::Footer(entry)),
     }
 }

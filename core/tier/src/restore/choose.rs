@@ -39,6 +39,29 @@ pub async fn deleted_topic(
     Ok(chosen.and_then(|chosen| id_in(&chosen.backup).map(|id| (chosen, id))))
 }
 
+/// Each topic that had this name in a backup at or before a time, with the newest such backup that has it. The newest comes first.
+pub async fn namesakes(
+    store: &dyn Store,
+    names: &[BackupName],
+    at: Option<Timestamp>,
+    name: &str,
+) -> Result<Vec<(TopicId, BackupName)>, StoreError> {
+    let names = names.iter().rev().filter(|name| at.is_none_or(|at| name.time <= at));
+    let reads = names.map(|backup| {
+        Box::pin(async move {
+            let id = load(store, *backup).await?.ok().and_then(|it| Some(it.image.topic(name)?.id));
+            Ok(id.map(|id| (id, *backup)))
+        })
+    });
+    let mut found: Vec<(TopicId, BackupName)> = Vec::new();
+    for (id, backup) in super::parallel::all(reads).await?.into_iter().flatten() {
+        if found.iter().all(|(known, _)| *known != id) {
+            found.push((id, backup));
+        }
+    }
+    Ok(found)
+}
+
 async fn newest_that(
     store: &dyn Store,
     names: &[BackupName],

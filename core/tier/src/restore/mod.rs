@@ -17,16 +17,20 @@
 
 mod choose;
 mod coordinators;
+mod copy;
 mod parallel;
 mod partition;
 mod reader;
+mod receipt;
 #[cfg(test)]
 mod tests;
 mod torn;
 
-pub use choose::{Chosen, deleted_topic, newest_backup};
+pub use choose::{Chosen, deleted_topic, namesakes, newest_backup};
+pub use copy::Copying;
 pub use highwater_core::coordinator::group::LoweredOffset;
 pub use reader::Damage;
+pub use receipt::Receipt;
 pub use torn::TornTransaction;
 
 use crate::backup::Backup;
@@ -34,7 +38,8 @@ use crate::names::ObjectName;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, list};
-use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::registry::{SCHEMAS_TOPIC_ID, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::schemas::epoch_after_loss;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
     PRODUCER_ID_LEAP, Restoration, RestoredPartition, RestoredTopic, is_restored,
@@ -114,6 +119,9 @@ pub struct PartitionEnd {
     pub restored: Option<Pointer>,
 }
 
+/// Objects that are not in the store yet, each with its parts.
+pub type Repairs = SortedMap<ObjectName, Vec<Bytes>>;
+
 /// A restore that is planned. Nothing is written yet.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -132,7 +140,7 @@ pub struct Plan {
     /// The objects that cannot be read. The plan goes around them, so their records are lost.
     pub damage: Vec<Damage>,
     /// The objects of the repairs, each with its parts.
-    pub repairs: Vec<(ObjectName, Vec<Bytes>)>,
+    pub repairs: Repairs,
 }
 
 impl Plan {
@@ -189,6 +197,8 @@ pub async fn plan(
         partitions.entry(job.topic.id).or_default().push(restored);
     }
     plan.torn = witnesses.torn();
+    plan.restoration.terms.old_defaults = image.known_defaults();
+    plan.restoration.terms.now = Some(options.now);
 
     for topic in topics {
         if let Some(partitions) = partitions.remove(&topic.id) {
@@ -276,8 +286,8 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
     let is_compacted = match image.config(&ConfigResource::Topic(topic.id)).get("cleanup.policy") {
         Some(own) => compacts(own),
         None => {
-            let old_default = image.config(&ConfigResource::BrokerDefault).get("log.cleanup.policy");
-            options.compacts_by_default || old_default.is_some_and(compacts)
+            options.compacts_by_default
+                || image.known_defaults().get("log.cleanup.policy").is_some_and(compacts)
         }
     };
     // A topic without records in the store has no reason to become a tiered one.
@@ -291,6 +301,10 @@ fn kind_of(image: &MetadataImage, topic: &Topic, options: Options) -> PointerKin
 
 /// The first leader epoch of a restored partition. A mirror topic comes back promoted, so that it forgets its source's producers.
 fn first_epoch(job: &Job<'_>) -> LeaderEpoch {
+    // The backup may lack the last schemas, whose ids restored records and running producers still have.
+    if let Some(epoch) = epoch_after_loss(job.repair_epoch).filter(|_| job.topic.id == SCHEMAS_TOPIC_ID) {
+        return epoch;
+    }
     let is_mirror = job.image.mirrors().role_of(job.topic.id).is_some();
     let leap = if is_mirror { highwater_core::replica::PROMOTED_EPOCH_MIN } else { 0 };
     LeaderEpoch(job.repair_epoch.next().0.saturating_add(leap))

@@ -3,11 +3,12 @@
 use super::coordinators::Replay;
 use super::reader::{Damage, Reader};
 use super::torn::{TransactionLog, Writer};
-use super::{LoweredOffset, Options, Progress};
+use super::{LoweredOffset, Options, Progress, Repairs};
 use crate::list::{Entry, List};
 use crate::names::ObjectName;
-use crate::piece::{Footer, Piece};
+use crate::piece::Piece;
 use crate::store::{Store, StoreError};
+use crate::sweep::has_lost_object;
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{
     Builder, Codec, Content, Marker, TransactionNumber, ValidBatch, stamp, whole_batches,
@@ -23,7 +24,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The shapes of what a repair writes. Readers take any, so these need not be the cluster's settings.
 const BATCH_BYTES: usize = 256 << 10;
 const BLOCK_BYTES: usize = 2 << 20;
-const PAGE_ENTRIES: usize = 128;
+pub(super) const PAGE_ENTRIES: usize = 128;
 
 /// One partition of a restore.
 pub(super) struct Job<'a> {
@@ -69,6 +70,7 @@ impl Job<'_> {
         if let Some(saved) = self.image.pointer(self.partition) {
             let reader = Reader {
                 store,
+                unwritten: &Repairs::new(),
                 progress,
                 topic: &self.topic.name,
                 partition: self.partition,
@@ -116,15 +118,12 @@ impl Examination<'_> {
     /// The new pointer of a partition with records.
     async fn repair(&mut self, mut list: List) -> Result<Pointer, StoreError> {
         let Job { kind, version, options, .. } = *self.job;
-        let has_open = list.border.producers.first_unstable_offset().is_some();
-        let last_footer = if kind == PointerKind::Restoring || options.checks_all {
-            self.read_all(&mut list).await?
-        } else if has_open {
-            self.reader.last_footer(*list.entries.last().expect("a list has entries")).await?
-        } else {
-            None
-        };
-        let open = open_at(&list.border.producers, last_footer.as_ref());
+        let stored = list.entries.clone();
+        let reads_all = kind == PointerKind::Restoring || options.checks_all;
+        if reads_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
+            self.read_all(&mut list).await?;
+        }
+        let open = self.open_at(&list.border.producers, &stored).await?;
         for (id, producer) in list.border.producers.iter() {
             let is_cut_off = producer.open_transaction.is_some()
                 && open.iter().any(|open| open.producer.id == id && open.marker == Marker::Commit);
@@ -149,17 +148,16 @@ impl Examination<'_> {
         Ok(list.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
-    /// Reads every page and piece, and gives the last footer.
+    /// Reads every page and piece.
     ///
     /// A broker would wait for ever to download a damaged piece, so the list of a partition that is downloaded gets a stand-in for
     /// each. In a tiered partition they stay: readers get an error for their offsets alone, and the object may be put back.
-    async fn read_all(&mut self, list: &mut List) -> Result<Option<Footer>, StoreError> {
+    async fn read_all(&mut self, list: &mut List) -> Result<(), StoreError> {
         let is_downloaded = self.job.kind == PointerKind::Restoring;
         let mut unread: Vec<Entry> = list.entries.iter().rev().copied().collect();
         let mut pieces = Vec::new();
         // What a broker knows that has downloaded `pieces`.
         let mut border = Border::empty(list.entries[0].start);
-        let mut last_footer = None;
         while let Some(entry) = unread.pop() {
             if entry.end <= self.saved.start {
                 continue;
@@ -173,15 +171,15 @@ impl Examination<'_> {
                 None
             };
             match piece {
-                Some((batches, footer)) => {
+                Some((batches, _)) => {
                     self.observe(&entry, &batches, &mut border);
                     pieces.push(entry);
-                    last_footer = Some(footer);
                 }
                 None if is_downloaded => {
-                    pieces.push(self.stand_in(&entry, last_footer.take().as_ref(), &mut border));
+                    let open = self.open_at(&border.producers, &list.entries).await?;
+                    pieces.push(self.stand_in(&entry, open, &mut border));
                 }
-                None => last_footer = None,
+                None => {}
             }
         }
         if !self.found.repairs.is_empty() {
@@ -193,7 +191,29 @@ impl Examination<'_> {
             }
             list.border = border;
         }
-        Ok(last_footer)
+        Ok(())
+    }
+
+    /// The transactions that are open behind some of these entries, and how they have ended.
+    ///
+    /// Only a piece with records of a transaction is sure to tell: a later one may be from a replica that began behind them. Without
+    /// that piece nobody knows, and the transaction is aborted.
+    async fn open_at(&mut self, producers: &Producers, entries: &[Entry]) -> Result<Vec<Open>, StoreError> {
+        let mut open = Vec::new();
+        for (id, producer) in producers.iter().collect::<Vec<_>>() {
+            let Some(first_offset) = producer.open_transaction else { continue };
+            let last_record = producer.batches.back().map_or(first_offset, |batch| batch.last_offset);
+            let is_committed = self.reader.footer_at(entries, last_record).await?.is_some_and(|footer| {
+                let is_aborted = footer
+                    .aborted
+                    .iter()
+                    .any(|range| range.producer_id == id && range.last_offset >= footer.end);
+                !is_aborted && !footer.is_lost()
+            });
+            let marker = if is_committed { Marker::Commit } else { Marker::Abort };
+            open.push(Open { producer: Producer { id, epoch: producer.epoch }, first_offset, marker });
+        }
+        Ok(open)
     }
 
     fn observe(&mut self, entry: &Entry, batches: &Bytes, border: &mut Border) {
@@ -210,8 +230,7 @@ impl Examination<'_> {
     }
 
     /// A piece in the place of a damaged one. It ends the transactions that are open before it, whose markers may be lost with it.
-    fn stand_in(&mut self, damaged: &Entry, before: Option<&Footer>, border: &mut Border) -> Entry {
-        let mut open = open_at(&border.producers, before);
+    fn stand_in(&mut self, damaged: &Entry, mut open: Vec<Open>, border: &mut Border) -> Entry {
         // A piece cannot have had more markers than offsets.
         open.truncate(usize::try_from(damaged.end.0 - damaged.start.0).unwrap_or(usize::MAX));
         if open.is_empty() {
@@ -258,22 +277,6 @@ impl Examination<'_> {
         let (version, leader_epoch) = (self.job.version, self.job.repair_epoch);
         ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(self.ids) }
     }
-}
-
-/// The transactions that are open behind a piece. Without its footer nobody knows how they ended, and they are aborted.
-fn open_at(producers: &Producers, footer: Option<&Footer>) -> Vec<Open> {
-    let mut open = Vec::new();
-    for (id, producer) in producers.iter() {
-        let Some(first_offset) = producer.open_transaction else { continue };
-        let is_committed = footer.is_some_and(|footer| {
-            let is_aborted =
-                footer.aborted.iter().any(|range| range.producer_id == id && range.last_offset >= footer.end);
-            !is_aborted && !footer.is_lost()
-        });
-        let marker = if is_committed { Marker::Commit } else { Marker::Abort };
-        open.push(Open { producer: Producer { id, epoch: producer.epoch }, first_offset, marker });
-    }
-    open
 }
 
 /// A piece from `start` on whose batches begin at `first`, with the markers of `open` in front. The border moves behind it.

@@ -1,7 +1,7 @@
 //! Reads and checks the objects of one partition.
 
-use super::Progress;
-use crate::list::{Entry, List, Page};
+use super::{Progress, Repairs};
+use crate::list::{Entry, List, Page, entry_at};
 use crate::names::ObjectName;
 use crate::piece::Footer;
 use crate::sealed::FormatError;
@@ -46,6 +46,8 @@ impl fmt::Display for Damage {
 /// Each method gives `None` for an object that is damaged or missing, and notes that.
 pub(super) struct Reader<'a> {
     pub(super) store: &'a dyn Store,
+    /// Objects that are read as if the store had them.
+    pub(super) unwritten: &'a Repairs,
     pub(super) progress: &'a Progress,
     pub(super) topic: &'a str,
     pub(super) partition: TopicPartition,
@@ -82,11 +84,18 @@ impl Reader<'_> {
         self.read(entry.name(self.partition), Some(range), entry.start..entry.end, &decode).await
     }
 
-    /// The footer of the last piece below an entry.
-    pub(super) async fn last_footer(&mut self, mut entry: Entry) -> Result<Option<Footer>, StoreError> {
+    /// The footer of the piece below these entries that has an offset. `None` also if that piece has expired.
+    pub(super) async fn footer_at(
+        &mut self,
+        entries: &[Entry],
+        offset: Offset,
+    ) -> Result<Option<Footer>, StoreError> {
+        let Some(mut entry) = entry_at(entries, offset).copied().filter(|entry| entry.start <= offset) else {
+            return Ok(None);
+        };
         while !entry.is_piece() {
             let Some(page) = self.page(&entry).await? else { return Ok(None) };
-            entry = *page.entries.last().expect("a page has entries");
+            entry = *entry_at(&page.entries, offset).expect("a page has the offsets of its entry");
         }
         let (name, offsets) = (entry.name(self.partition), entry.start..entry.end);
         // A range is never empty.
@@ -95,6 +104,9 @@ impl Reader<'_> {
     }
 
     pub(super) fn note_damage(&mut self, object: ObjectName, offsets: Range<Offset>, why: String) {
+        if self.damage.iter().any(|known| known.object == object) {
+            return;
+        }
         let (topic, partition) = (self.topic.to_owned(), self.partition.partition);
         self.damage.push(Damage { topic, partition, offsets, object, why });
     }
@@ -106,6 +118,11 @@ impl Reader<'_> {
         offsets: Range<Offset>,
         decode: &(dyn Fn(&Bytes) -> Result<T, FormatError> + Sync),
     ) -> Result<Option<T>, StoreError> {
+        if let Some(parts) = self.unwritten.get(&name) {
+            return Ok(Some(
+                decode(&parts.concat().into()).expect("a repair is read whole, and as it was made"),
+            ));
+        }
         let mut attempts_left = ATTEMPTS;
         let why = loop {
             attempts_left -= 1;
@@ -120,8 +137,9 @@ impl Reader<'_> {
                     Err(error) => break error.to_string(),
                 },
                 Err(error) if error.kind == StoreErrorKind::NotFound => break "it is missing".to_owned(),
+                Err(error) if error.kind == StoreErrorKind::Archived => break error.message,
                 Err(error) if error.kind == StoreErrorKind::Unavailable && attempts_left > 0 => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(StoreError::new(error.kind, format!("{name}: {error}"))),
             }
         };
         self.note_damage(name, offsets, why);

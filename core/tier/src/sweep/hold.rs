@@ -1,4 +1,4 @@
-//! The empty object with which `restore --topic` keeps the sweep away from a deleted topic.
+//! The object with which `restore --topic` keeps the sweep away from a topic that the cluster does not have yet.
 
 use crate::names::{split_topic, topic_prefix};
 use crate::store::{Store, StoreError};

@@ -31,13 +31,17 @@
 //!
 //! It deletes nothing of a partition whose list it cannot read, and nothing whose name Highwater would not have written.
 
+mod audit;
 mod hold;
 mod named;
 
+pub(crate) use audit::has_lost_object;
+pub use audit::{Broken, audit};
 pub use hold::Hold;
 
 use crate::backup::{self, Backup, BackupError, BackupName};
 use crate::claim::{self, Claim};
+use crate::lease::{self, Lease};
 use crate::names::{ObjectName, TOPICS};
 use crate::store::{Listed, Store, StoreError, StoreErrorKind};
 use highwater_core::ids::{TopicId, TopicPartition};
@@ -63,6 +67,8 @@ pub fn interval(delay: Duration) -> Duration {
 pub struct Sweep<'a> {
     /// The cluster's own claim.
     pub claim: &'a Claim,
+    /// The lease that its controller holds; `None` at a level without leases.
+    pub lease: Option<Lease>,
     /// The time by which ages are judged ([`highwater_core::ageing`]).
     pub now: Timestamp,
     /// `highwater.tiering.delete.delay.ms`
@@ -91,8 +97,10 @@ pub struct Swept {
 /// Why a sweep has ended early. The next one does the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SweepError {
-    /// Another cluster has claimed the store.
+    /// Another cluster has claimed the store, or another controller has taken the lease.
     Overtaken,
+    /// A second cluster has run with this claim, and may need the objects.
+    Contested,
     /// A request has failed.
     Store(StoreError),
     /// The basis cannot be read.
@@ -105,6 +113,7 @@ impl fmt::Display for SweepError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Overtaken => f.write_str("another cluster has claimed the store"),
+            Self::Contested => f.write_str("a second cluster has run with the same claim"),
             Self::Store(error) => error.fmt(f),
             Self::Basis(error) => error.fmt(f),
             Self::ForeignBasis(name) => write!(f, "another cluster has written the backup {name}"),
@@ -314,11 +323,21 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Looks at the claim, and then deletes each object with a request of its own. Stores differ in how they delete many at once.
+    /// Looks at the claim and the lease, and then deletes each object with a request of its own. Stores differ in how they delete many at once.
     async fn delete_together(&self, names: &[String]) -> Result<Vec<Result<(), StoreError>>, SweepError> {
         let is_overtaken = claim::is_overtaken(self.store, self.sweep.claim.generation).await?;
         if !guard!(SweepHoldsClaim, !is_overtaken) {
             return Err(SweepError::Overtaken);
+        }
+        if let Some(held) = self.sweep.lease {
+            let is_lost = held.is_lost(self.store).await?;
+            if !guard!(SweepHoldsClaim, !is_lost) {
+                return Err(SweepError::Overtaken);
+            }
+            let is_contested = lease::is_contested(self.store, held.generation).await?;
+            if !guard!(SweepHoldsClaim, !is_contested) {
+                return Err(SweepError::Contested);
+            }
         }
         let mut requests: Vec<_> = names.iter().map(|name| (self.store.delete(name), None)).collect();
         poll_fn(|context| {

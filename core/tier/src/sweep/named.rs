@@ -52,6 +52,14 @@ impl Named {
         self.0.contains(&(object.id, object.kind))
     }
 
+    /// The named objects that are not among these.
+    pub(super) fn without(mut self, partition: TopicPartition, objects: &[ObjectName]) -> Vec<ObjectName> {
+        for object in objects {
+            self.0.remove(&(object.id, object.kind));
+        }
+        self.0.iter().map(|&(id, kind)| ObjectName { partition, id, kind }).collect()
+    }
+
     async fn add_list(
         &mut self,
         store: &dyn Store,

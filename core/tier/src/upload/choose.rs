@@ -5,7 +5,9 @@ use super::download::Download;
 use super::expiry::{self, Expiry};
 use super::pieces::{Upload, UploadPlan};
 use super::proposal::{Author, Proposal};
-use super::{DISK_PAUSE, Job, Kind, Local, Pause, Rest, first_pending};
+use super::request::{has_all_uploaded_records, has_hole_from};
+use super::{DISK_PAUSE, Job, Kind, Local, Pause, Rest, Wishes, first_pending};
+use highwater_core::coordinator::registry::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::planted;
 use highwater_core::random::SplitMix64;
@@ -23,9 +25,10 @@ pub(super) fn choose(
     now: Now,
     local: &Local<'_>,
     pauses: &[Pause; 4],
+    wishes: Wishes,
     random: &mut SplitMix64,
 ) -> Result<(Kind, Box<dyn Job>), Rest> {
-    let mut choice = Choice { now, local, rest: Rest::default() };
+    let mut choice = Choice { now, local, wishes, rest: Rest::default() };
     if matches!(local.replica.role(), Role::Offline(_)) {
         return Err(choice.rest);
     }
@@ -49,6 +52,7 @@ pub(super) fn choose(
 struct Choice<'a> {
     now: Now,
     local: &'a Local<'a>,
+    wishes: Wishes,
     rest: Rest,
 }
 
@@ -124,7 +128,8 @@ impl Choice<'_> {
         let pointer = replica.pointer();
         let is_wanted = rules.tiers && generation.is_some() && pointer.has_records();
         let ends_safely = !log.was_cleaned() || pointer.end == replica.last_stable_offset();
-        is_wanted && replica.agrees_with_pointer() && ends_safely && self.settled_epoch().is_some()
+        let is_sound = replica.agrees_with_pointer() && !self.wishes.is_broken(pointer);
+        is_wanted && is_sound && ends_safely && self.settled_epoch().is_some()
     }
 
     /// What brings the replica in line with the pointer.
@@ -133,6 +138,13 @@ impl Choice<'_> {
         let pointer = *replica.pointer();
         match replica.tier_need() {
             Some(TierNeed::Border) => return Some(Box::new(BorderJob::new(replica, None))),
+            // The records are lost in the store, too. Only a restore waits until somebody puts the objects back.
+            Some(TierNeed::Batches(_))
+                if pointer.kind == PointerKind::Saved && self.wishes.is_broken(&pointer) =>
+            {
+                let nothing = Input::Downloaded { batches: Vec::new(), is_last: true };
+                return Some(Box::new(InputJob::new(replica, nothing)));
+            }
             Some(TierNeed::Batches(_)) => return Some(Box::new(Download::new(replica))),
             None => {}
         }
@@ -153,6 +165,9 @@ impl Choice<'_> {
         let Local { replica, rules, log, ageing_time, is_disk_short, .. } = *self.local;
         let (pointer, mut limits) = (replica.pointer(), rules.local_retention?);
         if !pointer.is_tiered() || !pointer.has_records() || !replica.agrees_with_pointer() {
+            return None;
+        }
+        if self.wishes.is_broken(pointer) {
             return None;
         }
         if is_disk_short {
@@ -188,11 +203,15 @@ impl Choice<'_> {
         }
         let author = self.author(random)?;
         let until = planted!(UploadBelowStable, replica.high_watermark(), replica.last_stable_offset());
-        if pointer.has_records() && !pointer.is_tiered() && self.backup_is_outdated() {
-            let plan = UploadPlan::anew(self.local, until);
+        let has_all_records = has_all_uploaded_records(replica) || self.wishes.gives_up_cold;
+        let repairs =
+            self.wishes.is_broken(&pointer) && has_all_records && until >= pointer.end.min(replica.log_end());
+        if repairs || (pointer.has_records() && !pointer.is_tiered() && self.backup_is_outdated()) {
+            let mut plan = UploadPlan::anew(self.local, until);
+            plan.keeps_uploaded = repairs && !self.wishes.gives_up_cold;
             return Some(Box::new(Upload::new(self.now, self.local, author, plan)));
         }
-        let (from, until) = (first_pending(replica), until.min(self.lag_bound()));
+        let (from, until) = (first_pending(replica), until.min(self.lag_bound().max(self.wishes.until)));
         if pointer.has_records() && from != pointer.end {
             // The log start has passed the pointer, which follows it first.
             return None;
@@ -211,7 +230,11 @@ impl Choice<'_> {
         let Local { replica, log, .. } = *self.local;
         let pointer = replica.pointer();
         if !replica.agrees_with_pointer() {
-            return true;
+            // The epoch of the last uploaded record may be lost with that record. The backup is then the only copy.
+            return !has_hole_from(replica, pointer.end.plus(-1));
+        }
+        if has_hole_from(replica, replica.log_start()) {
+            return false;
         }
         // Pieces before the start are not counted: they go by expiry.
         let has_expired_piece = pointer.oldest.end <= pointer.start;
@@ -243,9 +266,13 @@ impl Choice<'_> {
         }
         // The active segment begins where the last finished one ends.
         let finished_end = log.segments().last().map_or(from, |active| active.base_offset);
-        let waits_for = time_to_upload(replica, rules.interval, self.now);
+        // A restored record cannot be read without its schema.
+        let has_schemas = replica.partition().topic_id == SCHEMAS_TOPIC_ID;
+        let interval = if has_schemas { Duration::ZERO } else { rules.interval };
+        let waits_for = time_to_upload(replica, interval, self.now);
         let has_finished_segment = from < finished_end && finished_end <= until;
-        let is_released = rules.copy_lag.is_some() || self.is_wanted_off_the_disk(from);
+        let is_released =
+            rules.copy_lag.is_some() || from < self.wishes.until || self.is_wanted_off_the_disk(from);
         if ready_bytes >= piece_bytes || has_finished_segment || waits_for.is_zero() || is_released {
             return true;
         }

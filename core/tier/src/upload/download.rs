@@ -1,4 +1,4 @@
-//! After a restore, the replica that is elected copies a backup into its log, block by block, before it leads.
+//! After a restore or a loss, the replica that is elected copies the backup into its log, block by block, before it leads.
 
 use super::proposal::{get_list, read_list};
 use super::{DISK_PAUSE, Failure, Job, Local, Step, Task};
@@ -8,8 +8,8 @@ use crate::sealed::FormatError;
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, replicated};
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{Input, Replica, TierNeed};
-use highwater_core::tier::Pointer;
+use highwater_core::replica::{Epochs, Input, Replica, TierNeed};
+use highwater_core::tier::{Pointer, PointerKind};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 
@@ -20,6 +20,8 @@ pub(super) struct Download {
     pointer: Pointer,
     /// What is still to come, in order; none before the list is read.
     entries: Option<VecDeque<Entry>>,
+    /// The epochs of the list, until the log was compared with them.
+    epochs: Option<Epochs>,
     /// The blocks of the first entry that are still to come, once its footer is read.
     blocks: Option<VecDeque<Block>>,
     /// A block that the replica is to get.
@@ -35,6 +37,7 @@ impl Download {
             partition: replica.partition(),
             pointer: *replica.pointer(),
             entries: None,
+            epochs: None,
             blocks: None,
             batches: None,
             expected_end: Offset::ZERO,
@@ -100,6 +103,11 @@ impl Job for Download {
         if replica.log_end() < from || from < self.pointer.start {
             return Step::Wait(now.mono + DISK_PAUSE);
         }
+        if let Some(epochs) = self.epochs.take().filter(|epochs| replica.common_end(epochs) < from) {
+            // The next job goes on behind the cut.
+            self.has_said_last = true;
+            return Step::Do(Task::Input(Input::BackupEpochs(epochs)));
+        }
         if let Some(batches) = self.batches.take() {
             return Step::Do(Task::Input(Input::Downloaded { batches, is_last: false }));
         }
@@ -115,7 +123,10 @@ impl Job for Download {
 
     fn done(&mut self, bytes: Bytes) -> Result<(), Failure> {
         let Some(entries) = &self.entries else {
-            self.entries = Some(read_list(self.partition, &self.pointer, &bytes)?.entries.into());
+            let list = read_list(self.partition, &self.pointer, &bytes)?;
+            self.entries = Some(list.entries.into());
+            // A restored log has nothing but what it has downloaded.
+            self.epochs = (self.pointer.kind == PointerKind::Saved).then_some(list.border.epochs);
             return Ok(());
         };
         let entry = *entries.front().expect("an entry was asked for");

@@ -20,15 +20,18 @@ mod exchange;
 mod expiry;
 mod pieces;
 mod proposal;
+mod request;
 mod rules;
 
 pub use exchange::{Failure, Local, LocalLog, Rest, Task};
+pub use request::{Request, Shortfall};
 pub use rules::Rules;
 
 use bytes::Bytes;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::random::SplitMix64;
 use highwater_core::replica::Replica;
+use highwater_core::tier::{ObjectId, Pointer};
 use highwater_core::time::{Instant, Now};
 use std::fmt;
 use std::time::Duration;
@@ -96,6 +99,27 @@ pub struct Uploader {
     request: Option<(Task, u32)>,
     /// The last task has failed.
     has_failed: bool,
+    wishes: Wishes,
+    /// The list of the pointer when the job began.
+    list: Option<ObjectId>,
+}
+
+/// What an uploader does beyond its rules.
+#[derive(Clone, Copy, Debug, Default)]
+struct Wishes {
+    /// Records before this offset do not wait for a piece to fill.
+    until: Offset,
+    /// The list that names an object which is missing or damaged, and how often that was found.
+    broken: Option<(ObjectId, u32)>,
+    /// Whether that list may be replaced although the disk lacks some of its records.
+    gives_up_cold: bool,
+}
+
+impl Wishes {
+    /// Whether the objects of this pointer cannot be relied on.
+    fn is_broken(&self, pointer: &Pointer) -> bool {
+        self.broken.is_some_and(|(list, times)| pointer.list == Some(list) && times >= ATTEMPTS_MAX)
+    }
 }
 
 impl Uploader {
@@ -108,7 +132,20 @@ impl Uploader {
             pauses: [Pause { until: Instant::ZERO, failures: 0 }; 4],
             request: None,
             has_failed: false,
+            wishes: Wishes { until: Offset::ZERO, broken: None, gives_up_cold: false },
+            list: None,
         }
+    }
+
+    /// Takes a request. It needs a turn afterwards.
+    pub fn request(&mut self, request: Request) {
+        self.wishes.until = self.wishes.until.max(request.until);
+        if let Some(list) = request.replaces {
+            self.wishes.broken = Some((list, ATTEMPTS_MAX));
+            self.wishes.gives_up_cold = request.gives_up_cold;
+        }
+        // The store may work again.
+        self.pauses[Kind::Uploading as usize].until = Instant::ZERO;
     }
 
     /// Whether it uploads a compacted log anew. The cleaner should wait, for its work would make that begin again.
@@ -131,8 +168,8 @@ impl Uploader {
         self.request = None;
         loop {
             let Some((kind, job)) = &mut self.job else {
-                match choose::choose(now, local, &self.pauses, &mut self.random) {
-                    Ok(chosen) => self.job = Some(chosen),
+                match choose::choose(now, local, &self.pauses, self.wishes, &mut self.random) {
+                    Ok(chosen) => (self.job, self.list) = (Some(chosen), local.replica.pointer().list),
                     Err(rest) => return Task::Rest(rest),
                 }
                 continue;
@@ -164,6 +201,11 @@ impl Uploader {
         let (_, job) = self.job.as_mut().expect("only a job has tasks with an outcome");
         let result = outcome.and_then(|bytes| job.done(bytes));
         self.has_failed = result.is_err();
+        if let (Err(Failure::Object { .. }), Some(list)) = (&result, self.list) {
+            let before = self.wishes.broken.filter(|(known, _)| *known == list);
+            self.wishes.gives_up_cold &= before.is_some();
+            self.wishes.broken = Some((list, before.map_or(1, |(_, times)| times.saturating_add(1))));
+        }
         result
     }
 

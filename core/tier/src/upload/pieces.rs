@@ -28,17 +28,26 @@ pub(super) struct UploadPlan {
     extends_list: bool,
     /// The pointer changes only when everything before `until` is uploaded.
     is_whole: bool,
+    /// The upload ends if the disk turns out to have lost records that the store may still have.
+    pub(super) keeps_uploaded: bool,
 }
 
 impl UploadPlan {
     /// The records behind those that the store has.
     pub(super) fn onwards(local: &Local<'_>, from: Offset, until: Offset) -> Self {
-        Self { from, until, extends_list: local.replica.pointer().has_records(), is_whole: false }
+        let extends_list = local.replica.pointer().has_records();
+        Self { from, until, extends_list, is_whole: false, keeps_uploaded: false }
     }
 
     /// The whole log, in the place of what the store has.
     pub(super) const fn anew(local: &Local<'_>, until: Offset) -> Self {
-        Self { from: local.replica.local_start(), until, extends_list: false, is_whole: true }
+        Self {
+            from: local.replica.local_start(),
+            until,
+            extends_list: false,
+            is_whole: true,
+            keeps_uploaded: false,
+        }
     }
 
     /// What the new pointer is to the replicas, if its list ends at `end`.
@@ -129,6 +138,9 @@ impl Upload {
 
     /// Records that no other replica can have are noted as lost in the store, too. Otherwise the upload waits for a good copy.
     fn pass_lost(&mut self, local: &Local<'_>, lost: LostRange) -> Step {
+        if self.plan.keeps_uploaded && lost.first < self.author.base.end {
+            return Step::GiveUp;
+        }
         let from = self.list.border.end;
         let is_only_copy =
             matches!(local.replica.role(), Role::Leader(leader) if leader.replicas().len() == 1);

@@ -13,7 +13,7 @@ fn standing(cluster: &Cluster, seen: Option<u32>) -> Standing {
 
 /// What its active controller does.
 fn establish(cluster: &Cluster) -> Result<Standing, ClaimError> {
-    finish(claim::establish(&*cluster.store, standing(cluster, None), &cluster.image, cluster.now))
+    finish(claim::establish(&*cluster.store, standing(cluster, None), &cluster.image, false, cluster.now))
 }
 
 #[test]
@@ -24,7 +24,8 @@ fn the_second_cluster_is_refused_although_it_has_the_same_id() {
     assert_eq!(establish(&first).unwrap().generation(), Some(0));
 
     // The second has looked before the first claimed.
-    let late = finish(claim::establish(&*store, Standing::Unclaimed, &second.image, second.now)).unwrap();
+    let late =
+        finish(claim::establish(&*store, Standing::Unclaimed, &second.image, false, second.now)).unwrap();
     assert!(matches!(&late, Standing::Foreign(claim) if claim.owner == first.owner()), "{late:?}");
     first.back_up();
     assert_eq!(establish(&second), Ok(late));

@@ -245,7 +245,7 @@ impl Cluster {
 
     pub(crate) fn sweep(&self) -> Result<Swept, SweepError> {
         let claim = Claim { generation: self.generation, owner: self.owner(), at: Timestamp(0) };
-        let sweep = Sweep { claim: &claim, now: self.now, delay: DELAY, present: &self.image };
+        let sweep = Sweep { claim: &claim, lease: None, now: self.now, delay: DELAY, present: &self.image };
         finish(sweep::sweep(&*self.store, sweep))
     }
 

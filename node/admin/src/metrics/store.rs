@@ -33,7 +33,7 @@ impl Page<'_> {
         let errors = Operation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
         let help = "Requests that the object store refused or did not answer";
         self.counters("highwater_store_errors", help, "operation", errors)?;
-        let help = "Whether this node's requests to the object store fail at present";
+        let help = "Whether this node's requests to the object store fail at present, or it reports another fault of the store";
         self.gauge("highwater_store_failing", help, i64::from(bucket.is_failing()))?;
         let help = "Times that an object in the store was found damaged or missing";
         self.counter("highwater_store_damages", help, counters.damages.load(Relaxed))?;

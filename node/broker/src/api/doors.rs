@@ -405,6 +405,10 @@ impl<'a> Metadata<'a> {
         &self.0.shell().bucket
     }
 
+    pub(super) fn backups(self) -> &'a Arc<crate::tiering::Orders> {
+        self.0.backups()
+    }
+
     /// How old the image may be.
     pub(super) fn age(self) -> Duration {
         self.0.controller().silence()

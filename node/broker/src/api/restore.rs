@@ -1,9 +1,9 @@
-//! Restore: the request of `highwater restore`, on the active controller.
+//! Restore: the request of `highwater restore` and `highwater backup`, on the active controller.
 //!
 //! It brings users, ACLs, quotas and settings, so it needs the rights `alter` and `alter-configs` on the cluster. Whoever has the
-//! first can grant themselves every other right.
+//! first can grant themselves every other right. A look at the backups needs only `describe`.
 
-use super::doors::Operation::{Alter, AlterConfigs};
+use super::doors::Operation::{Alter, AlterConfigs, Describe};
 use super::doors::{Cluster, lacks};
 use super::{Call, Responder};
 use highwater_core::ids::BrokerId;
@@ -12,6 +12,7 @@ use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Restoration};
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, RestoreRequest, RestoreResponse};
 use highwater_protocol::{ErrorCode, Message};
+use highwater_tier::control::Command;
 use std::time::Duration;
 
 const KEY: i16 = RestoreRequest::KEY;
@@ -40,14 +41,26 @@ pub(super) fn handle(call: Call<'_>) {
         let refusal = |code| RestoreResponse::refused(code, lacks(operation, "the cluster"));
         call.broker.cluster(operation).map_err(refusal)
     };
-    let cluster = match door(AlterConfigs).and(door(Alter)) {
-        Ok(cluster) => cluster,
-        Err(refusal) => return answer(call.responder, &refusal),
-    };
     let request = match RestoreRequest::from_bytes(&call.raw.body, VERSION) {
         Ok(request) => request,
         Err(error) => return call.responder.refuse(format!("Restore: {error}")),
     };
+    let command = Command::decode(&request.restoration);
+    let only_looks = command == Some(Command::Status);
+    let cluster = match if only_looks { door(Describe) } else { door(AlterConfigs).and(door(Alter)) } {
+        Ok(cluster) => cluster,
+        Err(refusal) => return answer(call.responder, &refusal),
+    };
+    if let Some(command) = command {
+        let (backups, responder) = (cluster.metadata().backups().clone(), call.responder);
+        return call.broker.spawn(async move {
+            let response = match backups.command(command).await {
+                Ok(done) => RestoreResponse { survey: done.encode(), ..RestoreResponse::default() },
+                Err(why) => RestoreResponse::refused(ErrorCode::InvalidRequest, why.to_string()),
+            };
+            answer(responder, &response);
+        });
+    }
     if request.restoration.is_empty() {
         return survey(cluster, call.responder);
     }

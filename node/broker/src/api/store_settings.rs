@@ -23,6 +23,8 @@ pub(super) fn decides_store(setting: &str) -> bool {
                 | "google.credentials"
                 | "path.style"
                 | "ca.file"
+                | "proxy"
+                | "kms.key.id"
         )
     )
 }

@@ -5,7 +5,7 @@ use super::Call;
 use crate::api::doors::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
 use crate::api::doors::{Access, lacks};
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -88,7 +88,8 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
         None => image.topic_by_id(TopicId(topic.topic_id.0)),
     });
     let listed = request.topic_names.iter().filter_map(|name| image.topic(name));
-    let partitions = named.chain(listed).map(|topic| topic.partition_count()).fold(0, i32::saturating_add);
+    let doomed = Vec::from_iter(named.chain(listed));
+    let partitions = doomed.iter().map(|topic| topic.partition_count()).fold(0, i32::saturating_add);
     if let Err(wait) = admit(&call, partitions) {
         let by_name = request.topic_names.into_iter().map(|name| (Some(name), Default::default()));
         let topics = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id)).chain(by_name);
@@ -104,10 +105,22 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
         };
         return call.responder.send_throttled(&response, wait);
     }
-    call.metadata().plan(call.responder, |controller, context| {
+    // Half of the request's time is left for the deletion itself.
+    let allowed =
+        u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms / 2));
+    let saved = call.metadata().backups().saved_among(&doomed);
+    let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_delete_topics(context, &request);
         plan.response.responses.extend(denied);
         plan
+    };
+    if saved.is_empty() {
+        return call.metadata().plan(call.responder, plan);
+    }
+    let (broker, responder) = (call.broker.clone(), call.responder);
+    call.broker.spawn(async move {
+        broker.metadata().backups().back_up_before_deletion(saved, allowed).await;
+        broker.metadata().plan(responder, plan);
     });
 }
 

@@ -92,7 +92,8 @@ impl Partition {
             tracing::error!(
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read. \
-                 All others can, and new records are taken"
+                 All others can, and new records are taken. If they were uploaded to an object store, `highwater restore --topic \
+                 TOPIC --as NEW` brings them back"
             );
         }
     }

@@ -11,7 +11,9 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token};
 use highwater_core::replica::{Aborted, FetchBounds, FetchFrom, Input, Isolation, ListedOffset};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
-use highwater_tier::cold::{Batches, ColdLog, Found, Goal, TimeSearch, TimedRecord, Unread, Wanted};
+use highwater_tier::cold::{
+    Batches, ColdLog, Found, Goal, ReaderId, TimeSearch, TimedRecord, Unread, Wanted,
+};
 
 /// How often a search by time begins again because segments have left the disk under it.
 const SEARCHES_MAX: usize = 4;
@@ -133,11 +135,12 @@ impl Partition {
     /// Reads cold records for a client's fetch.
     pub(crate) fn fetch_cold(
         &self,
+        reader: ReaderId,
         log: &ColdLog,
         asked: (FetchFrom, FetchBounds),
         limit: ReadLimit,
     ) -> Result<PartitionRead<Batches>, ErrorCode> {
-        self.shell.cold.with(|reads, now| reads.fetch(now, log, asked, limit))
+        self.shell.cold.with(|reads, now| reads.fetch(now, reader, log, asked, limit))
     }
 
     /// Reads cold records.

@@ -105,6 +105,17 @@ fn segment_bytes(topic: &TopicConfig) -> u32 {
     as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(least)))
 }
 
+/// A node without the store's settings waits for its backup, too. If it led, the backup would follow its shorter log later.
+const fn backup_use(topic: &TopicConfig) -> replica::BackupUse {
+    if topic.mirror.is_some() {
+        replica::BackupUse::None
+    } else if topic.cleanup_policy.compact {
+        replica::BackupUse::IfShorter
+    } else {
+        replica::BackupUse::IfDifferent
+    }
+}
+
 /// The settings that the replica machine itself follows.
 pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::Settings {
     replica::Settings {
@@ -122,6 +133,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
         deletes: topic.cleanup_policy.delete
             && topic.mirror.as_ref().is_none_or(|mirror| mirror.keeps_longer),
         tiers: topic.is_tiered(),
+        backup: backup_use(topic),
         is_mirror: topic.mirror.is_some(),
         aborted_per_read_max: broker.transactions.aborted_per_read_max as usize,
     }

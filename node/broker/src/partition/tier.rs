@@ -7,9 +7,11 @@ use crate::storage::log::{LogError, RecoveryPoints};
 use bytes::Bytes;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Input, Replica};
-use highwater_core::tier::{Border, Pointer};
+use highwater_core::tier::{Border, ObjectId, Pointer};
 use highwater_core::time::{Instant, Timestamp};
-use highwater_tier::upload::{Failure, Local, LocalLog, Rules, Task, Uploader, first_pending};
+use highwater_tier::upload::{
+    Failure, Local, LocalLog, Request, Rules, Shortfall, Task, Uploader, first_pending,
+};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -29,6 +31,8 @@ pub(super) struct TierState {
     /// The replica needed something from the store at the last step.
     had_need: bool,
     is_rewriting: bool,
+    /// What somebody waits for, until the uploader has heard of it.
+    request: Option<Request>,
     /// Nothing waited at the last turn, and the next batch was to bring a turn at once.
     was_idle: bool,
     /// Where the last stable offset was at some past turns, oldest first. Records from there on have waited no longer than since.
@@ -132,6 +136,32 @@ impl Partition {
         let _ = self.step(|state, _| state.storage.tier.wake());
     }
 
+    /// Has a leader upload all that it has, perhaps in the place of a list, with or without what the disk lacks.
+    pub(crate) fn request_upload(&self, replaces: Option<(ObjectId, bool)>) -> Option<Request> {
+        let requested = self.step(|state, _| {
+            let replica = state.cell.replica();
+            replica.leader_epoch()?;
+            let (replaces, gives_up_cold) =
+                replaces.map_or((None, false), |(list, gives_up)| (Some(list), gives_up));
+            let request = Request { replaces, gives_up_cold, ..Request::of(replica) };
+            let tier = &mut state.storage.tier;
+            tier.request = Some(tier.request.map_or(request, |earlier| earlier.and(request)));
+            tier.wake();
+            Some(request)
+        });
+        requested.ok().flatten()
+    }
+
+    /// Whether it has done what it can for a request.
+    pub(crate) fn has_met(&self, request: &Request) -> bool {
+        self.inspect(|replica, log| request.is_met(replica, log)).unwrap_or(true)
+    }
+
+    /// What it could not do for a request that it has met.
+    pub(crate) fn shortfall(&self, request: &Request) -> Option<Shortfall> {
+        self.inspect(|replica, _| request.shortfall(replica)).ok().flatten()
+    }
+
     /// Begins the turn that the partition is listed for.
     pub(crate) fn begin_turn(&self, seed: u64) -> Result<Box<Uploader>, CellBroken> {
         let tier = &mut self.cell.lock()?.storage.tier;
@@ -161,6 +191,9 @@ impl Partition {
         };
         // It sees everything that has happened so far.
         storage.tier.has_news = false;
+        if let Some(request) = storage.tier.request.take() {
+            uploader.request(request);
+        }
         let task = uploader.next(now, &local);
         storage.tier.is_rewriting = uploader.is_rewriting();
         storage.tier.mark(replica, now.mono);

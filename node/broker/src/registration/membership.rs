@@ -250,10 +250,14 @@ impl Membership {
         self.drive(|_| true, Input::Removed(partition));
     }
 
+    /// Whether this is a broker that has others to leave its partitions to.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.is_member && self.cell.lock().is_ok_and(|state| state.is_driven)
+    }
+
     /// Leaves the cluster in good order: others lead what this broker led, or the time is up.
     pub async fn leave(&self, limit: Duration) {
-        let is_driven = self.cell.lock().is_ok_and(|state| state.is_driven);
-        if !is_driven || !self.is_member {
+        if !self.hands_over() {
             return;
         }
         let mut standing = self.subscribe();

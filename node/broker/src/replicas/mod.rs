@@ -252,7 +252,8 @@ impl LocalReplicas {
                         topic = %topic.name,
                         partition = id.partition.0,
                         "no other replica is complete. To give up the damaged end of this log and serve the rest, stop the node, \
-                         remove the file recovery-points from its data directory, and start it. New records then reuse those offsets"
+                         remove the file recovery-points from its data directory, and start it. A backup in an object store \
+                         then brings back what it has. New records reuse the other offsets"
                     );
                 }
                 let why = error.to_string().into();

@@ -12,9 +12,9 @@ pub(crate) use login::Session;
 pub(crate) use rights::Rights;
 
 use crate::runtime::counters::Counters;
-use crate::start::features::CHECKS_ACLS;
 use crate::view::{UNREGISTERED, View};
 use highwater_core::config::ConfigMap;
+use highwater_core::metadata::CHECKS_ACLS;
 use highwater_core::metadata::{Changes, MetadataImage, Record};
 use highwater_core::notices::Notices;
 use highwater_core::planted;

@@ -6,7 +6,7 @@
 use crate::config::Roles;
 use highwater_core::metadata::voting::OBSERVES_ONLY;
 use highwater_core::metadata::{
-    FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange, MetadataImage,
+    CHECKS_ACLS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange, MetadataImage,
 };
 use highwater_protocol::Features;
 use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -46,9 +46,6 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
     (GROUP_VERSION, 0, 1),
     (STREAMS_VERSION, 0, 1),
 ];
-
-/// What a broker announces that has an authorizer, so that a node without one can warn. No feature that could be finalized.
-pub(crate) const CHECKS_ACLS: &str = "highwater.checks.acls";
 
 /// What this node can serve, as it announces itself to the controller.
 pub fn supported(roles: Roles, checks_acls: bool) -> Vec<FeatureRange> {

@@ -15,7 +15,9 @@ use crate::upkeep::checkpoints::Checkpoints;
 use highwater_core::config::{BrokerConfig, ConfigMap, Layers};
 use highwater_core::ids::{BrokerEpoch, DirectoryId};
 use highwater_core::metadata::peer::RegisterBroker;
-use highwater_core::metadata::{Controller, Endpoint, Registration, announce_settings};
+use highwater_core::metadata::{
+    Controller, Endpoint, FeatureRange, HAS_STORE, Registration, announce_settings,
+};
 use highwater_core::quorum::ReplicaKey;
 use highwater_core::registration::{self, LifecycleConfig};
 use highwater_core::security::Authorizer;
@@ -331,6 +333,9 @@ fn begin(
     let mut features =
         crate::start::features::supported(config.roles, Authorizer::of(&config.fixed).is_some());
     features.extend(announce_settings(&config.fixed, config.roles.controller));
+    if broker_config_of(&config.fixed).tiering.store.is_some() {
+        features.push(FeatureRange { name: HAS_STORE.to_owned(), min: 0, max: 0 });
+    }
     let announced = RegisterBroker {
         directory_id: data_dir.directory_id().0,
         endpoints,

@@ -1,7 +1,7 @@
 //! The active controller writes the committed metadata to the store ([`highwater_tier::backup`]).
 
 use super::duties::Duties;
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{MetadataImage, Plan};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_tier::backup::{self, BackupError, BackupName, Schedule};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
@@ -23,56 +23,79 @@ pub struct BackupStatus {
     pub behind_since: Option<Instant>,
 }
 
-/// Writes backups whenever this node is the active controller.
-pub(super) async fn write_backups(duties: Duties) {
-    let mut writer = Writer { duties, schedule: Schedule::default(), checked_at: Instant::ZERO };
-    loop {
-        let tick = writer.duties.view.broker_config().tiering.backup_interval.clamp(TICK_MIN, TICK);
-        writer.duties.bucket.rest(writer.duties.clock(), tick).await;
-        writer.turn().await;
-    }
-}
-
-struct Writer {
-    duties: Duties,
+/// What the active controller has written.
+#[derive(Debug, Default)]
+pub(super) struct Written {
     schedule: Schedule,
     /// When the last backup was written or read again.
     checked_at: Instant,
 }
 
-impl Writer {
-    async fn turn(&mut self) {
+/// Writes backups whenever this node is the active controller.
+pub(super) async fn write_backups(duties: Duties) {
+    loop {
+        let tick = duties.view.broker_config().tiering.backup_interval.clamp(TICK_MIN, TICK);
+        duties.bucket.rest(duties.clock(), tick).await;
+        Writer { duties: &duties, written: &mut *duties.bucket.written.lock().await }.turn(false).await;
+    }
+}
+
+/// Writes a backup without waiting for the interval. Whether the store has the present metadata then.
+pub(super) async fn write_now(duties: &Duties) -> bool {
+    // Another broker may have seen a pointer that is not applied here yet.
+    let (send, applied) = oneshot::channel();
+    let nothing = |_: &_| Plan { records: Vec::new(), response: () };
+    duties.controller.submit_for_client(nothing, move |outcome| _ = send.send(outcome.is_ok()));
+    applied.await == Ok(true)
+        && Writer { duties, written: &mut *duties.bucket.written.lock().await }.turn(true).await
+}
+
+struct Writer<'a> {
+    duties: &'a Duties,
+    written: &'a mut Written,
+}
+
+impl Writer<'_> {
+    /// Whether the last backup is current afterwards.
+    async fn turn(&mut self, is_urgent: bool) -> bool {
         let bucket = self.duties.bucket.clone();
         if !self.duties.controller.is_active() {
-            self.schedule = Schedule::default();
+            self.written.schedule = Schedule::default();
             *bucket.backups.lock() = BackupStatus::default();
-            return;
+            return false;
         }
         let (now, image) = (self.duties.clock().now(), self.duties.view.image());
         let Some((store, generation)) = bucket.store().zip(bucket.generation()) else {
             // The next store may be another one.
-            self.schedule = Schedule::default();
+            self.written.schedule = Schedule::default();
             bucket.backups.lock().behind_since.get_or_insert(now.mono);
-            return;
+            return false;
         };
         let config = self.duties.view.broker_config();
-        if self.schedule.is_current(now, generation, &image) {
-            if now.mono.since(self.checked_at) >= sweep::interval(config.tiering.delete_delay) {
+        if self.written.schedule.is_current(now, generation, &image) {
+            if is_urgent
+                || now.mono.since(self.written.checked_at) >= sweep::interval(config.tiering.delete_delay)
+            {
                 self.check_last(&*store).await;
             }
-            return;
+            if self.written.schedule.last().is_some() {
+                return true;
+            }
         }
         bucket.backups.lock().behind_since.get_or_insert(now.mono);
-        if !self.schedule.is_due(now, config.tiering.backup_interval, generation, &image) {
-            return;
+        let interval = if is_urgent { Duration::ZERO } else { config.tiering.backup_interval };
+        if !self.written.schedule.is_due(now, interval, generation, &image) {
+            return false;
         }
         // The bucket's alarm tells of a failure, and the next turn tries again.
         if let Ok(Some(name)) = self.write(&*store, generation, image, now.wall).await {
             tracing::debug!(%name, "a backup of the metadata is written");
-            self.schedule.written(now.mono, name);
-            self.checked_at = now.mono;
+            self.written.schedule.written(now.mono, name);
+            self.written.checked_at = now.mono;
             *bucket.backups.lock() = BackupStatus { written_at: Some(name.time), behind_since: None };
+            return true;
         }
+        false
     }
 
     /// Writes a backup, unless the cluster was overtaken or the node stops.
@@ -83,7 +106,11 @@ impl Writer {
         image: Arc<MetadataImage>,
         now: Timestamp,
     ) -> Result<Option<BackupName>, StoreError> {
-        if claim::is_overtaken(store, generation).await? {
+        let lacks_lease = match self.duties.bucket.lease() {
+            Some(lease) => lease.generation != generation || lease.is_lost(store).await?,
+            None => image.takes_store_lease(),
+        };
+        if lacks_lease || claim::is_overtaken(store, generation).await? {
             self.duties.bucket.look_again();
             return Ok(None);
         }
@@ -97,15 +124,15 @@ impl Writer {
 
     /// A quiet cluster has only one backup left, and nothing else would notice its loss.
     async fn check_last(&mut self, store: &dyn Store) {
-        let Some(name) = self.schedule.last() else { return };
-        self.checked_at = self.duties.clock().mono();
+        let Some(name) = self.written.schedule.last() else { return };
+        self.written.checked_at = self.duties.clock().mono();
         match backup::load(store, name).await {
             Ok(_) => {}
             Err(BackupError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => {}
             Err(error) => {
                 tracing::warn!("{error}; the controller writes a new one");
                 self.duties.bucket.count_damage();
-                self.schedule = Schedule::default();
+                self.written.schedule = Schedule::default();
             }
         }
     }

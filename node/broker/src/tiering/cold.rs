@@ -7,6 +7,7 @@ use super::cold_answers::Unsent;
 use crate::forward::Responder;
 use crate::partition::Shell;
 use crate::runtime::clock::Clock;
+use crate::runtime::jobs::Jobs;
 use crate::view::View;
 use bytes::Bytes;
 use highwater_core::config::TieringConfig;
@@ -29,6 +30,8 @@ pub struct ColdReader {
     /// The task has something to do.
     news: Notify,
     unsent: Unsent,
+    /// Checks what the store has sent. That takes time for every byte, which no client is to wait for.
+    checks: Arc<Jobs>,
 }
 
 #[derive(Debug)]
@@ -42,7 +45,18 @@ impl ColdReader {
     /// Nothing is loaded until [`run`] runs.
     pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
         let inner = Mutex::new(Inner { reads: ColdReads::new(ColdSettings::of(config)), wakes_at: None });
-        Arc::new(Self { clock, inner, news: Notify::new(), unsent: Unsent::default() })
+        Arc::new(Self {
+            clock,
+            inner,
+            news: Notify::new(),
+            unsent: Unsent::default(),
+            checks: Arc::new(Jobs::new()),
+        })
+    }
+
+    /// The worker for the checks, which the node has to start.
+    pub(crate) const fn checks(&self) -> &Arc<Jobs> {
+        &self.checks
     }
 
     /// What an operator sees of cold reads.
@@ -98,8 +112,14 @@ impl ColdReader {
             Some(store) => store.get(&get.object().to_string(), get.range()).await,
             None => Err(StoreError::new(StoreErrorKind::Unavailable, "no object store is set")),
         };
-        let loaded = get.check(answer);
-        self.with(|reads, now| reads.loaded(now, loaded));
+        // A job that waits must not keep the reader alive, which has the jobs.
+        let me = Arc::downgrade(&self);
+        self.checks.submit(move || {
+            let loaded = get.check(answer);
+            if let Some(me) = me.upgrade() {
+                me.with(|reads, now| reads.loaded(now, loaded));
+            }
+        });
     }
 }
 

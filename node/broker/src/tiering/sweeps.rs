@@ -1,11 +1,13 @@
 //! The active controller deletes what the store no longer needs ([`highwater_tier::sweep`]).
 
 use super::duties::Duties;
+use super::orders::Orders;
 use highwater_core::time::Instant;
 use highwater_tier::backup::BackupError;
 use highwater_tier::claim::{Claim, Standing};
 use highwater_tier::store::{Store, StoreErrorKind};
 use highwater_tier::sweep::{self, Sweep, SweepError, Swept};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the controller looks whether a sweep is due.
@@ -13,6 +15,24 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// A new controller sweeps after this time, and so does one whose last sweep has failed, unless the interval is shorter.
 const SOON: Duration = Duration::from_secs(60);
+
+/// The store is searched for lost objects once in so many intervals of the metadata's backups.
+const BACKUPS_PER_AUDIT: u32 = 30;
+
+/// Has lost objects uploaded again, while this node holds the lease.
+pub(super) async fn run_audits(orders: Arc<Orders>) {
+    let (duties, clock) = (&orders.duties, orders.duties.clock().steady());
+    let mut audited_at = clock.mono();
+    loop {
+        duties.bucket.rest(&clock, TICK).await;
+        let interval = duties.view.broker_config().tiering.backup_interval.saturating_mul(BACKUPS_PER_AUDIT);
+        let may_write = duties.bucket.lease().is_some() && duties.bucket.generation().is_some();
+        if may_write && (duties.bucket.take_wish_for_audit() || clock.mono().since(audited_at) >= interval) {
+            orders.repair().await;
+            audited_at = clock.mono();
+        }
+    }
+}
 
 /// Sweeps now and then while this node is the active controller of the cluster that owns the store.
 pub(super) async fn run_sweeps(duties: Duties) {
@@ -47,7 +67,7 @@ pub(super) async fn run_sweeps(duties: Duties) {
     }
 }
 
-/// One sweep; `None` if another node has become the controller meanwhile, or the delay has changed.
+/// One sweep; `None` without the lease, if another node has become the controller meanwhile, or the delay has changed.
 async fn sweep_while_active(
     duties: &Duties,
     store: &dyn Store,
@@ -55,7 +75,11 @@ async fn sweep_while_active(
     delay: Duration,
 ) -> Option<Result<Swept, SweepError>> {
     let present = duties.view.image();
-    let sweep = Sweep { claim, now: duties.clock().ageing_time(), delay, present: &present };
+    let lease = duties.bucket.lease().filter(|lease| lease.generation == claim.generation);
+    if lease.is_none() && present.takes_store_lease() {
+        return None;
+    }
+    let sweep = Sweep { claim, lease, now: duties.clock().ageing_time(), delay, present: &present };
     let is_outdated = async {
         while duties.controller.is_active() && duties.view.broker_config().tiering.delete_delay == delay {
             duties.clock().sleep(TICK).await;
@@ -81,7 +105,7 @@ fn note(duties: &Duties, outcome: Result<Swept, SweepError>) -> Option<String> {
             duties.bucket.look_again();
             None
         }
-        Err(SweepError::Store(_)) => None,
+        Err(SweepError::Store(_) | SweepError::Contested) => None,
         Err(SweepError::Basis(BackupError::Store(_, error))) if error.kind != StoreErrorKind::NotFound => {
             None
         }

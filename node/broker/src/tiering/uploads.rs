@@ -259,7 +259,16 @@ impl Uploads {
     fn report(&self, partition: &Partition, failure: &Failure) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
         let has_store = self.shell.bucket.store().is_some();
-        if matches!(failure, Failure::Store(_)) && has_store {
+        let is_of_store = matches!(failure, Failure::Store(_));
+        let waits = is_of_store && partition.inspect(|replica, _| replica.waits_to_lead()).unwrap_or(false);
+        if waits && self.shell.notice_is_due(format!("backup of {topic}-{number}")).is_some() {
+            tracing::error!(
+                %topic, partition = number,
+                "the partition has no leader until the object store brings back records that this replica lacks: \
+                 {failure}. If the backup is lost for good, give the cluster an empty store, and run `highwater backup reclaim`"
+            );
+        }
+        if is_of_store && (has_store || waits) {
             return tracing::debug!(%topic, partition = number, %failure, "a request to the object store failed");
         }
         if self.shell.notice_is_due(format!("tiering of {topic}-{number}")).is_none() {

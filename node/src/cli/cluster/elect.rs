@@ -2,6 +2,7 @@
 
 use super::losses;
 use super::state::{self, LOOK_INTERVAL, Partition, accept};
+use crate::cli::backup::what_the_store_has;
 use clap::{ArgGroup, Args, ValueEnum};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
@@ -182,7 +183,9 @@ async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Ele
     let mut partitions = wanted(client, scopes).await?;
     partitions.retain(|partition| partition.leader.is_none());
     let running = running(client).await?;
-    let advice = advice(&partitions, &running);
+    let mut advice = advice(&partitions, &running);
+    let places = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
+    advice.extend(what_the_store_has(client, &places).await);
     if !execute {
         tell_complete(client, &mut partitions).await?;
         let partitions = partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();

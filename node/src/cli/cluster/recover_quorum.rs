@@ -190,7 +190,7 @@ impl Recovery {
         }
         if !self.rebuilt_topics.is_empty() {
             losses.push(format!(
-                "The settings of these topics, which are rebuilt from their logs: {}. They keep all records until you set \
+                "The settings of these topics, which are rebuilt from their logs: {}. They keep the records on this disk until you set \
                  their retention or compaction again.",
                 listed(&self.rebuilt_topics)
             ));
@@ -223,7 +223,7 @@ fn human(recovery: &Recovery) -> String {
     for loss in recovery.losses() {
         let _ = writeln!(out, "  - {loss}");
     }
-    out.push('\n');
+    out.push_str("A backup in an object store may be newer than this node: `highwater restore URL --dry-run` shows what it has.\n\n");
     if !recovery.executed {
         let _ = writeln!(
             out,

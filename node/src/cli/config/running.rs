@@ -205,7 +205,7 @@ fn change(
         Ok(Changed {
             of: whose.to_string(),
             dry_run,
-            set: set.into_iter().map(|change| (change.name, change.value.unwrap_or_default())).collect(),
+            set: set.into_iter().map(|change| shown(whose, change)).collect(),
             unset: unset.into_iter().map(|change| change.name).collect(),
             notes,
         })
@@ -220,6 +220,15 @@ fn change(
         changed.notes.iter().for_each(note);
     }
     Ok(())
+}
+
+/// A setting as it is printed. Output is often kept, so a secret is left out.
+fn shown(whose: &Whose, change: IncrementalAlterConfigsRequestAlterableConfig) -> (String, String) {
+    // A listener's own setting has a prefix before the name that the tables know.
+    let mut suffixes =
+        std::iter::successors(Some(change.name.as_str()), |name| Some(name.split_once('.')?.1));
+    let is_secret = suffixes.find_map(|name| whose.definition(name)).is_none_or(Definition::is_sensitive);
+    (change.name, if is_secret { "[hidden]".to_owned() } else { change.value.unwrap_or_default() })
 }
 
 /// What to do about settings that were refused.

@@ -11,7 +11,7 @@ mod reading;
 mod selection;
 mod source;
 mod status;
-mod values;
+pub(super) mod values;
 mod verify;
 mod wait;
 

@@ -5,7 +5,7 @@ use highwater_report::datetime;
 use std::time::Duration;
 
 /// Reads `500ms`, `5s`, `2m`, or a number of seconds.
-pub(super) fn parse_time(text: &str) -> Result<Duration, String> {
+pub(in crate::cli) fn parse_time(text: &str) -> Result<Duration, String> {
     let read = |text: &str| Duration::try_from(text.trim().parse::<jiff::SignedDuration>().ok()?).ok();
     let time = read(text).or_else(|| read(&format!("{text}s"))).filter(|time| !time.is_zero());
     time.ok_or_else(|| "write a time such as 500ms, 5s or 2m".to_owned())

@@ -5,29 +5,30 @@
 //!  '───────────────── changes nothing ───────────────────'
 //! ```
 //!
+//! `--read-only` copies the objects into the cluster's own store instead of the watch, and claims that one.
+//!
 //! A second run finds out where the first has stopped: the newest claim is this cluster's, and the metadata say whether that
 //! generation is restored.
 
-use super::report::{Outcome, Report, print_done_before};
+use super::report::{Outcome, Report, note_on_copy, print_done_before};
 use super::source::Source;
 use super::target::{self, LOOK_INTERVAL};
-use super::{RestoreArgs, check_damage, leaders, now, telling};
+use super::watch::Watch;
+use super::{RestoreArgs, check_damage, leaders, now, receipts, telling};
 use highwater_cli_common::Output;
 use highwater_cli_common::waiting::listed;
-use highwater_core::metadata::restoration::{Restoration, Survey};
+use highwater_core::metadata::restoration::Restoration;
 use highwater_report::client::Client;
-use highwater_report::groups::lag::duration;
 use highwater_report::{CliError, datetime};
-use highwater_tier::backup::BackupName;
 use highwater_tier::claim::{self, Claim, Owner, Standing};
-use highwater_tier::restore::Scope;
+use highwater_tier::restore::{Receipt, Scope};
 use std::time::{Duration, Instant};
 
 /// How long the command waits for nodes of the new cluster that do not run yet.
 const NODES_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How often the backups are listed while the old cluster is watched.
-const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// How a cluster that was restored gets another restore.
+const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories";
 
 pub(super) async fn restore(
     args: &RestoreArgs,
@@ -35,12 +36,18 @@ pub(super) async fn restore(
     client: &Client,
     output: Output,
 ) -> Result<(), CliError> {
-    let claim = source.claim().await?;
-    let (survey, owner) = target::survey_with_claim(client, source, &claim).await?;
-    let has_claimed = claim.owner == owner;
-    if has_claimed && survey.restored_generation >= claim.generation {
-        return finish_earlier_run(args, source, client, &claim, output).await;
+    let own = target::own_store(args, source, client).await?;
+    let home = own.as_ref().unwrap_or(source);
+    let claim = home.claim().await?;
+    let (survey, owner) = target::survey_with_claim(client, home, &claim).await?;
+    let is_owner = claim.owner == owner;
+    let is_settled = is_owner && survey.restored_generation >= claim.generation;
+    // A new cluster has claimed its own store, and a copy goes into that.
+    let is_new_home = args.read_only && claim.generation == 0;
+    if is_settled && !is_new_home {
+        return finish_earlier_run(args, (source, home), client, &claim, output).await;
     }
+    let has_claimed = is_owner && !is_settled;
     let generation = if has_claimed { claim.generation } else { claim.generation.saturating_add(1) };
 
     // What needs no plan is checked first, because the plan may take long.
@@ -48,40 +55,55 @@ pub(super) async fn restore(
     if !args.force {
         wait_for_nodes(client).await?;
     }
-    let watch = Watch { begun: Instant::now(), newest: source.names().await?.last().copied() };
+    let watch = Watch::begin(home, &claim).await?;
     let chosen = source.backup(args.at).await?;
-    let plan = source.plan(args, &chosen.backup, Scope::Cluster, generation, &survey).await?;
+    let options = args.options(generation, &survey)?;
+    let mut plan = source.plan(args, &chosen.backup, Scope::Cluster, options).await?;
     check_damage(args, &plan)?;
     target::check(client, &plan.restoration).await?;
 
-    if !has_claimed {
-        if !args.force {
-            watch.until_silent(source, &claim, &survey).await?;
-        }
-        take_over(source, client, generation, &owner).await?;
+    if args.read_only {
+        // The sweep spares objects of a generation that nobody has claimed yet.
+        source.copy(args, &mut plan, home, options).await?;
     }
-    source.ask("writing the repairs", plan.write_repairs(&*source.store)).await?;
-    let notes = target::commit(client, &plan.restoration).await?;
+    if !is_owner && !args.force {
+        watch.until_silent(home, &claim, &survey).await?;
+    }
+    if !has_claimed {
+        take_over(home, client, generation, &owner).await?;
+    }
+    home.ask("writing the repairs", plan.write_repairs(&*home.store)).await?;
+    let receipt = receipts::asked(args, source, Some(chosen.backup.name));
+    home.ask("writing the receipt", receipt.write(&*home.store, &Receipt::name(generation))).await?;
+    let mut notes = target::commit(client, &plan.restoration).await?;
+    notes.extend(own.map(|home| note_on_copy(source, &home)));
     output.print(&Report::of(source, &chosen, &plan, Outcome::Restored, notes), Report::text)?;
     leaders::wait_for_plan(client, &plan).await
 }
 
-/// The cluster has the store, and needs no restore. If an earlier run has given it both, only the waiting may be left.
+/// The cluster has its store, and needs no restore. If an earlier run has given it both, only the waiting may be left.
 async fn finish_earlier_run(
     args: &RestoreArgs,
-    source: &Source,
+    (source, home): (&Source, &Source),
     client: &Client,
     claim: &Claim,
     output: Output,
 ) -> Result<(), CliError> {
-    let asks_for_own_backup = args.at.is_some_and(|at| at >= claim.at);
-    if claim.generation == 0 || asks_for_own_backup {
+    let name = Receipt::name(claim.generation);
+    let earlier = home.ask("reading the receipt", Receipt::read(&*home.store, &name)).await?;
+    let has_reclaimed = earlier.as_ref().is_some_and(|earlier| earlier.backup.is_none());
+    let asks_for_own_backup = !args.read_only && args.at.is_some_and(|at| at >= claim.at);
+    if claim.generation == 0 || has_reclaimed || asks_for_own_backup {
         return Err(CliError::new(format!(
             "this cluster has written the backups in {}, and only an empty one can take them\n  \
-             --topic NAME brings back a deleted topic; to go back in time, start the nodes with empty data directories",
-            source.url
+             --topic NAME brings back one topic; to go back in time, start the nodes with empty data directories",
+            home.url
         )));
     }
+    let backup = if args.at.is_some() { Some(source.backup(args.at).await?.backup.name) } else { None };
+    // An earlier release wrote no receipt, and knew neither copies nor settings.
+    let earlier = earlier.unwrap_or(Receipt { backup, downloads_all: args.download, ..Receipt::default() });
+    receipts::check_same(&earlier, &receipts::asked(args, source, backup), START_EMPTY)?;
     let text = format!("This cluster was restored from {} at {}.", source.url, datetime::format(claim.at));
     print_done_before(output, source, &text)?;
     leaders::wait_for_topics(client, None).await
@@ -107,49 +129,6 @@ async fn wait_for_nodes(client: &Client) -> Result<(), CliError> {
         }
     };
     telling(|| "not all nodes of the cluster run".to_owned(), waiting).await
-}
-
-/// Looks out for backups of the old cluster. It would stop uploading as soon as another one claims its store.
-struct Watch {
-    begun: Instant,
-    /// The newest backup when the watch began.
-    newest: Option<BackupName>,
-}
-
-impl Watch {
-    /// Returns once the old cluster has been silent for two intervals of its backups. An idle cluster is silent, too.
-    async fn until_silent(&self, source: &Source, claim: &Claim, survey: &Survey) -> Result<(), CliError> {
-        let silence = Duration::from_millis(survey.backup_interval_ms.saturating_mul(2));
-        let last_sign = self.newest.map_or(claim.at, |name| name.time.max(claim.at));
-        let left = || {
-            let age = Duration::from_millis(u64::try_from(now().ms_since(last_sign)).unwrap_or(0));
-            // The old cluster's clock may have been ahead of this one.
-            silence.saturating_sub(age.max(self.begun.elapsed()))
-        };
-        let watching = async {
-            loop {
-                let pause = left().min(WATCH_INTERVAL);
-                tokio::time::sleep(pause).await;
-                if source.names().await?.last() > self.newest.as_ref() {
-                    return Err(CliError::new(format!(
-                        "nothing is restored, because the cluster {} still writes backups to {}\n  \
-                         stop it first; --dry-run rehearses beside it, and --force takes the store away from it",
-                        claim.owner.cluster_id, source.url
-                    )));
-                }
-                if pause.is_zero() {
-                    return Ok(());
-                }
-            }
-        };
-        let why = || {
-            let left = duration(Some(left().as_secs_f64()));
-            format!(
-                "the newest backup is so recent that the old cluster may still run; {left} will tell, and --force does not wait"
-            )
-        };
-        telling(why, watching).await
-    }
 }
 
 async fn take_over(source: &Source, client: &Client, generation: u32, owner: &Owner) -> Result<(), CliError> {

@@ -1,26 +1,31 @@
-//! `highwater restore`: a whole cluster, or one deleted topic, from the backups in an object store.
+//! `highwater restore`: a whole cluster, or one topic, from the backups in an object store.
 //!
 //! `highwater_tier::restore` makes the plan, and the active controller commits it as one batch. Before that the command changes only
 //! the store, and only by adding objects. So it can be interrupted anywhere, and run again.
 
 mod cluster;
 mod leaders;
+mod receipts;
 mod report;
 mod source;
-mod target;
+pub(super) mod target;
 mod topic;
+mod watch;
 
 use clap::Args;
 use highwater_cli_common::Output;
+use highwater_cli_common::alter::parse_setting;
 use highwater_cli_common::connect::{ConnectArgs, block_on};
 use highwater_cli_common::output::{count, note};
 use highwater_cli_common::waiting::Rarely;
 use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Survey};
 use highwater_core::time::Timestamp;
+use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
-use highwater_tier::restore::{Plan, Scope};
+use highwater_tier::restore::{Options, Plan, Scope};
 use report::{Outcome, Report};
 use source::{Source, StoreArgs};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// How often a wait looks whether it is time to speak of it.
@@ -37,6 +42,10 @@ const TELL_INTERVAL: Duration = Duration::from_millis(200);
       the same from an older backup, with the store and the keys of a node's settings
   highwater restore s3://records/east --topic orders
       brings the deleted topic orders back into the running cluster
+  highwater restore s3://records/east --topic orders --as orders-old --at '3h ago'
+      puts the records that orders had then into a new topic beside it
+  highwater restore s3://records/east --read-only
+      fills an empty cluster that has a store of its own, and leaves the running owner alone
 
 The store's keys come from --node-config, or from the variables that a node reads:
 HIGHWATER_TIERING_ACCESS_KEY_ID and HIGHWATER_TIERING_SECRET_ACCESS_KEY, or those of the store's own tools.
@@ -47,12 +56,24 @@ pub(super) struct RestoreArgs {
     /// Take the newest backup at or before this time, such as 2026-12-24T18:00 (UTC) or '2h ago'
     #[arg(long, value_name = "TIME", value_parser = datetime::parse, allow_hyphen_values = true)]
     at: Option<Timestamp>,
-    /// Bring back only this deleted topic, into the cluster that has deleted it
+    /// Bring back only this topic, into the running cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Give that topic another name
+    /// Give that topic another name; it may then be one that still exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
+    /// Only read this store, and copy its records into the cluster's own
+    #[arg(long, conflicts_with = "dry_run")]
+    read_only: bool,
+    /// With --read-only: take the cluster's own store and its keys from this settings file of a node
+    #[arg(long, value_name = "FILE", requires = "read_only")]
+    to_node_config: Option<PathBuf>,
+    /// Give every restored topic this setting, such as retention.ms=-1; may be repeated
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
+    settings: Vec<(String, String)>,
+    /// Go on although this cluster does not enforce the ACLs, or expires offsets sooner
+    #[arg(long, conflicts_with = "dry_run")]
+    allow_weaker_settings: bool,
     /// Read and check every object, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -67,6 +88,26 @@ pub(super) struct RestoreArgs {
     force: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+impl RestoreArgs {
+    /// How to plan for the surveyed cluster.
+    fn options(&self, generation: u32, survey: &Survey) -> Result<Options, CliError> {
+        let policy = self.settings.iter().rfind(|(name, _)| name == "cleanup.policy");
+        let tiering = self.settings.iter().rfind(|(name, _)| name == "remote.storage.enable");
+        // A compacted topic cannot be tiered.
+        let is_untiered = policy.is_some_and(|(_, value)| value.contains("compact"))
+            || tiering.is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
+        Ok(Options {
+            generation,
+            metadata_offset: survey.metadata_offset,
+            compacts_by_default: survey.compacts_by_default,
+            downloads_all: self.download || is_untiered,
+            checks_all: self.dry_run,
+            now: now(),
+            random: u64::from_le_bytes(random()?),
+        })
+    }
 }
 
 /// Runs the command.
@@ -91,12 +132,14 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
     let generation = source.claim().await?.generation.saturating_add(1);
     let (chosen, scope) = match &args.topic {
         Some(name) => {
-            let (chosen, id) = source.backup_with_topic(args.at, name, &|_| true).await?;
+            let current = source.backup(None).await?.backup.image.topic(name).map(|topic| topic.id);
+            let (chosen, id) = source.backup_with_topic(args.at, name, current).await?;
             (chosen, Scope::Topic(id, args.new_name.as_deref().unwrap_or(name)))
         }
         None => (source.backup(args.at).await?, Scope::Cluster),
     };
-    let plan = source.plan(args, &chosen.backup, scope, generation, &Survey::default()).await?;
+    let plan =
+        source.plan(args, &chosen.backup, scope, args.options(generation, &Survey::default())?).await?;
     output.print(&Report::of(source, &chosen, &plan, Outcome::Rehearsed, Vec::new()), Report::text)?;
 
     let bytes = plan.restoration.encode().len();
@@ -128,7 +171,7 @@ fn check_damage(args: &RestoreArgs, plan: &Plan) -> Result<(), CliError> {
 }
 
 /// Runs `work`, and says what it waits for if that takes long.
-async fn telling<T>(what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+pub(super) async fn telling<T>(what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
     let begun = Instant::now();
     let mut rarely = Rarely::new();
     let mut work = std::pin::pin!(work);
@@ -144,6 +187,6 @@ async fn telling<T>(what: impl Fn() -> String, work: impl Future<Output = T>) ->
     }
 }
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     Timestamp(jiff::Timestamp::now().as_millisecond())
 }

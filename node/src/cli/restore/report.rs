@@ -105,6 +105,14 @@ pub(super) fn print_done_before(output: Output, source: &Source, what: &str) -> 
     output.print(&document, |_| format!("{what} Nothing is changed."))
 }
 
+/// What `--read-only` has to say.
+pub(super) fn note_on_copy(source: &Source, home: &Source) -> String {
+    format!(
+        "The records are copied to {}, and {} is unchanged. What its owner deletes there does not affect this cluster.",
+        home.url, source.url
+    )
+}
+
 impl PartitionRow {
     fn of(end: &PartitionEnd, now: Timestamp) -> Self {
         let age = |time: Timestamp| (time.0 >= 0).then(|| now.ms_since(time).max(0));
@@ -187,7 +195,7 @@ impl Report {
             torn_transactions: torn.collect(),
             damage: damage.collect(),
             unreadable_backups: chosen.unreadable.clone(),
-            notes: notes_of(plan).into_iter().chain(notes).collect(),
+            notes: notes_of(plan, outcome).into_iter().chain(notes).collect(),
         }
     }
 
@@ -329,7 +337,7 @@ fn age(ms: Option<i64>) -> String {
 }
 
 /// What the tables do not say by themselves.
-fn notes_of(plan: &Plan) -> Vec<String> {
+fn notes_of(plan: &Plan, outcome: Outcome) -> Vec<String> {
     let mut notes = Vec::new();
     let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));
     let saved = SortedSet::from_iter(saved.map(|end| &end.topic));
@@ -348,6 +356,13 @@ fn notes_of(plan: &Plan) -> Vec<String> {
              to the disks instead): {}.",
             listed(&plan.newly_tiered)
         ));
+    }
+    let is_tiered = |end: &PartitionEnd| end.restored.is_some_and(|it| it.is_tiered() && it.has_records());
+    if matches!(outcome, Outcome::Restored) && plan.partitions.iter().any(is_tiered) {
+        notes.push(
+            "Records that stay in the store may have damage that only reading finds. `highwater restore URL --dry-run` reads all."
+                .to_owned(),
+        );
     }
     if plan.had_transactions {
         notes.push(

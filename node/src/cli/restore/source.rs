@@ -1,18 +1,18 @@
-//! The object store that a restore reads.
+//! The object store that a restore reads, and the one that it copies into.
 
-use super::{RestoreArgs, now, telling};
+use super::{RestoreArgs, check_damage, telling};
 use clap::Args;
 use highwater_broker::config::Loader;
 use highwater_cli_common::output::{bytes, note};
 use highwater_cli_common::settings;
 use highwater_core::ids::TopicId;
+use highwater_core::metadata::is_internal;
 use highwater_core::metadata::restoration::Survey;
 use highwater_core::time::Timestamp;
-use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
 use highwater_tier::backup::{self, Backup, BackupName};
 use highwater_tier::claim::{self, Claim};
-use highwater_tier::restore::{self, Chosen, Options, Plan, Progress, Scope};
+use highwater_tier::restore::{self, Chosen, Copying, Options, Plan, Progress, Scope};
 use highwater_tier::store::Store;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Flags that name the store. None of them takes a secret.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct StoreArgs {
     /// The store, as in highwater.tiering.url: file:///PATH, s3://BUCKET/PREFIX, gs://... or az://...
     #[arg(value_name = "URL")]
@@ -70,6 +70,25 @@ impl Source {
         Ok(Self { url: settings.url, store, progress: Progress::default() })
     }
 
+    /// The surveyed cluster's own store, for `--read-only`. Without settings of its own it is reached as the source is.
+    pub(super) fn of_cluster(args: &RestoreArgs, survey: &Survey) -> Result<Self, CliError> {
+        let Some(url) = survey.store_url.clone() else {
+            return Err(CliError::new(
+                "this cluster has no object store to copy into\n  \
+                 start every node with a highwater.tiering.url of its own, such as file:///mnt/staging",
+            ));
+        };
+        Self::open(&match &args.to_node_config {
+            Some(file) => {
+                StoreArgs { url: Some(url), node_config: Some(file.clone()), endpoint: None, region: None }
+            }
+            None if url.starts_with("file:") => {
+                StoreArgs { url: Some(url), node_config: None, endpoint: None, region: None }
+            }
+            None => StoreArgs { url: Some(url), ..args.store.clone() },
+        })
+    }
+
     /// Runs requests to the store. `what` says what they do.
     pub(super) async fn ask<T, E: Display>(
         &self,
@@ -106,19 +125,34 @@ impl Source {
         Ok(chosen)
     }
 
-    /// The newest backup that has a topic of this name whose id `is_wanted`, and that id.
+    /// The topic that a name means, and the newest backup that has it. `current` is the topic that has the name now.
+    ///
+    /// With a time it is the topic that had the name last before then. Without one it is the deleted topic, if there is one.
     pub(super) async fn backup_with_topic(
         &self,
         at: Option<Timestamp>,
         name: &str,
-        is_wanted: &(dyn Fn(TopicId) -> bool + Sync),
+        current: Option<TopicId>,
     ) -> Result<(Chosen, TopicId), CliError> {
         let names = self.names().await?;
+        let lacks = || self.lacks(&format!("no backup with a topic {name}"), &names, at);
         let what = format!("searching {} backups for the topic {name}", names.len());
+        let all = self.ask(&what, restore::namesakes(&*self.store, &names, at, name)).await?;
+        let deleted = Vec::from_iter(all.iter().filter(|(id, _)| at.is_none() && Some(*id) != current));
+        if deleted.len() > 1 {
+            let flag =
+                |(_, last): &&(TopicId, BackupName)| format!("\n  --at {}", datetime::format(last.time));
+            let flags: String = deleted.iter().map(flag).collect();
+            return Err(CliError::new(format!(
+                "nothing is restored, because {} deleted topics had the name {name}; choose one by its last backup:{flags}",
+                deleted.len()
+            )));
+        }
+        let (id, _) = deleted.first().copied().or(all.first()).ok_or_else(lacks)?;
+        let is_wanted = |found: TopicId| found == *id;
         let found =
-            self.ask(&what, restore::deleted_topic(&*self.store, &names, at, name, is_wanted)).await?;
-        let found =
-            found.ok_or_else(|| self.lacks(&format!("no backup with a deleted topic {name}"), &names, at))?;
+            self.ask(&what, restore::deleted_topic(&*self.store, &names, at, name, &is_wanted)).await?;
+        let found = found.ok_or_else(lacks)?;
         tell_unreadable(&found.0);
         Ok(found)
     }
@@ -135,24 +169,14 @@ impl Source {
         CliError::new(format!("{} has {what}{when}\n  {kept}", self.url))
     }
 
-    /// Plans a restore into the surveyed cluster.
+    /// Plans a restore, with the settings and the permissions of the flags.
     pub(super) async fn plan(
         &self,
         args: &RestoreArgs,
         backup: &Backup,
         scope: Scope<'_>,
-        generation: u32,
-        survey: &Survey,
+        options: Options,
     ) -> Result<Plan, CliError> {
-        let options = Options {
-            generation,
-            metadata_offset: survey.metadata_offset,
-            compacts_by_default: survey.compacts_by_default,
-            downloads_all: args.download,
-            checks_all: args.dry_run,
-            now: now(),
-            random: u64::from_le_bytes(random()?),
-        };
         let progress = &self.progress;
         let how_far = || {
             let (done, all) = (progress.partitions_done.load(Relaxed), progress.partitions.load(Relaxed));
@@ -160,7 +184,33 @@ impl Source {
             format!("checking the backup in {}: {done} of {all} partitions are done, {read} read", self.url)
         };
         let planned = telling(how_far, restore::plan(&*self.store, backup, scope, options, progress)).await;
-        planned.map_err(|error| CliError::new(format!("the backup in {} cannot be read: {error}", self.url)))
+        let mut plan = planned
+            .map_err(|error| CliError::new(format!("the backup in {} cannot be read: {error}", self.url)))?;
+        plan.restoration.terms.allows_weaker = args.allow_weaker_settings;
+        for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
+            topic.settings.extend(args.settings.iter().cloned());
+        }
+        Ok(plan)
+    }
+
+    /// Copies the objects of a plan into a store. Fails if that finds damage which the operator has not allowed.
+    pub(super) async fn copy(
+        &self,
+        args: &RestoreArgs,
+        plan: &mut Plan,
+        to: &Self,
+        options: Options,
+    ) -> Result<(), CliError> {
+        let progress = &self.progress;
+        let how_far =
+            || format!("copying records to {}: {} read", to.url, bytes(progress.bytes.load(Relaxed)));
+        let copying = Copying { from: &*self.store, to: &*to.store, options, progress };
+        telling(how_far, plan.copy(copying)).await.map_err(|error| {
+            CliError::new(format!("nothing is restored, because copying to {} has failed: {error}", to.url))
+        })?;
+        check_damage(args, plan).map_err(|error| {
+            error.context("the owner's retention may have deleted objects during the copy, and a new run takes a newer backup")
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The cluster that takes a restore: the requests to its active controller.
 
 use super::source::Source;
-use super::telling;
+use super::{RestoreArgs, telling};
 use bytes::Bytes;
 use highwater_core::metadata::restoration::{Restoration, Survey};
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
@@ -17,15 +17,37 @@ const CLAIM_SEEN_MAX: Duration = Duration::from_secs(20);
 const ANSWER_MAX: Duration = Duration::from_secs(300);
 
 /// How often a condition is looked at.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+pub(in crate::cli) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What the cluster is like.
-pub(super) async fn survey(client: &Client) -> Result<Survey, CliError> {
+pub(in crate::cli) async fn survey(client: &Client) -> Result<Survey, CliError> {
     let request = RestoreRequest { restoration: Bytes::new(), validate_only: true };
     let answer = ask(client, &request, "the cluster cannot take a restore").await?;
     Survey::decode(&answer.survey).ok_or_else(|| {
         CliError::new("the cluster's answer cannot be read: run the command of the same release as the nodes")
     })
+}
+
+/// With `--read-only`, the cluster's own store. It has to be the cluster's, and another one than the source.
+pub(super) async fn own_store(
+    args: &RestoreArgs,
+    source: &Source,
+    client: &Client,
+) -> Result<Option<Source>, CliError> {
+    if !args.read_only {
+        return Ok(None);
+    }
+    let home = Source::of_cluster(args, &survey(client).await?)?;
+    let claim = home.claim().await?;
+    let (_, owner) = survey_with_claim(client, &home, &claim).await?;
+    if claim.owner != owner || source.claim().await?.owner == owner {
+        return Err(CliError::new(format!(
+            "nothing is restored, because --read-only copies into a second store that belongs to this cluster, and it has {}\n  \
+             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used",
+            home.url
+        )));
+    }
+    Ok(Some(home))
 }
 
 /// The survey and the cluster's name in claims, once the cluster has read this claim in its own store.
@@ -63,7 +85,7 @@ pub(super) async fn survey_with_claim(
                     return Err(CliError::new(format!(
                         "this cluster's store {url} has another claim than {0}\n  \
                          the nodes need the old cluster's store: start them with empty data directories and \
-                         highwater.tiering.url={0}",
+                         highwater.tiering.url={0}; or copy from it with --read-only",
                         source.url
                     )));
                 }
@@ -91,7 +113,11 @@ pub(super) async fn commit(client: &Client, restoration: &Restoration) -> Result
 }
 
 /// Sends the request until it is answered. The controller does nothing twice.
-async fn ask(client: &Client, request: &RestoreRequest, failure: &str) -> Result<RestoreResponse, CliError> {
+pub(in crate::cli) async fn ask(
+    client: &Client,
+    request: &RestoreRequest,
+    failure: &str,
+) -> Result<RestoreResponse, CliError> {
     let begun = Instant::now();
     let asking = async {
         loop {

@@ -6,8 +6,8 @@ use highwater_broker::node::Node;
 use highwater_broker::tiering::OpenStore;
 use highwater_core::config::StoreSettings;
 use highwater_report::CliError;
-use highwater_tier::probe;
-use highwater_tier::store::{StoreError, StoreErrorKind};
+use highwater_tier::store::{Store, StoreError, StoreErrorKind};
+use highwater_tier::{claim, probe};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -22,29 +22,38 @@ pub(super) fn opener() -> OpenStore {
 
 /// What the store has said to the settings of the node's file, variables and flags.
 pub(super) enum StoreCheck {
-    /// There is no store, or it is away.
+    /// There is no store, or it fails.
     Unknown,
+    /// Nothing speaks against it.
     Works,
+    /// The settings cannot be right, whatever the store would say.
     Refused(Box<StoreSettings>, StoreError),
 }
 
 impl StoreCheck {
-    /// A refusal ends a new node at once. A node with metadata may have newer settings there, which go first: see
-    /// [`StoreCheck::confirm`].
+    /// Wrong settings end a new node at once. A node with data serves its clients whatever the store does, and reports that later.
+    /// It may have newer settings in its metadata, which go first: see [`StoreCheck::confirm`].
     pub(super) async fn run(config: &NodeConfig, is_new_node: bool) -> Result<Self, CliError> {
         let Some(settings) = &config.broker.tiering.store else { return Ok(Self::Unknown) };
-        let Err(error) = try_store(settings).await else { return Ok(Self::Works) };
-        if error.kind != StoreErrorKind::Refused {
-            tracing::warn!("the object store is away, and the node starts without it: {error}");
-            return Ok(Self::Unknown);
-        }
-        if is_new_node {
+        let store = match highwater_store::open(settings) {
+            Ok(store) if is_new_node => store,
+            Ok(_) => return Ok(Self::Works),
+            Err(error) if is_new_node => return Err(refusal(&error)),
+            Err(error) => {
+                tracing::warn!(
+                    "this node's own settings name no object store, so it ends unless the cluster has newer ones: {error}"
+                );
+                return Ok(Self::Refused(Box::new(settings.clone()), error));
+            }
+        };
+        // Only now: a URL that does not open may be a secret in the wrong place.
+        tracing::info!(url = settings.url, "checking the object store");
+        let Err(error) = try_store(&*store).await else { return Ok(Self::Works) };
+        if error.kind == StoreErrorKind::Refused && !is_in_use(&*store).await {
             return Err(refusal(&error));
         }
-        tracing::warn!(
-            "the object store refuses this node's own settings, so it ends unless the cluster has newer ones: {error}"
-        );
-        Ok(Self::Refused(Box::new(settings.clone()), error))
+        tracing::warn!("the object store fails, and the node starts without it: {error}");
+        Ok(Self::Unknown)
     }
 
     /// Once the node has current metadata: fails if the refused settings are those in force.
@@ -81,11 +90,13 @@ pub(super) async fn give_up(broker: Broker, refusal: CliError) -> CliError {
     refusal
 }
 
-async fn try_store(settings: &StoreSettings) -> Result<(), StoreError> {
-    let store = highwater_store::open(settings)?;
-    // Only now: a URL that does not open may be a secret in the wrong place.
-    tracing::info!(url = settings.url, "checking the object store");
-    timeout(probe::TIME_MAX, probe::check_access(&*store)).await.unwrap_or_else(|_| {
+/// Whether the settings lead to a store that a cluster uses. If that refuses a write, it is the store that has a fault.
+async fn is_in_use(store: &dyn Store) -> bool {
+    matches!(timeout(probe::TIME_MAX, claim::newest(store, None)).await, Ok(Ok(Some(_))))
+}
+
+async fn try_store(store: &dyn Store) -> Result<(), StoreError> {
+    timeout(probe::TIME_MAX, probe::check_access(store)).await.unwrap_or_else(|_| {
         let message = format!("it did not answer within {} s", probe::TIME_MAX.as_secs());
         Err(StoreError::new(StoreErrorKind::Unavailable, message))
     })

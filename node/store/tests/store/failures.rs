@@ -1,7 +1,7 @@
 use crate::contract::{kind, put, wait};
 use crate::server::{Server, answer};
 use highwater_core::config::StoreSettings;
-use highwater_tier::store::StoreErrorKind::{Exists, NotFound, Refused, Unavailable};
+use highwater_tier::store::StoreErrorKind::{Archived, Exists, NotFound, Refused, Unavailable};
 use highwater_tier::store::{Store, StoreError};
 use std::sync::Arc;
 
@@ -44,7 +44,9 @@ fn each_refusal_names_its_cause_and_not_the_secret() {
         (404, "", "NoSuchBucket", Refused, "has no bucket records"),
         (403, "", "InvalidAccessKeyId", Refused, "does not know the access key"),
         (403, "", "SignatureDoesNotMatch", Refused, "the secret key is wrong"),
-        (403, region, "AccessDenied", Refused, "denies access"),
+        (403, region, "AccessDenied", Refused, "(403 AccessDenied) Not with [hidden]"),
+        (403, "", "QuotaExceeded", Refused, "the bucket records is full"),
+        (403, "", "InvalidObjectState", Archived, "lies in an archive class"),
         (400, "", "ExpiredToken", Refused, "have expired"),
         (301, region, "PermanentRedirect", Refused, "set highwater.tiering.region=eu-west-1"),
         (400, "", "AuthorizationHeaderMalformed", Refused, "check highwater.tiering.region"),
@@ -182,4 +184,67 @@ fn settings_that_cannot_be_right_are_refused_without_a_request() {
     }
     assert!(!format!("{:?}", open(&settings(&server))).contains(SECRET));
     assert_eq!(*server.requests.lock(), []);
+}
+
+#[test]
+fn a_server_that_asks_for_a_digest_gets_one_from_then_on() {
+    let server = Server::answering(answer(
+        400,
+        "",
+        "<Code>InvalidRequest</Code><Message>Content-MD5 is required</Message>",
+    ));
+    let store = open(&settings(&server));
+    for _ in 0..2 {
+        assert_eq!(kind(wait(store.put("a", vec!["a".into(), "bc".into()]))), Some(Refused));
+    }
+    let has_digest = |(_, head): &(usize, String)| head.contains("content-md5: kafqmdzst7dwlj99kof/cg==");
+    assert_eq!(Vec::from_iter(server.requests.lock().iter().map(has_digest)), [false, true, true]);
+}
+
+#[test]
+fn a_server_without_conditional_writes_is_named() {
+    let server = Server::answering(answer(501, "", &error_xml("NotImplemented")));
+    let error = wait(open(&settings(&server)).put_new("a", "b".into())).expect_err("it is refused");
+    assert!(error.kind == Refused && error.message.contains("no conditional writes"), "{error}");
+}
+
+#[test]
+fn the_key_applies_to_all_objects_and_the_class_to_pieces() {
+    let server = Server::answering(stored());
+    let of_class = |class: &str| StoreSettings {
+        kms_key_id: Some("alias/east".into()),
+        storage_class: Some(class.into()),
+        ..settings(&server)
+    };
+    assert!(highwater_store::open_with(&of_class("DEEP_ARCHIVE"), []).is_err());
+    let store = open(&of_class("STANDARD_IA"));
+    for name in ["a.piece", "a.list"] {
+        wait(store.put(name, vec!["b".into()])).expect("the server takes it");
+    }
+    let have =
+        |header: &str| Vec::from_iter(server.requests.lock().iter().map(|(_, head)| head.contains(header)));
+    assert_eq!(have("x-amz-server-side-encryption-aws-kms-key-id: alias/east"), [true, true]);
+    assert_eq!(have("x-amz-storage-class: standard_ia"), [true, false]);
+}
+
+#[test]
+fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
+    let through = |proxy: &Server| StoreSettings {
+        endpoint: Some("http://store.invalid".into()),
+        proxy: Some(proxy.endpoint.replace("://", "://ada:hunter2@")),
+        ..settings(proxy)
+    };
+    let proxy = Server::answering(stored());
+    wait(open(&through(&proxy)).put("a", vec!["b".into()])).expect("the tunnel leads to the same server");
+    let heads = proxy.requests.lock().clone();
+    assert!(
+        heads[0].1.starts_with("connect store.invalid:80 ") && heads[0].1.contains("basic ywrhomh1bnrlcji=")
+    );
+    assert!(heads[1].1.starts_with("put /records/east/a "), "{heads:?}");
+
+    let error = failure_of_read(&through(&Server::answering(answer(407, "", ""))));
+    assert!(
+        error.message.contains("highwater.tiering.proxy") && !error.message.contains("hunter2"),
+        "{error}"
+    );
 }

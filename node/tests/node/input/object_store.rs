@@ -113,7 +113,7 @@ fn a_cluster_moves_only_to_a_store_that_has_its_objects() {
 }
 
 #[test]
-fn a_stale_file_ends_the_start_only_if_the_cluster_has_nothing_newer() {
+fn a_node_with_data_ends_only_for_a_malformed_url_and_only_if_the_cluster_has_no_newer_one() {
     let dir = tempdir().expect("a directory");
     let file = tempfile::NamedTempFile::new().expect("a file");
     let serve = |store: &Path| {
@@ -135,8 +135,10 @@ fn a_stale_file_ends_the_start_only_if_the_cluster_has_nothing_newer() {
     };
     let store = dir.path().join("store");
     while_serving(&store, &["topic", "list"]);
-    ran(serve(file.path()), b"").tells(2, &["the object store cannot be used"]);
+    while_serving(file.path(), &["topic", "list"]);
+    let malformed = Path::new("records");
+    ran(serve(malformed), b"").tells(2, &["the object store cannot be used"]);
 
     while_serving(&store, &["config", "set", &url(&store)]);
-    while_serving(file.path(), &["topic", "list"]);
+    while_serving(malformed, &["topic", "list"]);
 }

@@ -55,6 +55,8 @@ struct Host {
     objects: SortedMap<ObjectName, Bytes>,
     logs: Vec<Uploaded>,
     block_bytes: usize,
+    /// The size up to which a piece is read whole, and so counts as one block.
+    small_piece_bytes: usize,
     /// The requests that are under way.
     gets: Vec<Get>,
     asked: Vec<ObjectName>,
@@ -92,6 +94,7 @@ impl Host {
             objects: SortedMap::new(),
             logs: (0..partitions).map(empty).collect(),
             block_bytes,
+            small_piece_bytes: settings.block_bytes,
             gets: Vec::new(),
             asked: Vec::new(),
             answered: Vec::new(),
@@ -220,7 +223,7 @@ fn wanted(offset: i64, bytes_max: usize) -> Wanted {
 }
 
 fn settings(memory_bytes: usize) -> ColdSettings {
-    ColdSettings { memory_bytes, gets_max: 10, bytes_per_second: None }
+    ColdSettings { memory_bytes, gets_max: 10, bytes_per_second: None, block_bytes: 0 }
 }
 
 /// The offset behind an answer.

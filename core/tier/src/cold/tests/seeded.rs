@@ -109,7 +109,7 @@ fn ask(host: &mut Host, reader: &mut Reader) -> Result<(), Unread> {
                 read => {
                     let batches = reader.holds.insert(read?);
                     assert_eq!(lost, None);
-                    check_batches(model, wanted, batches, host.block_bytes);
+                    check_batches(model, wanted, batches, host.block_bytes.max(host.small_piece_bytes));
                 }
             }
             return Ok(());
@@ -152,6 +152,7 @@ fn take_turn(host: &mut Host, readers: &mut [Reader], number: usize) -> bool {
 fn run(seed: u64) -> usize {
     let mut dice = Dice(seed);
     let limits = ColdSettings {
+        block_bytes: dice.pick(&[0, 1000, 1 << 20]),
         memory_bytes: dice.pick(&[100, 3000, 20_000, 1 << 20]),
         gets_max: dice.pick(&[1, 2, 10]),
         bytes_per_second: dice.pick(&[None, None, Some(200_000)]),

@@ -225,3 +225,75 @@ fn the_age_of_a_record_costs_no_request_for_a_piece() {
     assert_eq!(read_through(&mut host, 16), Ok(18));
     assert_eq!(written_at(&mut host, 17), Some(170), "a reader's block knows better");
 }
+
+/// One fetch of a client for these partitions, which takes one batch of each. Returns how many bytes it gets.
+fn fetch(host: &mut Host, client: u64, offsets: &mut [(usize, i64)]) -> usize {
+    let mut bytes = 0;
+    for (number, offset) in offsets {
+        let log = host.logs[*number].log();
+        if let Ok(batches) =
+            host.reads.read_for(host.now, ReaderId::Client(client), &log, &wanted(*offset, 1))
+        {
+            bytes += batches.bytes.len();
+            *offset = end_of(&batches);
+        }
+        host.settle();
+    }
+    host.answer_all();
+    bytes
+}
+
+#[test]
+fn a_slow_reader_of_many_partitions_costs_what_it_gets_and_leaves_room_for_another() {
+    let mut host = host(settings(100 * BLOCK_BYTES), 201, 4);
+    let mut slow = Vec::from_iter((0..200).map(|number| (number, 0)));
+    let mut delivered = 0;
+    for _ in 0..60 {
+        delivered += fetch(&mut host, 1, &mut slow);
+        host.pass(2 * SECOND);
+        host.answer_all();
+    }
+    let read = host.reads.figures().read_bytes as usize;
+    assert!(read < delivered * 3 / 2, "{read} bytes are read for {delivered}");
+    assert!(slow.iter().all(|(_, offset)| *offset > 0), "no partition is left out");
+
+    let mut quick = [(200, 0)];
+    let idle_fetches = (0..30).filter(|_| fetch(&mut host, 2, &mut quick) == 0).count();
+    assert!(idle_fetches <= 4, "{idle_fetches}");
+}
+
+#[test]
+fn a_reader_that_has_left_its_partitions_soon_gets_others() {
+    let mut host = host(settings(16 * BLOCK_BYTES), 11, 1);
+    fetch(&mut host, 1, &mut Vec::from_iter((0..4).map(|number| (number, 0))));
+    let mut other = [(10, 0)];
+    for _ in 0..6 {
+        fetch(&mut host, 1, &mut other);
+        host.pass(SECOND / 2);
+    }
+    assert!(other[0].1 > 0);
+}
+
+#[test]
+fn blocks_of_paused_partitions_hold_up_no_other_while_the_reader_is_served_from_the_cache() {
+    let mut host = host(settings(16 * BLOCK_BYTES), 12, 1);
+    fetch(&mut host, 2, &mut [(11, 0)]);
+    fetch(&mut host, 1, &mut Vec::from_iter((0..4).map(|number| (number, 0))));
+    let mut other = [(10, 0)];
+    for _ in 0..6 {
+        assert!(fetch(&mut host, 1, &mut [(11, 0)]) > 0);
+        fetch(&mut host, 1, &mut other);
+        host.pass(SECOND / 2);
+    }
+    assert!(other[0].1 > 0);
+}
+
+#[test]
+fn small_pieces_cost_one_request_each_and_come_side_by_side() {
+    let mut host = host(ColdSettings { block_bytes: 1 << 20, ..settings(1 << 26) }, 1, 3);
+    assert_eq!(read_through(&mut host, 0), Ok(8));
+    assert_eq!(host.gets.len(), 2);
+    host.answer_all();
+    assert_eq!((read_through(&mut host, 8), read_through(&mut host, 16)), (Ok(16), Ok(24)));
+    assert_eq!(host.asked.len(), 1 + 3);
+}

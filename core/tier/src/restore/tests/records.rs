@@ -89,6 +89,50 @@ fn a_transaction_that_the_end_cuts_gets_the_marker_that_it_had() {
 }
 
 #[test]
+fn a_transaction_stays_aborted_although_the_last_piece_is_from_a_replica_that_never_saw_it() {
+    for settings in [&[], COMPACTED] {
+        let mut lost = Lost::default();
+        let orders = lost.topic("orders", 1, settings)[0];
+        let log = [batch(b"aborted", b"", Some(1)), batch(b"plain", b"", None), marker(Marker::Abort, 1)];
+        let last = lost.save(orders, &log, 2)[1];
+        // The entry has the size of the footer, so the transaction gives way to one of a stranger.
+        let object = lost.get(last.name(orders));
+        let mut footer = Footer::decode(&object[last.bytes as usize..], &last).unwrap();
+        footer.aborted[0].producer_id = ProducerId(2);
+        let (_, parts) = Piece { batches: object.slice(..last.bytes as usize), footer }.seal(last.id, THEN);
+        finish(lost.store.put(&last.name(orders).to_string(), parts)).unwrap();
+
+        let plan = lost.plan(OPTIONS);
+        assert_eq!(lost.restored(&plan, orders)[2..], [Logged::Marker(Marker::Abort, producer(1))]);
+    }
+}
+
+#[test]
+fn a_copy_has_the_records_and_the_repairs_and_leaves_its_source_alone() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 1, &[])[0];
+    let log = [plain(9), vec![batch(b"aborted", b"", Some(1)), marker(Marker::Abort, 1)]].concat();
+    lost.save(orders, &log, 10);
+    let backup = Backup {
+        name: BackupName { generation: 0, offset: Offset(1), time: THEN },
+        image: lost.image.clone(),
+    };
+    let (before, target, progress) = (lost.store.objects(), Lost::default(), Progress::default());
+    let mut copied = finish(plan(&lost.store, &backup, Scope::Cluster, OPTIONS, &progress)).unwrap();
+    finish(copied.copy(Copying {
+        from: &lost.store,
+        to: &target.store,
+        options: OPTIONS,
+        progress: &progress,
+    }))
+    .unwrap();
+    assert_eq!((lost.store.objects(), copied.damage.len()), (before, 0));
+
+    copied.partitions[0].restored = copied.restoration.topics[0].partitions[0].pointer;
+    assert_eq!(target.restored(&copied, orders), lost.restored(&lost.plan(OPTIONS), orders));
+}
+
+#[test]
 fn groups_go_back_to_the_ends_and_lose_their_members() {
     let mut lost = Lost::default();
     let orders = lost.topic("orders", 2, &[]);
@@ -210,6 +254,18 @@ fn a_rehearsal_finds_every_damaged_or_missing_object() {
             let found = Lost { store, image: lost.image.clone(), ids: 0 }.plan(rehearsal).damage;
             assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.object.to_string())), [&*name]);
         }
+    }
+}
+
+#[test]
+fn a_restore_that_reads_no_piece_still_misses_one() {
+    let mut lost = Lost::default();
+    let orders = lost.topic("orders", 1, &[])[0];
+    lost.save(orders, &plain(7), 7);
+    for (name, _) in lost.store.objects() {
+        let store = MemoryStore::with(lost.store.objects().into_iter().filter(|(other, _)| *other != name));
+        let found = Lost { store, image: lost.image.clone(), ids: 0 }.plan(OPTIONS).damage;
+        assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.object.to_string())), [&*name]);
     }
 }
 

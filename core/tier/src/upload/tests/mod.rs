@@ -355,17 +355,132 @@ fn a_compacted_log_is_uploaded_anew_when_the_cleaner_was_faster() {
 }
 
 #[test]
-fn a_backup_follows_the_log_after_an_unclean_election() {
+fn a_backup_brings_back_what_an_unclean_leader_lacks() {
     let mut rig = Rig::leader(saved());
     rig.fill(3);
     let behind = rig.log.clone();
+    let mut astray = rig.beside(behind.clone());
+    astray.elect(1);
+    astray.fill(9);
+    rig.elect(2);
     rig.fill(7);
     rig.run();
-    let mut unclean = rig.beside(behind);
-    unclean.elect(1);
-    unclean.fill(2);
-    unclean.run();
-    assert_eq!((unclean.uploaded(), unclean.pointer().last_epoch), (offsets(0..5), LeaderEpoch(1)));
+    let headers = |rig: &Rig| Vec::from_iter(rig.log.batches.iter().map(|batch| batch.header));
+    for log in [MemoryLog::default(), behind, astray.log] {
+        let mut unclean = rig.beside(log);
+        unclean.elect(3);
+        assert_eq!(unclean.replica.leader_epoch(), None);
+        run_with_pauses(&mut unclean);
+        assert_eq!(
+            (headers(&unclean), unclean.replica.leader_epoch()),
+            (headers(&rig), Some(LeaderEpoch(3)))
+        );
+    }
+}
+
+fn run_with_pauses(rig: &mut Rig) {
+    for _ in 0..8 {
+        rig.run();
+        rig.pass(10);
+    }
+}
+
+fn lose_all_objects(rig: &Rig) {
+    rig.store.objects().iter().for_each(|(name, _)| finish(rig.store.delete(name)).unwrap());
+}
+
+#[test]
+fn a_leader_waits_for_a_backup_that_is_away_and_not_for_one_that_is_lost() {
+    let mut rig = Rig::leader(saved());
+    rig.fill(3);
+    rig.run();
+    let mut empty = rig.beside(MemoryLog::default());
+    empty.is_store_away = true;
+    empty.elect(1);
+    run_with_pauses(&mut empty);
+    assert_eq!(empty.replica.leader_epoch(), None);
+    empty.is_store_away = false;
+    lose_all_objects(&rig);
+    run_with_pauses(&mut empty);
+    assert_eq!(empty.replica.leader_epoch(), Some(LeaderEpoch(1)));
+}
+
+#[test]
+fn a_disk_repairs_a_backup_whose_list_is_lost() {
+    let mut rig = Rig::leader(saved());
+    rig.fill(3);
+    rig.run();
+    lose_all_objects(&rig);
+    rig.fill(2);
+    run_with_pauses(&mut rig);
+    assert_eq!(rig.uploaded(), offsets(0..5));
+}
+
+#[test]
+fn a_request_uploads_at_once_and_gives_up_cold_records_only_if_it_says_so() {
+    let mut rig = with_ten_records();
+    rig.rules.interval = Duration::from_secs(900);
+    rig.fill(1);
+    let request = crate::upload::Request { until: Offset(11), ..Default::default() };
+    rig.run();
+    assert!(!request.is_met(&rig.replica, &rig.log));
+    rig.uploader.request(request);
+    rig.run();
+    assert!(request.is_met(&rig.replica, &rig.log));
+
+    lose_all_objects(&rig);
+    for (gives_up_cold, start) in [(false, 0), (true, 8)] {
+        rig.uploader.request(crate::upload::Request {
+            replaces: rig.pointer().list,
+            gives_up_cold,
+            ..request
+        });
+        rig.run();
+        assert_eq!(rig.places(), (start, 8, 11));
+    }
+    assert_eq!(rig.uploaded(), offsets(8..11));
+}
+
+#[test]
+fn a_log_with_a_hole_does_not_replace_a_backup_that_has_those_records() {
+    use crate::upload::{Request, Shortfall};
+    // The damage is known before the request, or shows while the log is read.
+    for steps_before_damage in 0..2 {
+        let mut rig = Rig::leader(saved());
+        rig.fill(20);
+        rig.run();
+        let request = Request { replaces: rig.pointer().list, ..Request::of(&rig.replica) };
+        rig.uploader.request(request);
+        for _ in 0..steps_before_damage {
+            rig.step();
+        }
+        rig.input(Input::Damaged(LostRange { first: Offset(17), next: Offset(19) }));
+        run_with_pauses(&mut rig);
+        assert_eq!(rig.uploaded(), offsets(0..20));
+        assert!(request.is_met(&rig.replica, &rig.log));
+        assert_eq!(request.shortfall(&rig.replica), Some(Shortfall::DiskLacksRecords));
+    }
+}
+
+#[test]
+fn a_backup_outlives_a_log_whose_files_are_gone() {
+    let mut rig = Rig::leader(saved());
+    rig.fill(10);
+    rig.run();
+    let before = rig.pointer();
+    // Such a log keeps its end, and knows nothing of the epochs before it.
+    let mut hollow = rig.beside(MemoryLog::default());
+    hollow.input(Input::Pointer(Pointer::empty(before.version, PointerKind::Saved, Offset::ZERO)));
+    hollow.elect(5);
+    hollow.fill(10);
+    hollow.input(Input::Damaged(LostRange { first: Offset::ZERO, next: Offset(10) }));
+    hollow.input(Input::Pointer(before));
+    assert!(!hollow.replica.agrees_with_pointer());
+    run_with_pauses(&mut hollow);
+    assert_eq!(hollow.pointer(), before);
+    hollow.fill(2);
+    run_with_pauses(&mut hollow);
+    assert_eq!(hollow.uploaded(), offsets(0..12));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use highwater_core::ids::{
 };
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
-    Acks, Effect, Input, Leadership, Producers, Recovery, Replica, Reply, Settings,
+    Acks, BackupUse, Effect, Input, Leadership, Producers, Recovery, Replica, Reply, Settings,
 };
 use highwater_core::retention::{RetentionLimits, SegmentSummary};
 use highwater_core::tier::{Border, Pointer};
@@ -138,7 +138,7 @@ pub(super) struct Rig {
     pub(super) failures: Vec<Failure>,
     pub(super) replies: Vec<Reply>,
     pub(super) requests: usize,
-    uploader: Uploader,
+    pub(super) uploader: Uploader,
 }
 
 impl Rig {
@@ -153,7 +153,7 @@ impl Rig {
     fn open(rules: Rules, store: Arc<MemoryStore>, log: MemoryLog, pointer: Pointer) -> Self {
         let mut recovery = Recovery::from_log_start(log.start);
         log.batches.iter().for_each(|batch| recovery.observe(&batch.header, batch.content).unwrap());
-        let settings = Settings { tiers: rules.tiers, ..Settings::default() };
+        let settings = Settings { tiers: rules.tiers, backup: BackupUse::IfDifferent, ..Settings::default() };
         let mut rig = Self {
             replica: Replica::new(PARTITION, BROKER, settings, recovery.finish(log.end(), log.start)),
             uploader: Uploader::new(PARTITION, store.objects().len() as u64),
@@ -247,7 +247,11 @@ impl Rig {
                 self.input(Input::Truncated { end: at, producers: Some(Producers::new()) });
             }
             Effect::Reply { reply, .. } => self.replies.push(reply),
-            other => assert!(!matches!(other, Effect::Truncate { .. }), "no story cuts a log"),
+            Effect::Truncate { to, .. } => {
+                self.log.batches.retain(|batch| batch.header.next_offset() <= to);
+                self.input(Input::Truncated { end: to, producers: None });
+            }
+            _ => {}
         }
     }
 

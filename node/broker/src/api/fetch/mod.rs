@@ -62,7 +62,8 @@ pub(super) fn handle(call: Call<'_>, request: &FetchView) {
         deadline: call.deadline(request.max_wait_ms),
         store_deadline: now + config.tiering.fetch_wait_max,
     };
-    let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller);
+    let reader = highwater_tier::cold::ReaderId::Client(call.conn.info.id.0);
+    let pending = Pending::new(call.broker.clone(), home, wanted, rack, call.responder, call.caller, reader);
     if pending.advance() == Progress::Waits {
         pending.arm_deadline(wanted.deadline);
         call.conn.state.remember_fetch(pending);

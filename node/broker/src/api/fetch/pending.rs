@@ -19,7 +19,7 @@ use highwater_core::replica::{FetchBounds, FetchFrom};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
-use highwater_tier::cold::ColdLog;
+use highwater_tier::cold::{ColdLog, ReaderId};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -34,6 +34,7 @@ pub(crate) struct Pending {
     /// Where the consumer stands, if it tells.
     rack: Option<Arc<str>>,
     caller: Caller,
+    reader: ReaderId,
     session: Option<Session>,
     me: Weak<Pending>,
     /// The size of the blocks from the object store that its answer holds.
@@ -67,6 +68,7 @@ impl Pending {
         rack: Option<Arc<str>>,
         responder: Responder,
         caller: Caller,
+        reader: ReaderId,
     ) -> Arc<Self> {
         let session = home.session().cloned();
         let inner = Mutex::new(Inner {
@@ -79,6 +81,7 @@ impl Pending {
             wanted,
             rack,
             caller,
+            reader,
             session,
             me: me.clone(),
             cold_bytes: AtomicUsize::new(0),
@@ -188,7 +191,7 @@ impl Pending {
             // The read begins all the same, and comes first in the next fetch.
             limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };
         }
-        let read = partition.fetch_cold(log, asked, limit)?;
+        let read = partition.fetch_cold(self.reader, log, asked, limit)?;
         self.cold_bytes.fetch_add(read.records.block_bytes, Relaxed);
         Ok(response::cold_read(partition, read))
     }

@@ -15,11 +15,15 @@ impl Bucket {
         let has_uploaded = || image.pointers().any(|(_, pointer)| pointer.has_records());
         let why = match self.standing() {
             Some(Standing::Foreign(claim)) => format!(
-                "the object store belongs to another cluster, {}. `highwater restore` takes it over; or give this \
-                 cluster another prefix in highwater.tiering.url",
+                "the object store belongs to another cluster, {}. `highwater restore` takes it over, and \
+                 `highwater backup reclaim` takes it back after a mistaken restore; or give this cluster another prefix in highwater.tiering.url",
                 claim.owner.cluster_id
             ),
             Some(Standing::Unclaimed) if has_uploaded() => ClaimError::WrongStore.to_string(),
+            Some(Standing::Unclaimed) if self.meter.has_just_failed() && self.meter.is_refused() => {
+                self.trouble()?
+            }
+            Some(Standing::Ours(_)) if self.lease().is_none() => self.lease_fault()?.to_owned(),
             None if self.is_set() && !self.can_open() => CANNOT_OPEN.to_owned(),
             _ => return None,
         };

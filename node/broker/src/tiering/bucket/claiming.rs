@@ -2,7 +2,7 @@
 
 use super::Metered;
 use crate::tiering::duties::Duties;
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_TIERING, MetadataImage};
+use highwater_core::metadata::{ConfigResource, FORMAT_FEATURE, FORMAT_TIERING, HAS_STORE, MetadataImage};
 use highwater_core::time::Instant;
 use highwater_tier::backup::{self, BackupError};
 use highwater_tier::claim::{self, ClaimError, Owner, Standing};
@@ -23,6 +23,11 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A node that starts may have old metadata, and the controller needs a moment to claim. Only what lasts so long is reported.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A controller that follows a killed one waits for its lease. Only what lasts longer than that is reported.
+const LEASE_PATIENCE: Duration = Duration::from_secs(60);
+
+const SAME_URL: &str = "Give every node the same highwater.tiering.url, also those that are only controllers";
 
 /// Follows the claim for as long as the node runs. `mark` is random, for a cluster that has none yet.
 pub(crate) async fn follow_claim(duties: Duties, mark: u64) {
@@ -58,8 +63,16 @@ impl Follower {
         if bucket.metered().is_none() {
             bucket.configure(&self.duties.view.broker_config().tiering);
         }
-        let Some(store) = bucket.metered() else { return false };
         let image = self.duties.view.image();
+        let Some(store) = bucket.metered() else {
+            let with_store = image.brokers_announcing(HAS_STORE, true);
+            let other = with_store.into_iter().find(|id| *id != self.duties.view.id() && !bucket.is_set());
+            bucket.set_obstacle(other.map(|id| {
+                format!("this node backs nothing up: broker {id} has an object store, and this one has none. {SAME_URL}")
+            }));
+            return false;
+        };
+        bucket.follow_lease(&image, &self.duties.controller);
         let Some(owner) = self.owner(&image) else { return false };
         match self.read(&store, &image, &owner).await {
             Ok(standing) => self.report(&standing, &image),
@@ -85,6 +98,8 @@ impl Follower {
         if owner.is_none() && self.duties.controller.is_active() {
             let mark = self.mark;
             self.duties.controller.submit(move |controller| controller.plan_store_mark(mark), |_| {});
+        } else if owner.is_none() {
+            self.wait(format!("nothing is uploaded: the active controller has no object store. {SAME_URL}"));
         }
         owner
     }
@@ -108,7 +123,12 @@ impl Follower {
         if may_lack_claim && self.duties.controller.is_active() {
             // After a failure here, the next look is a thorough one again.
             self.listed_at = None;
-            standing = claim::establish(&**store, standing, image, clock.timestamp()).await?;
+            if standing == Standing::Unclaimed {
+                bucket.ask_for_audit();
+            }
+            let may_be_unmounted = bucket.may_be_unmounted(image);
+            standing =
+                claim::establish(&**store, standing, image, may_be_unmounted, clock.timestamp()).await?;
             bucket.stands(store, standing.clone());
         }
         if lists {
@@ -118,7 +138,8 @@ impl Follower {
     }
 
     fn report(&mut self, standing: &Standing, image: &MetadataImage) {
-        if self.waiting_since.is_none() && standing.generation().is_some() {
+        let lacking = self.brokers_without_store(image);
+        if self.waiting_since.is_none() && standing.generation().is_some() && lacking.is_none() {
             // The store may have been another cluster's until now.
             self.duties.bucket.set_obstacle(None);
         }
@@ -128,9 +149,16 @@ impl Follower {
                  it was interrupted, run `highwater restore` again"
                     .to_owned(),
             ),
+            Standing::Ours(_) if self.duties.bucket.generation().is_none() => self.wait_for(
+                LEASE_PATIENCE,
+                format!(
+                    "nothing is uploaded: the active controller does not hold the lease on the object store. `highwater \
+                     backup status` says why. {SAME_URL}"
+                ),
+            ),
             Standing::Ours(_) => {
                 self.waiting_since = None;
-                self.duties.bucket.set_obstacle(None);
+                self.duties.bucket.set_obstacle(lacking);
             }
             Standing::Foreign(claim) => {
                 self.waiting_since = None;
@@ -138,24 +166,40 @@ impl Follower {
                 let which = if image.cluster_id() == Some(id) { "another cluster with the id" } else { "the cluster" };
                 self.duties.bucket.set_obstacle(Some(format!(
                     "the object store belongs to {which} {id}, so this cluster writes nothing there. `highwater \
-                     restore` takes it over; or give this cluster another prefix in highwater.tiering.url"
+                     restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken restore; or give \
+                     this cluster another prefix in highwater.tiering.url"
                 )));
             }
             Standing::Unclaimed => self.wait(
                 "nothing is uploaded: this node finds no claim of the controller in the object store. Check that all \
-                 nodes have the same highwater.tiering.url, and that they share a file:// directory"
+                 nodes have the same highwater.tiering.url, and that they share a file:// directory which is mounted. \
+                 `highwater backup status` tells what the controller finds"
                     .to_owned(),
             ),
         }
     }
 
-    /// Reports an obstacle if it lasts while the cluster has a controller.
+    /// What is to be said of brokers that cannot upload. A store that is set for all brokers reaches every one.
+    fn brokers_without_store(&self, image: &MetadataImage) -> Option<String> {
+        let is_set_for_all =
+            image.config(&ConfigResource::BrokerDefault).contains_key("highwater.tiering.url");
+        let first = *image.brokers_announcing(HAS_STORE, false).first().filter(|_| !is_set_for_all)?;
+        Some(format!(
+            "broker {first} has no object store, so the partitions that it leads are not backed up. {SAME_URL}"
+        ))
+    }
+
     fn wait(&mut self, obstacle: String) {
+        self.wait_for(PATIENCE, obstacle);
+    }
+
+    /// Reports an obstacle if it lasts while the cluster has a controller.
+    fn wait_for(&mut self, patience: Duration, obstacle: String) {
         let now = self.duties.clock().mono();
         if self.duties.controller.active_controller().is_none() {
             self.waiting_since = Some(now);
         }
-        if now.since(*self.waiting_since.get_or_insert(now)) >= PATIENCE {
+        if now.since(*self.waiting_since.get_or_insert(now)) >= patience {
             self.duties.bucket.set_obstacle(Some(obstacle));
         }
     }

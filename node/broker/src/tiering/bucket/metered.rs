@@ -4,6 +4,7 @@ use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use highwater_tier::names::TOPICS;
 use highwater_tier::store::{Listed, Pending, Store, StoreError, StoreErrorKind};
 use std::future::ready;
 use std::ops::Range;
@@ -16,6 +17,9 @@ const CALM: Duration = Duration::from_secs(3);
 
 /// A key may allow reading and not writing. So other operations end the alarm of a refusal only after this time.
 const CALM_AFTER_REFUSAL: Duration = Duration::from_secs(300);
+
+/// A request has one more second for so many bytes. Twenty transfers can so share a line of 10 Mbit/s.
+const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +89,8 @@ struct Failing {
     last_at: Instant,
     operation: Operation,
     error: StoreError,
+    /// Whether a request that says something about this failure has succeeded since.
+    has_answered: bool,
 }
 
 impl Meter {
@@ -100,6 +106,16 @@ impl Meter {
             "the object store has failed for {} s: {error}",
             self.clock.mono().since(*since).as_secs()
         ))
+    }
+
+    /// Whether the alarm is about a refusal, which lasts until somebody changes something.
+    pub(super) fn is_refused(&self) -> bool {
+        self.alarm.lock().as_ref().is_some_and(|failing| failing.error.kind == StoreErrorKind::Refused)
+    }
+
+    /// Whether the last request has failed.
+    pub(super) fn has_just_failed(&self) -> bool {
+        self.alarm.lock().as_ref().is_some_and(|failing| !failing.has_answered)
     }
 
     /// New settings get an alarm of their own if they fail, too.
@@ -119,13 +135,14 @@ impl Meter {
             );
         }
         let since = alarm.as_ref().map_or(now, |failing| failing.since);
-        *alarm = Some(Failing { since, last_at: now, operation, error: error.clone() });
+        *alarm = Some(Failing { since, last_at: now, operation, error: error.clone(), has_answered: false });
     }
 
     fn answered(&self, operation: Operation) {
         let mut alarm = self.alarm.lock();
-        let Some(failing) = alarm.as_ref() else { return };
+        let Some(failing) = alarm.as_mut() else { return };
         let says_little = failing.error.kind == StoreErrorKind::Refused && failing.operation != operation;
+        failing.has_answered |= !says_little || operation == Operation::Put;
         let calm = if says_little { CALM_AFTER_REFUSAL } else { CALM };
         if self.clock.mono().since(failing.last_at) >= calm {
             let failed_s = failing.last_at.since(failing.since).as_secs();
@@ -136,7 +153,7 @@ impl Meter {
 
     fn note<T>(&self, operation: Operation, outcome: &Result<T, StoreError>) {
         match outcome {
-            Err(error) if matches!(error.kind, StoreErrorKind::Refused | StoreErrorKind::Unavailable) => {
+            Err(error) if !matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Exists) => {
                 self.counters.errors[operation as usize].fetch_add(1, Ordering::Relaxed);
                 self.raise_alarm(operation, error);
             }
@@ -146,13 +163,15 @@ impl Meter {
 }
 
 /// A store as a node uses it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Metered {
     pub(super) inner: Arc<dyn Store>,
     pub(super) meter: Arc<Meter>,
     pub(super) timeout: Duration,
     /// Whether the newest claim is this cluster's. The same store with other keys shares it.
     pub(super) may_write: Arc<AtomicBool>,
+    /// Whether it has a claim. If not, it may be unmounted or mistyped, and says nothing about the objects that it lacks.
+    pub(super) is_claimed: Arc<AtomicBool>,
 }
 
 impl Metered {
@@ -173,10 +192,12 @@ impl Metered {
     fn send<T: Send + 'static>(
         &self,
         operation: Operation,
+        bytes: u64,
         request: Pending<T>,
         count: impl FnOnce(&StoreCounters, &T) + Send + 'static,
     ) -> Pending<T> {
-        let (meter, timeout) = (self.meter.clone(), self.timeout);
+        let meter = self.meter.clone();
+        let timeout = self.timeout.saturating_add(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN));
         meter.counters.requests[operation as usize].fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let answer = meter.clock.before(Some(meter.clock.mono() + timeout), request).await;
@@ -194,7 +215,7 @@ impl Metered {
     }
 
     fn send_put(&self, bytes: usize, request: Pending<()>) -> Pending<()> {
-        self.send(Operation::Put, request, move |counters, ()| {
+        self.send(Operation::Put, bytes as u64, request, move |counters, ()| {
             counters.bytes_sent.fetch_add(bytes as u64, Ordering::Relaxed);
         })
     }
@@ -212,16 +233,28 @@ impl Store for Metered {
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
-        self.send(Operation::Get, self.inner.get(name, range), |counters, body| {
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
+        let got = self.send(Operation::Get, bytes, self.inner.get(name, range), |counters, body| {
             counters.bytes_received.fetch_add(body.len() as u64, Ordering::Relaxed);
+        });
+        let is_believed = self.is_claimed.load(Ordering::Relaxed) || !name.starts_with(TOPICS);
+        Box::pin(async move {
+            match got.await {
+                Err(error) if error.kind == StoreErrorKind::NotFound && !is_believed => {
+                    let why =
+                        "the object store has no claim: check that it is mounted, and highwater.tiering.url";
+                    Err(StoreError::new(StoreErrorKind::Unavailable, why))
+                }
+                got => got,
+            }
         })
     }
 
     fn delete(&self, name: &str) -> Pending<()> {
-        self.refusal().unwrap_or_else(|| self.send(Operation::Delete, self.inner.delete(name), |_, ()| {}))
+        self.refusal().unwrap_or_else(|| self.send(Operation::Delete, 0, self.inner.delete(name), |_, ()| {}))
     }
 
     fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
-        self.send(Operation::List, self.inner.list(prefix, after), |_, _| {})
+        self.send(Operation::List, 0, self.inner.list(prefix, after), |_, _| {})
     }
 }

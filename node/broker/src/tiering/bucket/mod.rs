@@ -5,21 +5,23 @@
 
 mod checks;
 mod claiming;
+mod lease;
 mod metered;
 
 pub(crate) use claiming::follow_claim;
 pub use metered::{Operation, StoreCounters};
 
-use super::backups::BackupStatus;
+use super::backups::{BackupStatus, Written};
 use crate::runtime::clock::Clock;
 use highwater_core::config::{StoreSettings, TieringConfig};
 use highwater_core::sync::Mutex;
 use highwater_tier::claim::Standing;
+use highwater_tier::lease::Lease;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use metered::{Meter, Metered};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -36,7 +38,13 @@ pub struct Bucket {
     look: Notify,
     /// Wakes the controller's tasks, which rest while no store is set.
     configured: Notify,
+    /// Wakes the task that holds the lease.
+    pub(super) lease_news: Notify,
+    /// The store may lack objects that the metadata name.
+    wants_audit: AtomicBool,
     pub(super) backups: Mutex<BackupStatus>,
+    /// Held while a backup of the metadata is written.
+    pub(super) written: tokio::sync::Mutex<Written>,
 }
 
 #[derive(Default)]
@@ -47,6 +55,27 @@ struct State {
     standing: Option<Standing>,
     /// Why the node does not write although the store answers.
     obstacle: Option<String>,
+    /// Whether the metadata allow writes: the present controller holds the lease, or the cluster's level has none.
+    is_leased: bool,
+    /// The lease that this node holds as the active controller.
+    lease: Option<Lease>,
+    /// What is wrong with the lease. Only the active controller knows.
+    lease_fault: Option<&'static str>,
+}
+
+impl State {
+    fn generation(&self) -> Option<u32> {
+        self.standing.as_ref()?.generation().filter(|_| self.is_leased)
+    }
+
+    /// Lets the store know what it may do.
+    fn tell_store(&self) {
+        if let Some(store) = &self.store {
+            store.allow_writes(self.generation().is_some());
+            let is_claimed = self.standing.as_ref().is_some_and(|standing| standing.claim().is_some());
+            store.is_claimed.store(is_claimed, Relaxed);
+        }
+    }
 }
 
 impl fmt::Debug for Bucket {
@@ -65,7 +94,10 @@ impl Bucket {
             changed: watch::Sender::new(()),
             look: Notify::new(),
             configured: Notify::new(),
+            lease_news: Notify::new(),
+            wants_audit: AtomicBool::new(false),
             backups: Mutex::default(),
+            written: tokio::sync::Mutex::default(),
         };
         bucket.configure(config);
         Arc::new(bucket)
@@ -79,7 +111,7 @@ impl Bucket {
 
     /// The generation under which this cluster writes; `None` if it may not, or does not know yet.
     pub fn generation(&self) -> Option<u32> {
-        self.state.lock().standing.as_ref()?.generation()
+        self.state.lock().generation()
     }
 
     /// Whose the store is; `None` if there is none, or its claim was not read yet.
@@ -96,6 +128,7 @@ impl Bucket {
     /// Has the claim read at once.
     pub fn look_again(&self) {
         self.look.notify_one();
+        self.lease_news.notify_one();
     }
 
     /// Whether the settings name a store.
@@ -108,14 +141,15 @@ impl Bucket {
         self.open.is_some()
     }
 
-    /// Whether requests to the store fail.
+    /// Whether the store fails, or something keeps this node from using it as it should.
     pub fn is_failing(&self) -> bool {
-        self.meter.alarm().is_some()
+        self.trouble().is_some()
     }
 
     /// Why this node cannot use its store, for an operator.
     pub fn trouble(&self) -> Option<String> {
-        self.meter.alarm().or_else(|| self.state.lock().obstacle.clone())
+        let obstacle = || self.state.lock().obstacle.clone();
+        self.meter.alarm().or_else(|| self.lease_fault().map(str::to_owned)).or_else(obstacle)
     }
 
     /// Running totals of the requests.
@@ -150,11 +184,12 @@ impl Bucket {
             state.store.iter().for_each(|old| old.allow_writes(false));
             *state = State::default();
         }
-        let may_write = state.store.as_ref().map(|old| old.may_write.clone()).unwrap_or_default();
+        let shared = state.store.as_ref().map(|old| (old.may_write.clone(), old.is_claimed.clone()));
+        let (may_write, is_claimed) = shared.unwrap_or_default();
         state.settings.clone_from(&config.store);
         state.store = config.store.as_ref().and_then(|settings| {
             let inner = self.open_store(settings)?;
-            Some(Arc::new(Metered { inner, meter: self.meter.clone(), timeout, may_write }))
+            Some(Arc::new(Metered { inner, meter: self.meter.clone(), timeout, may_write, is_claimed }))
         });
         if state.store.is_none() {
             state.standing = None;
@@ -190,23 +225,24 @@ impl Bucket {
         if !is_current || state.standing.as_ref() == Some(&standing) {
             return;
         }
-        store.allow_writes(standing.generation().is_some());
         if let (Some(generation), Some(settings)) = (standing.generation(), &state.settings) {
             tracing::info!(url = settings.url, generation, "this cluster owns the object store");
         }
         state.standing = Some(standing);
+        state.tell_store();
         drop(state);
+        self.lease_news.notify_one();
         self.changed.send_replace(());
     }
 
     /// Notes why the node does not write, or that nothing is in its way. The log has each reason once.
     fn set_obstacle(&self, obstacle: Option<String>) {
         let mut state = self.state.lock();
-        let Some(settings) = &state.settings else { return };
+        let url = state.settings.as_ref().map(|settings| settings.url.as_str());
         if let Some(why) = &obstacle
             && state.obstacle != obstacle
         {
-            tracing::error!(url = settings.url, "{why}");
+            tracing::error!(url, "{why}");
         }
         state.obstacle = obstacle;
     }

@@ -11,8 +11,8 @@ use highwater_core::cell::{Origin, PartitionRead};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, Token};
-use highwater_core::replica::{Aborted, FetchFrom, Input};
-use highwater_tier::cold::{ColdLog, ColdReads, Effect, Goal};
+use highwater_core::replica::{Aborted, FetchFrom, Input, Isolation};
+use highwater_tier::cold::{ColdLog, ColdReads, Effect, Goal, ReaderId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -31,7 +31,9 @@ impl Cell {
         replica.cold_pointer(from.offset)?;
         let bounds = replica.fetch_bounds(from).ok().filter(|bounds| bounds.diverging.is_none())?;
         let (log, tier) = (ColdLog::of(replica)?, self.tier.as_ref()?);
-        let read = tier.cold.borrow_mut().fetch(env.clock().mono, &log, (from, bounds), limit);
+        // The cell does not know who asks. Two readers that share the partitions take turns as clients do.
+        let reader = ReaderId::Client(u64::from(from.isolation == Isolation::ReadCommitted));
+        let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader, &log, (from, bounds), limit);
         let PartitionRead { bounds, records: read, bytes, bytes_there, preferred, origin } = match read {
             Ok(read) => read,
             Err(code) => return Some(Err(code)),

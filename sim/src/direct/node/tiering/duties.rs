@@ -59,7 +59,11 @@ impl Process {
         let (store, now) = (tiering.store.clone(), env.clock().wall);
         let read = async move {
             let standing = Standing::of(claim::newest(&*store, None).await?, &owner);
-            if is_active { claim::establish(&*store, standing, &image, now).await } else { Ok(standing) }
+            if is_active {
+                claim::establish(&*store, standing, &image, false, now).await
+            } else {
+                Ok(standing)
+            }
         };
         tiering.tasks.spawn(env, 0, async move { Outcome::Duty(DutyOutcome::Claim(read.await)) });
     }
@@ -94,7 +98,9 @@ impl Process {
         env.truth.tiers.sweeps_before(now.minus_ms(delay.as_millis() as i64));
         let store = tiering.store.clone();
         tiering.tasks.spawn(env, 0, async move {
-            let swept = sweep::sweep(&*store, Sweep { claim: &claim, now, delay, present: &present }).await;
+            let swept =
+                sweep::sweep(&*store, Sweep { claim: &claim, lease: None, now, delay, present: &present })
+                    .await;
             Outcome::Duty(DutyOutcome::Sweep(swept))
         });
     }

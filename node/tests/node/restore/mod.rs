@@ -1,5 +1,7 @@
 //! `highwater restore` with real processes and a directory for a store.
 
+mod backups;
+
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::cluster::harness::{DevCluster, plain};
 use serde_json::Value;
@@ -194,7 +196,7 @@ fn a_deleted_topic_comes_back_and_overwrites_nothing() {
         site.done(&at, &format!("produce {topic} --file ten.txt"));
     }
     site.saved(&[("orders", 10), ("rides", 10)]);
-    site.refused(&at, "restore URL --topic rides --as copy", "no backup with a deleted topic rides");
+    site.refused(&at, "restore URL --topic trips", "no backup with a topic trips");
     site.done(&at, "topic delete orders rides");
 
     assert!(site.done(&at, "restore URL --topic rides").contains("offsets of groups"));

@@ -1,0 +1,54 @@
+//! `highwater backup`: what the object store has of a running cluster. The active controller does the work.
+
+mod now;
+mod reclaim;
+mod rescue;
+mod status;
+
+pub(super) use rescue::what_the_store_has;
+pub(super) use status::status;
+
+use super::restore::target;
+use clap::Subcommand;
+use highwater_cli_common::Output;
+use highwater_protocol::messages::RestoreRequest;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_tier::control::{Answer, Command};
+
+/// The commands of `highwater backup`.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  highwater backup status --max-age 20m
+      shows what a restore would lose, and fails if records have waited for longer
+  highwater backup now
+      uploads all that is committed, and waits until a backup has it
+  highwater backup reclaim
+      shows who has the store; with --execute this cluster takes it back")]
+pub(super) enum BackupCommand {
+    /// Show the backups, their age, and what a restore would lose
+    Status(status::StatusArgs),
+    /// Back up now, and wait until that is done
+    Now(now::NowArgs),
+    /// Give the object store back to this cluster
+    Reclaim(reclaim::ReclaimArgs),
+}
+
+/// Runs the command.
+pub(super) fn run(command: &BackupCommand, output: Output) -> Result<(), CliError> {
+    match command {
+        BackupCommand::Status(args) => status::run(args, output),
+        BackupCommand::Now(args) => now::run(args, output),
+        BackupCommand::Reclaim(args) => reclaim::run(args, output),
+    }
+}
+
+async fn ask(client: &Client, command: &Command, failure: &str) -> Result<Answer, CliError> {
+    let request =
+        RestoreRequest { restoration: command.encode(), validate_only: *command == Command::Status };
+    Answer::decode(&target::ask(client, &request, failure).await?.survey).ok_or_else(unreadable)
+}
+
+fn unreadable() -> CliError {
+    CliError::new("the cluster's answer cannot be read: run the command of the same release as the nodes")
+}

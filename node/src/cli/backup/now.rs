@@ -1,0 +1,151 @@
+//! `highwater backup now`: ends with 0 only if a backup has every record that was committed when it began.
+
+use super::status::{Report, logs, status};
+use super::{ask, unreadable};
+use crate::cli::mirror::values::parse_time;
+use crate::cli::restore::target::LOOK_INTERVAL;
+use crate::cli::restore::telling;
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::waiting::listed;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use highwater_report::random::random;
+use highwater_tier::control::{Answer, Command, Gaps, Missing, Order};
+use highwater_tier::upload::Shortfall;
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+/// How many backups the command orders. One falls short if a leader changes meanwhile.
+const ORDERS_MAX: usize = 3;
+
+/// How long the command rests before it looks whether open transactions have ended.
+const TRANSACTION_PAUSE: Duration = Duration::from_secs(2);
+
+/// Flags of `highwater backup now`.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct NowArgs {
+    /// Only these topics
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Upload again all that the disks have, also what the store seems to have
+    #[arg(long)]
+    anew: bool,
+    /// Give up the tiered records of partitions whose manifest the store has lost
+    #[arg(long)]
+    force: bool,
+    /// Fail after this time; the uploads go on
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time)]
+    timeout: Duration,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
+    args.connect.run(|client| async move {
+        let reason = RefCell::new("the active controller has not answered yet".to_owned());
+        let work = telling(|| reason.borrow().clone(), back_up(args, &client, &reason));
+        let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
+            return Err(CliError::new(format!(
+                "the backup is not complete: {}\n  the uploads go on; `highwater health` shows faults, and --timeout waits longer",
+                reason.borrow()
+            )));
+        };
+        let (report, kept) = done?;
+        output.print(&report, Report::text)?;
+        report.check_all_are_uploaded()?;
+        check_uploaded_anew(&kept)
+    })
+}
+
+/// Returns the backup, and the partitions that `--anew` has left as they were.
+async fn back_up(
+    args: &NowArgs,
+    client: &Client,
+    reason: &RefCell<String>,
+) -> Result<(Report, Vec<String>), CliError> {
+    let before = status(client, &args.topics).await?;
+    let wanted = logs(client, &before).await;
+    let (mut is_anew, mut kept, mut short_orders) = (args.anew, Vec::new(), 0);
+    loop {
+        let order = Order {
+            number: u64::from_le_bytes(random()?),
+            topics: args.topics.clone(),
+            audits: true,
+            is_anew: std::mem::take(&mut is_anew),
+            gives_up_lost: args.force,
+        };
+        let gaps = carry_out(client, order, reason).await?;
+        check_missing(&gaps.missing)?;
+        kept.extend(partitions_with(&gaps, Shortfall::DiskLacksRecords));
+        let mut after = status(client, &args.topics).await?;
+        after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
+        let report = Report::of(&after, &wanted);
+        let short = report.topics.iter().filter(|row| row.is_uploaded && row.unsaved_records != Some(0));
+        let lacking = Vec::from_iter(short.map(|row| row.topic.clone()));
+        if lacking.is_empty() {
+            return Ok((report, kept));
+        }
+        let held_back = partitions_with(&gaps, Shortfall::OpenTransaction);
+        if !held_back.is_empty() {
+            let partitions = listed(&held_back);
+            reason.replace(format!(
+                "open transactions hold back {partitions}; `highwater txn list` shows them"
+            ));
+            tokio::time::sleep(TRANSACTION_PAUSE).await;
+            continue;
+        }
+        short_orders += 1;
+        if short_orders == ORDERS_MAX {
+            return Err(CliError::new(format!(
+                "the backup may lack records of {}\n  `highwater health` shows partitions without a leader and faults of the store",
+                listed(&lacking)
+            )));
+        }
+    }
+}
+
+fn partitions_with(gaps: &Gaps, shortfall: Shortfall) -> Vec<String> {
+    gaps.shortfalls.iter().filter(|(_, why)| *why == shortfall).map(|(name, _)| name.clone()).collect()
+}
+
+fn check_uploaded_anew(kept: &[String]) -> Result<(), CliError> {
+    if kept.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "the backup is current, but these partitions keep their objects, because their disks lack records of them: {}\n  \
+         `highwater restore URL --dry-run` checks those objects",
+        listed(kept)
+    )))
+}
+
+async fn carry_out(client: &Client, order: Order, reason: &RefCell<String>) -> Result<Gaps, CliError> {
+    let (command, begun) = (Command::BackUp(order), Instant::now());
+    loop {
+        match ask(client, &command, "nothing is backed up").await? {
+            // Most orders are done at once. Until this one is slow, the reason for repeating it says more.
+            Answer::Waiting(_) if begun.elapsed() < TRANSACTION_PAUSE => {}
+            Answer::Waiting(why) => drop(reason.replace(why)),
+            Answer::BackedUp(gaps) => return Ok(gaps),
+            Answer::Status(_) | Answer::Owner(_) => return Err(unreadable()),
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+fn check_missing(missing: &[Missing]) -> Result<(), CliError> {
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let lines: String = missing.iter().map(|it| format!("\n  {}: {}", it.partition, it.object)).collect();
+    let way_out = if missing.iter().any(|it| it.is_list) {
+        "--force gives their records up"
+    } else {
+        "a shorter retention.ms or a DeleteRecords request gives their records up"
+    };
+    Err(CliError::new(format!(
+        "the store has lost objects whose records no disk has:{lines}\n  put them back; {way_out}"
+    )))
+}

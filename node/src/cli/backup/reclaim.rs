@@ -1,0 +1,136 @@
+//! `highwater backup reclaim`: gives a store back to a cluster that has stopped writing there.
+
+use super::{ask, status, unreadable};
+use crate::cli::restore::target::LOOK_INTERVAL;
+use crate::cli::restore::telling;
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::waiting::listed;
+use highwater_report::client::Client;
+use highwater_report::{CliError, datetime};
+use highwater_tier::control::{Answer, Command, Ownership};
+use std::time::{Duration, Instant};
+
+/// The nodes notice a new claim within this time.
+const NOTICE_MAX: Duration = Duration::from_secs(60);
+
+/// Flags of `highwater backup reclaim`.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ReclaimArgs {
+    /// Take the store; without this flag the command only shows who has it
+    #[arg(long)]
+    execute: bool,
+    /// Take it although another cluster still renews its lease, or its newest backup has records that this cluster may lack
+    #[arg(long, requires = "execute")]
+    force: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
+    args.connect.run(|client| async move {
+        let mut found = ownership(&client, None, false).await?;
+        if found.was_never_ours {
+            return Err(CliError::new(
+                "nothing is changed, because the store has the backups of another cluster, and this one has never had it\n  \
+                 `highwater restore URL` brings them into this cluster; another highwater.tiering.url gives it a store of its own",
+            ));
+        }
+        let takes = args.execute && !found.is_settled;
+        if takes {
+            if let Some(node) = found.held_by.filter(|_| !args.force) {
+                return Err(CliError::new(format!(
+                    "nothing is changed, because node {node} of another cluster still renews the lease on the store\n  \
+                     stop that cluster first; --force takes the store away from it"
+                )));
+            }
+            if let Some(loss) = loss(&found).filter(|_| !args.force) {
+                return Err(CliError::new(format!("nothing is changed. {loss}")));
+            }
+            found = ownership(&client, found.claim.map(|(generation, _)| generation), true).await?;
+            if !found.is_settled {
+                return Err(CliError::new(
+                    "nothing is changed, because the store has just got another owner: run the command again",
+                ));
+            }
+            wait_until_it_writes(&client).await?;
+        }
+        let document = serde_json::json!({
+            "generation": found.claim.as_ref().map(|(generation, _)| generation),
+            "cluster_id": found.claim.as_ref().map(|(_, cluster_id)| cluster_id),
+            "is_ours": found.is_settled,
+            "held_by_node": found.held_by.map(|node| node.0),
+            "topics_ahead": found.topics_ahead,
+            "was_reclaimed": takes,
+        });
+        output.print(&document, |_| describe(&found, takes))
+    })
+}
+
+/// The next command of a script relies on it.
+async fn wait_until_it_writes(client: &Client) -> Result<(), CliError> {
+    let begun = Instant::now();
+    let waiting = async {
+        loop {
+            let status = status(client, &[]).await?;
+            if status.may_write && status.fault.is_none() {
+                return Ok(());
+            }
+            if begun.elapsed() > NOTICE_MAX {
+                let why = status.fault.unwrap_or("the controller does not hold the lease yet".to_owned());
+                return Err(CliError::new(format!(
+                    "the store is reclaimed, but the cluster cannot use it: {why}"
+                )));
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    };
+    telling(|| "the cluster has not taken the lease on the store yet".to_owned(), waiting).await
+}
+
+async fn ownership(client: &Client, after: Option<u32>, executes: bool) -> Result<Ownership, CliError> {
+    match ask(client, &Command::Reclaim { after, executes }, "the store is not reclaimed").await? {
+        Answer::Owner(found) => Ok(found),
+        _ => Err(unreadable()),
+    }
+}
+
+/// What only the store may have.
+fn loss(found: &Ownership) -> Option<String> {
+    let written_at = found.newest_backup_at.filter(|_| !found.topics_ahead.is_empty())?;
+    Some(format!(
+        "The store's backup of {} has records that this cluster may lack, of {}.\n  \
+         `highwater restore URL` brings that backup into nodes with empty data directories, and --read-only into a second \
+         cluster; `highwater backup reclaim --execute --force` gives those records up",
+        datetime::format(written_at),
+        listed(&found.topics_ahead)
+    ))
+}
+
+fn describe(found: &Ownership, was_reclaimed: bool) -> String {
+    if was_reclaimed {
+        return "This cluster has its store again. `highwater backup now` checks it, and uploads what it lacks.".to_owned();
+    }
+    if found.is_settled {
+        return "This cluster has its store. Nothing is changed.".to_owned();
+    }
+    let owner = match (&found.claim, found.held_by) {
+        (None, _) => "The store has no claim. If it is a directory, make sure that it is mounted.".to_owned(),
+        (Some((_, id)), Some(node)) => {
+            format!("Node {node} of another running cluster, with the id {id}, holds the lease on the store.")
+        }
+        (Some((_, id)), None) => {
+            format!(
+                "A second cluster has used the store, or these disks have gone back in time. Its newest claim has the id {id}."
+            )
+        }
+    };
+    if let Some(loss) = loss(found) {
+        return format!("{owner}\n{loss}\nNothing is changed.");
+    }
+    format!(
+        "{owner}\nWith --execute this cluster takes it, and deletes what only the other one has written once \
+         highwater.tiering.delete.delay.ms has passed. Nothing is changed."
+    )
+}

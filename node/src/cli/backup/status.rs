@@ -1,0 +1,264 @@
+//! `highwater backup status`: compares the newest backup with the ends of the logs.
+
+use super::{ask, unreadable};
+use crate::cli::mirror::values::parse_time;
+use crate::cli::restore::now;
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_cli_common::waiting::listed;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_report::client::Client;
+use highwater_report::groups::lag::duration;
+use highwater_report::offsets::{self, EARLIEST, Place};
+use highwater_report::{CliError, datetime};
+use highwater_tier::control::{Answer, Command, Status, TopicStatus};
+use serde::Serialize;
+use std::ops::Range;
+use std::time::Duration;
+
+/// How long an upload that has just become due may take.
+const UPLOAD_GRACE: Duration = Duration::from_secs(3);
+
+/// Leaders that have not told their offsets after this time are asked topic by topic.
+const LEADERS_MAX: Duration = Duration::from_secs(5);
+
+/// Flags of `highwater backup status`.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct StatusArgs {
+    /// Only these topics
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Fail if a restore would lose more records than this
+    #[arg(long, value_name = "N")]
+    max_records: Option<u64>,
+    /// Fail if a topic lacks records in the backup, and was last uploaded longer ago than this, such as 20m
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    max_age: Option<Duration>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// The offsets that each partition has. One without a leader is not among them.
+pub(super) type Logs = SortedMap<Place, Range<i64>>;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    url: String,
+    backups: usize,
+    oldest_timestamp: Option<i64>,
+    newest_timestamp: Option<i64>,
+    newest_age_ms: Option<i64>,
+    /// For how long the metadata have had changes that no backup has.
+    metadata_behind_ms: u64,
+    fault: Option<String>,
+    /// The objects that the store is known to have lost.
+    missing_objects: Vec<String>,
+    pub(super) topics: Vec<TopicRow>,
+}
+
+#[derive(Serialize)]
+pub(super) struct TopicRow {
+    pub(super) topic: String,
+    pub(super) is_uploaded: bool,
+    /// The offsets that a restore would lack. Unknown while a partition has no leader, or has lost an object.
+    pub(super) unsaved_records: Option<u64>,
+    /// The longest time since the last upload of a partition that lacks some. Unknown if one was never uploaded.
+    unsaved_for_ms: Option<i64>,
+}
+
+pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
+    args.connect.run(|client| async move {
+        let status = status(&client, &args.topics).await?;
+        let logs = logs(&client, &status).await;
+        let mut report = Report::of(&status, &logs);
+        if args.max_age.is_some_and(|most| !report.older_than(most).is_empty()) {
+            // The first record after a quiet time goes to the store at once, and has not waited since the last upload.
+            tokio::time::sleep(UPLOAD_GRACE).await;
+            report = Report::of(&self::status(&client, &args.topics).await?, &logs);
+            report.topics.retain(|row| status.topics.iter().any(|known| known.name == row.topic));
+        }
+        output.print(&report, Report::text)?;
+        report.check(args)
+    })
+}
+
+/// The status, with only the named topics if there are any.
+pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<Status, CliError> {
+    let Answer::Status(mut status) = ask(client, &Command::Status, "the backups cannot be listed").await?
+    else {
+        return Err(unreadable());
+    };
+    if let Some(name) = names.iter().find(|name| status.topics.iter().all(|topic| topic.name != **name)) {
+        return Err(CliError::new(format!(
+            "there is no topic {name}\n  `highwater topic list` shows the topics"
+        )));
+    }
+    let is_meant = |topic: &str| names.is_empty() || names.iter().any(|name| name == topic);
+    status.topics.retain(|topic| is_meant(&topic.name));
+    status.missing.retain(|it| it.partition.rsplit_once('-').is_none_or(|(topic, _)| is_meant(topic)));
+    Ok(status)
+}
+
+fn places(topic: &TopicStatus) -> impl Iterator<Item = Place> {
+    topic.ends.iter().zip(0..).map(|(_, index)| Place::new(&topic.name, index))
+}
+
+/// Asks the leaders of these topics. One that does not answer leaves only its own topics unknown.
+pub(super) async fn logs(client: &Client, status: &Status) -> Logs {
+    let ask = async |topics| tokio::time::timeout(LEADERS_MAX, logs_of(client, topics)).await.ok()?.ok();
+    if let Some(logs) = ask(&status.topics[..]).await {
+        return logs;
+    }
+    let mut found = Vec::new();
+    for topic in status.topics.chunks(1) {
+        found.extend(ask(topic).await.into_iter().flatten());
+    }
+    found.into_iter().collect()
+}
+
+async fn logs_of(client: &Client, topics: &[TopicStatus]) -> Result<Logs, CliError> {
+    let all = Vec::from_iter(topics.iter().flat_map(places));
+    let ends = offsets::ends(client, &all.iter().collect()).await?;
+    let ends = SortedMap::from_iter(ends.into_iter().filter_map(|(place, end)| Some((place, end?))));
+    let starts = offsets::list(client, &Vec::from_iter(ends.keys().cloned()), EARLIEST).await?;
+    let range = |(place, end): (Place, i64)| {
+        let start = *starts.get(&place)?;
+        Some((place, start..end))
+    };
+    Ok(ends.into_iter().filter_map(range).collect())
+}
+
+impl TopicRow {
+    fn of(topic: &TopicStatus, status: &Status, logs: &Logs, now: Timestamp) -> Self {
+        let (mut records, mut waited) = (Some(0), Some(0));
+        for ((place, saved), uploaded) in places(topic).zip(&topic.ends).zip(&topic.uploads) {
+            let is_whole = || status.missing.iter().all(|it| it.partition != place.to_string());
+            let Some(log) = logs.get(&place).filter(|_| is_whole()) else {
+                (records, waited) = (None, None);
+                break;
+            };
+            let saved_end = saved.map_or(log.start, |(end, _)| end.0.max(log.start));
+            let unsaved = u64::try_from(log.end - saved_end).unwrap_or(0);
+            if unsaved > 0 {
+                records = records.map(|sum| sum + unsaved);
+                let since_upload = uploaded.filter(|(_, at)| at.0 >= 0).map(|(_, at)| now.ms_since(at));
+                waited = waited.zip(since_upload).map(|(longest, this)| this.max(longest));
+            }
+        }
+        Self {
+            topic: topic.name.clone(),
+            is_uploaded: topic.is_uploaded,
+            unsaved_records: records,
+            unsaved_for_ms: waited,
+        }
+    }
+}
+
+fn span(ms: Option<i64>) -> String {
+    let time = ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+    time.map_or("unknown".to_owned(), |time| duration(Some(time.as_secs_f64())))
+}
+
+impl Report {
+    pub(super) fn of(status: &Status, logs: &Logs) -> Self {
+        let (now, newest) = (now(), status.backups.last());
+        Self {
+            url: status.url.clone(),
+            backups: status.backups.len(),
+            oldest_timestamp: status.backups.first().map(|name| name.time.0),
+            newest_timestamp: newest.map(|name| name.time.0),
+            newest_age_ms: newest.map(|name| now.ms_since(name.time).max(0)),
+            metadata_behind_ms: status.behind_ms,
+            fault: status.fault.clone(),
+            missing_objects: status.missing.iter().map(|it| it.object.clone()).collect(),
+            topics: status.topics.iter().map(|topic| TopicRow::of(topic, status, logs, now)).collect(),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let head = match self.oldest_timestamp.zip(self.newest_timestamp) {
+            Some((oldest, newest)) => format!(
+                "{} has {} of this cluster, from {} to {}. The newest is {} old.",
+                self.url,
+                count(self.backups as u64, "backup", "backups"),
+                datetime::format(Timestamp(oldest)),
+                datetime::format(Timestamp(newest)),
+                span(self.newest_age_ms)
+            ),
+            None => format!("{} has no backup of this cluster.", self.url),
+        };
+        let mut rows = table(["TOPIC", "UPLOADED", "A RESTORE WOULD LOSE", "LAST UPLOAD"]);
+        for row in &self.topics {
+            let lost = row.unsaved_records.map_or("unknown".to_owned(), |n| count(n, "record", "records"));
+            let waited = match (row.unsaved_records, row.unsaved_for_ms) {
+                (Some(0), _) => "current".to_owned(),
+                (Some(_), None) => "never".to_owned(),
+                (None, _) => "unknown".to_owned(),
+                (_, waited) => format!("{} ago", span(waited)),
+            };
+            let uploaded = if row.is_uploaded { "yes" } else { "no" };
+            rows.add_row([row.topic.clone(), uploaded.to_owned(), lost, waited]);
+        }
+        align_right(&mut rows, &[2, 3]);
+        format!("{head}\n\n{}", text(&rows))
+    }
+
+    /// Fails if some topics have records, and are not uploaded at all.
+    pub(super) fn check_all_are_uploaded(&self) -> Result<(), CliError> {
+        let left_out = self.topics.iter().filter(|row| !row.is_uploaded && row.unsaved_records != Some(0));
+        let left_out = Vec::from_iter(left_out.map(|row| row.topic.clone()));
+        if left_out.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::new(format!(
+            "these topics are not uploaded: {}\n  \
+             `highwater config set highwater.tiering.backup=true` uploads all topics; or name only those that matter",
+            listed(&left_out)
+        )))
+    }
+
+    /// What has waited for longer than this.
+    fn older_than(&self, most: Duration) -> Vec<String> {
+        let exceeds = |ms: u64| Duration::from_millis(ms) > most;
+        let late =
+            self.topics.iter().filter(|row| row.unsaved_for_ms.is_none_or(|ms| exceeds(ms.unsigned_abs())));
+        let mut late = Vec::from_iter(late.map(|row| row.topic.clone()));
+        if exceeds(self.metadata_behind_ms) {
+            late.push("the metadata".to_owned());
+        }
+        late
+    }
+
+    /// What is unknown exceeds each limit.
+    fn check(&self, args: &StatusArgs) -> Result<(), CliError> {
+        if let Some(fault) = &self.fault {
+            return Err(CliError::new(format!("the object store has a fault: {fault}")));
+        }
+        let fail =
+            |why: String| Err(CliError::new(format!("{why}\n  `highwater backup now` backs up at once")));
+        if self.backups == 0 {
+            return fail("there is no backup".to_owned());
+        }
+        if let Some(first) = self.missing_objects.first() {
+            let objects = count(self.missing_objects.len() as u64, "object", "objects");
+            return fail(format!("the store has lost {objects}, such as {first}"));
+        }
+        if args.max_records.is_some() || args.max_age.is_some() {
+            self.check_all_are_uploaded()?;
+        }
+        let lost: Option<u64> = self.topics.iter().map(|row| row.unsaved_records).sum();
+        if let Some(most) = args.max_records.filter(|most| lost.is_none_or(|lost| lost > *most)) {
+            let lost =
+                lost.map_or("an unknown number of records".to_owned(), |n| count(n, "record", "records"));
+            return fail(format!("a restore would lose {lost}, and --max-records is {most}"));
+        }
+        let late = args.max_age.map(|most| self.older_than(most)).unwrap_or_default();
+        if late.is_empty() {
+            return Ok(());
+        }
+        fail(format!("the backup is older than --max-age for {}", listed(&late)))
+    }
+}

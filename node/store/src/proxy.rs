@@ -1,0 +1,85 @@
+//! `highwater.tiering.proxy`: connections to the store go through a tunnel (HTTP CONNECT).
+
+use crate::failure::causes;
+use crate::refused;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use highwater_tier::store::StoreError;
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use percent_encoding::percent_decode_str;
+use std::fmt;
+use tokio::net::TcpStream;
+use tower_service::Service;
+use url::Url;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Proxy {
+    tunnel: Tunnel<HttpConnector>,
+    /// Host and port.
+    server: String,
+    /// The host of the store, if the settings name one.
+    store_host: Option<String>,
+}
+
+/// A proxy that cannot be reached, or refuses the tunnel.
+#[derive(Debug)]
+pub(crate) struct ProxyFailure(String);
+
+impl fmt::Display for ProxyFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ProxyFailure {}
+
+impl Proxy {
+    /// The error does not show the setting, which may have a password.
+    pub(crate) fn new(setting: &str, endpoint: Option<&str>, tcp: HttpConnector) -> Result<Self, StoreError> {
+        let wrong =
+            || refused("highwater.tiering.proxy takes http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
+        let text = if setting.contains("://") { setting.to_owned() } else { format!("http://{setting}") };
+        let url = Url::parse(&text).ok().filter(|url| url.scheme() == "http").ok_or_else(wrong)?;
+        let server = format!("{}:{}", url.host_str().ok_or_else(wrong)?, url.port().unwrap_or(80));
+        let mut tunnel = Tunnel::new(format!("http://{server}").parse().map_err(|_| wrong())?, tcp);
+        if !url.username().is_empty() {
+            let both = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+            let encoded = STANDARD.encode(Vec::from_iter(percent_decode_str(&both)));
+            tunnel =
+                tunnel.with_auth(HeaderValue::try_from(format!("Basic {encoded}")).map_err(|_| wrong())?);
+        }
+        let store_host =
+            endpoint.and_then(|endpoint| Some(Url::parse(endpoint).ok()?.host_str()?.to_owned()));
+        Ok(Self { tunnel, server, store_host })
+    }
+
+    /// The services that hand out a machine's keys speak plain HTTP, and answer only the machine itself.
+    pub(crate) fn carries(&self, uri: &Uri) -> bool {
+        let is_store = self
+            .store_host
+            .as_ref()
+            .is_some_and(|store| uri.host().is_some_and(|host| host.ends_with(store)));
+        is_store || uri.scheme_str() == Some("https")
+    }
+
+    pub(crate) async fn connect(mut self, uri: &Uri) -> Result<TcpStream, ProxyFailure> {
+        // The tunnel takes 443 for every URL without a port.
+        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
+        let target = format!("http://{}:{port}", uri.host().unwrap_or_default())
+            .parse()
+            .unwrap_or_else(|_| uri.clone());
+        match self.tunnel.call(target).await {
+            Ok(stream) => Ok(stream.into_inner()),
+            Err(error) => {
+                let cause = causes(&error).last().map(ToString::to_string).unwrap_or_default();
+                Err(ProxyFailure(format!(
+                    "the proxy {} (highwater.tiering.proxy) gives no tunnel: {cause}",
+                    self.server
+                )))
+            }
+        }
+    }
+}
