@@ -5,6 +5,7 @@ use super::copies::Copies;
 use super::drill::Drill;
 use super::failure::{Checked, Failure, Oracle};
 use super::ledger::{Key, Ledger};
+use super::store;
 use super::views::{self, Partition};
 use std::fmt::Debug;
 
@@ -36,7 +37,8 @@ pub(super) fn syncz(drill: &mut Drill) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster has just claimed that all replicas are in sync, so the files of each must hold every acknowledged record.
+/// The cluster has just claimed that all replicas are in sync, so the files of each must hold every acknowledged record. Those of
+/// a tiered topic may be in the store instead.
 pub(super) fn replicas_are_complete(drill: &mut Drill) -> Checked {
     let Some(partitions) = views::partitions(drill, "orders pairs") else { return Ok(()) };
     let copies = drill.copies();
@@ -49,14 +51,16 @@ pub(super) fn replicas_are_complete(drill: &mut Drill) -> Checked {
         let counts =
             |node: &i64| drill.running.contains(node) && !drill.damaged.contains(&(*node, name.clone()));
         partition.isr.retain(counts);
-        is_complete(&partition, &drill.ledger, &copies)?;
+        let is_tiered = drill.store.tiered.contains(&partition.topic);
+        let pieces = if is_tiered { store::pieces(&drill.shell) } else { String::new() };
+        is_complete(&partition, &drill.ledger, &copies, &pieces)?;
     }
     Ok(())
 }
 
-fn is_complete(partition: &Partition, ledger: &Ledger, copies: &Copies) -> Checked {
+fn is_complete(partition: &Partition, ledger: &Ledger, copies: &Copies, pieces: &str) -> Checked {
     let is_here = |key: &&Key| matches!(key, Key::Record { topic, partition: index, .. } if *topic == partition.topic && *index == partition.index);
-    for key in ledger.owed().filter(is_here) {
+    for key in ledger.owed().filter(is_here).filter(|key| !key.is_marked_in(pieces)) {
         let holders = copies.holders(key);
         let lacking = partition.isr.iter().find(|node| !holders.contains(&(**node, partition.name())));
         let Some(node) = lacking else { continue };

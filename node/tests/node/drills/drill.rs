@@ -6,6 +6,8 @@ use super::ledger::{Key, Ledger, Value};
 use super::options::Options;
 use super::plan::{Dice, Shape};
 use super::shell::{Ran, Shell};
+use super::store::Store;
+use super::views::listed;
 use super::way_out;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -62,6 +64,7 @@ pub(super) struct Drill {
     pub(super) stranded: BTreeSet<String>,
     /// Whether the only copy of the metadata was harmed.
     pub(super) is_metadata_harmed: bool,
+    pub(super) store: Store,
     numbers: u64,
 }
 
@@ -85,6 +88,7 @@ impl Drill {
             damaged: BTreeSet::new(),
             stranded: BTreeSet::new(),
             is_metadata_harmed: false,
+            store: Store::default(),
             numbers: 100,
         }
     }
@@ -183,10 +187,15 @@ impl Drill {
 
     /// Repeats a line that a healthy cluster must carry out.
     pub(super) fn insist(&mut self, line: &str) -> Checked {
+        self.insist_on_answer(line).map(drop)
+    }
+
+    /// The same for a line whose output is needed.
+    pub(super) fn insist_on_answer(&mut self, line: &str) -> Checked<Ran> {
         self.retry(self.patience, |drill| {
             let ran = drill.act(line);
             if ran.is_ok() {
-                return Ok(());
+                return Ok(ran);
             }
             let detail = format!("{line}\n{}", ran.said());
             Err(Failure::new(Oracle::ThereIsAWayOut, "a healthy cluster refuses a command", detail))
@@ -197,7 +206,8 @@ impl Drill {
     pub(super) fn launch(&mut self, node: i64) {
         if self.running.insert(node) {
             let odd = self.odd_settings.get(&node).map(|setting| format!(" --set {setting}"));
-            self.arrange(&format!("start {node}{}", odd.unwrap_or_default()));
+            let without_store = if self.store.is_forgotten_by(node) { "store= " } else { "" };
+            self.arrange(&format!("{without_store}start {node}{}", odd.unwrap_or_default()));
         }
     }
 
@@ -228,6 +238,17 @@ impl Drill {
         Ok(())
     }
 
+    /// Stops all nodes at the same moment, with SIGTERM.
+    pub(super) fn stop_all(&mut self) -> Checked {
+        let nodes = Vec::from_iter(std::mem::take(&mut self.running));
+        self.is_whole = false;
+        if self.act(&format!("stop {}", listed(&nodes).replace(',', " "))).is_ok() {
+            return Ok(());
+        }
+        let detail = nodes.iter().map(|node| self.last_words(*node)).collect();
+        Err(Failure::new(Oracle::ThereIsAWayOut, "a node does not end after SIGTERM", detail))
+    }
+
     /// The end of a node's log.
     pub(super) fn last_words(&self, node: i64) -> String {
         let log = self.shell.read(&format!("log{node}"));
@@ -247,7 +268,9 @@ impl Drill {
         deed(self);
         let is_exposed = self.has_weak_min_isr && !was_whole;
         let harm = Harm { nodes, before, after: self.copies(), is_exposed };
-        self.ledger.forgive(|key| harm.excuses(key));
+        // The store brings back the end of a log, but mends no flipped bit.
+        let is_in_store = |key: &Key| self.store.saved.contains(key) && self.damaged.is_empty();
+        self.ledger.forgive(|key| harm.excuses(key) && !is_in_store(key));
         self.stranded.extend(harm.stranded());
         self.harmed.extend(nodes);
     }

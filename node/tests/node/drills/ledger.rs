@@ -31,6 +31,10 @@ impl Key {
         }
     }
 
+    pub(super) fn is_marked_in(&self, files: &str) -> bool {
+        self.mark().is_some_and(|mark| files.contains(mark))
+    }
+
     pub(super) fn is_record_of(&self, name: &str) -> bool {
         matches!(self, Self::Record { topic, .. } if topic == name)
     }
@@ -62,7 +66,7 @@ impl Value {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Entry {
     acknowledged: Value,
     /// What was acknowledged before.
@@ -97,6 +101,27 @@ impl Ledger {
         for (key, entry) in &mut self.entries {
             entry.is_forgiven |= is_lost(key);
         }
+    }
+
+    /// A topic is made from the backup of another one.
+    pub(super) fn copy_topic(&mut self, from: &str, to: &str, is_in_backup: impl Fn(&Key) -> bool) {
+        let copy_of = |key: &Key| match key.clone() {
+            Key::Topic(topic) if topic == from => Some(Key::Topic(to.to_owned())),
+            Key::Record { topic, partition, text } if topic == from => {
+                Some(Key::Record { topic: to.to_owned(), partition, text })
+            }
+            _ => None,
+        };
+        let saved = self.entries.iter().filter(|(key, _)| is_in_backup(key));
+        let copies = saved.filter_map(|(key, entry)| Some((copy_of(key)?, entry.clone())));
+        self.entries.extend(Vec::from_iter(copies));
+    }
+
+    /// The subject to which a cluster has once given this id. Records may name it, also if the schema is deleted or lost.
+    pub(super) fn subject_with_id(&self, id: &Value) -> Option<&Key> {
+        let had_it = |entry: &Entry| entry.acknowledged == *id || entry.earlier.contains(id);
+        let mut schemas = self.entries.iter().filter(|(key, _)| matches!(key, Key::Schema { .. }));
+        schemas.find(|(_, entry)| had_it(entry)).map(|(key, _)| key)
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {

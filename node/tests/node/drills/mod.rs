@@ -4,6 +4,7 @@
 //! does, but not the timing of the processes.
 
 mod audit;
+mod backup;
 mod claims;
 mod copies;
 mod drill;
@@ -14,6 +15,7 @@ mod plan;
 mod shell;
 mod shrink;
 mod steps;
+mod store;
 mod views;
 mod way_out;
 
@@ -52,7 +54,12 @@ fn run(options: &Options, shape: Shape, steps: &[Draw]) -> Option<Failed> {
         drill.commands.push("# the way out".to_owned());
         way_out::mend(&mut drill)?;
         audit::audit(&mut drill)?;
-        steps::use_cluster(&mut drill)
+        steps::use_cluster(&mut drill)?;
+        if shape.has_store {
+            drill.commands.push("# the last restore".to_owned());
+            steps::last_restore(&mut drill)?;
+        }
+        Ok(())
     };
     let failure = all().err()?;
     Some(Failed { failure, steps: begun, dir: drill.shell.keep(), commands: drill.commands })
@@ -137,12 +144,15 @@ fn seeded_drills_lose_nothing_claim_nothing_false_and_find_a_way_out() {
     assert!(failed.is_empty(), "the drills of these seeds have failed, as told above: {failed:?}");
 }
 
+/// The cluster on which the oracles themselves are tested.
+const ONE_NODE: Shape =
+    Shape { nodes: 1, min_isr: 1, unlucky: 1, has_odd_file: false, has_snapshots: false, has_store: false };
+
 /// Behind the ledger's back, a real node is made to break each promise.
 #[test]
 fn each_oracle_notices_what_it_is_there_for() {
     let options = Options { has_mounts: false, ..Options::from_variables() };
-    let shape = Shape { nodes: 1, min_isr: 1, unlucky: 1, has_odd_file: false, has_snapshots: false };
-    let drill = &mut Drill::new(&options, shape);
+    let drill = &mut Drill::new(&options, ONE_NODE);
     steps::found_cluster(drill).unwrap();
     steps::use_cluster(drill).unwrap();
     audit::audit(drill).unwrap();
@@ -161,4 +171,19 @@ fn each_oracle_notices_what_it_is_there_for() {
     drill.end(1, true).unwrap();
     drill.arrange("rm -r d1 && touch d1");
     assert_eq!(broken(way_out::mend(drill)), Oracle::ThereIsAWayOut);
+}
+
+#[test]
+fn a_backup_that_lacks_records_or_stands_still_is_noticed() {
+    let options = Options { has_mounts: false, ..Options::from_variables() };
+    let drill = &mut Drill::new(&options, Shape { has_store: true, ..ONE_NODE });
+    steps::found_cluster(drill).unwrap();
+    backup::catch_up(drill).unwrap();
+    backup::confirm_complete(drill).unwrap();
+
+    backup::pause_uploads(drill).unwrap();
+    steps::use_cluster(drill).unwrap();
+    assert_eq!(backup::confirm_complete(drill).unwrap_err().oracle, Oracle::SuccessIsTrue);
+    drill.patience = Duration::from_secs(2);
+    assert_eq!(backup::catch_up(drill).unwrap_err().oracle, Oracle::ThereIsAWayOut);
 }

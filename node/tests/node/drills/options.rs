@@ -8,15 +8,22 @@ use std::time::Duration;
 
 /// The seeds of `cargo test`. Each fails with the release d2540c6.
 const FIXED_SEEDS: &[u64] = &[
-    168, // The files of a leader and of the controller differ in `min.insync.replicas`.
-    411, // A leader's volume is mounted again.
-    27,  // `/syncz` is asked after a disk was replaced.
-    28,  // The quorum is lost.
-    10,  // All replicas of `__schemas` are lost.
-    32,  // A bit flips in the metadata log.
-    20,  // A leader's disk is full.
-    53,  // The last voter is to be removed.
+    168,   // The files of a leader and of the controller differ in `min.insync.replicas`.
+    411,   // A leader's volume is mounted again.
+    27,    // `/syncz` is asked after a disk was replaced.
+    28,    // The quorum is lost.
+    10,    // All replicas of `__schemas` are lost.
+    32,    // A bit flips in the metadata log.
+    20,    // A leader's disk is full.
+    53,    // The last voter is to be removed.
+    57270, // A copy of the disks runs beside the cluster, with the same store.
+    57187, // A new cluster is restored after a clean stop.
+    57354, // A schema is registered after a restore whose backup lacks one.
+    57322, // The only replica of a partition is lost, and the store has its records.
 ];
+
+/// Nodes use the processor also while they wait, so on two cores more drills at once take longer in all.
+const SIDE_BY_SIDE: usize = 6;
 
 #[derive(Clone)]
 pub(super) struct Options {
@@ -42,7 +49,7 @@ impl Options {
             program: std::fs::canonicalize(&program).unwrap_or_else(|error| panic!("{program}: {error}")),
             seeds: variable("DRILL_SEEDS").map_or_else(|| FIXED_SEEDS.to_vec(), |text| seeds(&text)),
             steps: variable("DRILL_STEPS").map(steps),
-            side_by_side: variable("DRILL_JOBS").map_or(FIXED_SEEDS.len(), |text| number(&text) as usize),
+            side_by_side: variable("DRILL_JOBS").map_or(SIDE_BY_SIDE, |text| number(&text) as usize),
             keeps_going: variable("DRILL_KEEP_GOING").is_some(),
             shrinks: variable("DRILL_NO_SHRINK").is_none(),
             patience: Duration::from_secs(variable("DRILL_PATIENCE").map_or(60, |text| number(&text))),
@@ -62,7 +69,7 @@ fn has_mounts() -> bool {
     }
     let why = "`unshare -Urm` cannot mount a tmpfs here";
     assert!(variable("DRILL_NEEDS_MOUNTS").is_none(), "{why}, and DRILL_NEEDS_MOUNTS is set");
-    say(&format!("drills: {why}, so full and remounted disks are LEFT OUT"));
+    say(&format!("drills: {why}, so the steps that need namespaces are LEFT OUT"));
     false
 }
 

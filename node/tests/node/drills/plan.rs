@@ -2,11 +2,17 @@
 //!
 //! Each step has dice of its own, so it chooses as before when the shrinker takes other steps away.
 
-use super::steps::{OPENING, STEPS, Step};
+use super::steps::{OPENING, STEPS, STORE_STEPS, Step};
 use std::fmt;
 
 /// Steps that a seed draws, behind the opening ones.
 const DRAWN_STEPS: u64 = 7;
+
+/// The same in a drill with an object store, whose steps take longer and which ends with a restore.
+const DRAWN_STEPS_WITH_STORE: u64 = 5;
+
+/// This seed and all higher ones stand for clusters that back up into an object store.
+const FIRST_SEED_WITH_STORE: u64 = 57_000;
 
 /// SplitMix64. It is written out here because a seed must mean the same after an upgrade of a crate.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +66,8 @@ pub(super) struct Shape {
     pub(super) has_odd_file: bool,
     /// Whether nodes write snapshots of the metadata all the time.
     pub(super) has_snapshots: bool,
+    /// Whether the nodes back up into an object store.
+    pub(super) has_store: bool,
 }
 
 /// A step, and the seed of its dice.
@@ -73,7 +81,8 @@ impl Draw {
     /// Reads what `Display` writes.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (name, seed) = text.split_once(':')?;
-        Some(Self { step: STEPS.iter().find(|step| step.name == name)?, seed: seed.parse().ok()? })
+        let step = STEPS.iter().chain(STORE_STEPS).find(|step| step.name == name)?;
+        Some(Self { step, seed: seed.parse().ok()? })
     }
 }
 
@@ -85,7 +94,8 @@ impl fmt::Display for Draw {
 
 pub(super) fn shape(seed: u64) -> Shape {
     let mut dice = Dice::new(seed).named("shape");
-    let nodes = dice.pick(&[1, 3, 3, 3, 4, 4, 4, 4]);
+    let has_store = seed >= FIRST_SEED_WITH_STORE;
+    let nodes = dice.pick(if has_store { &[1, 1, 1, 3, 3, 3, 3, 4] } else { &[1, 3, 3, 3, 4, 4, 4, 4] });
     let is_cluster = nodes > 1;
     Shape {
         nodes,
@@ -93,6 +103,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         unlucky: if dice.one_in(2) { nodes } else { 1 + dice.below(nodes as u64) as i64 },
         has_odd_file: is_cluster && dice.one_in(3),
         has_snapshots: dice.one_in(2),
+        has_store,
     }
 }
 
@@ -100,33 +111,42 @@ pub(super) fn steps(seed: u64) -> Vec<Draw> {
     let mut dice = Dice::new(seed).named("steps");
     let opening = OPENING.iter().map(|name| STEPS.iter().find(|step| step.name == *name));
     let mut steps: Vec<&Step> = opening.map(|step| step.expect("it is in the table")).collect();
-    for _ in 0..DRAWN_STEPS {
+    let has_store = shape(seed).has_store;
+    for _ in 0..if has_store { DRAWN_STEPS_WITH_STORE } else { DRAWN_STEPS } {
+        let table = if has_store && dice.below(5) < 3 { STORE_STEPS } else { STEPS };
         let lottery = Dice::new(dice.roll());
         let before = steps[steps.len() - 1];
         // The same step again, with other dice, is a command that is repeated with other flags.
         let is_repeated = dice.one_in(4) && before.is_command;
-        steps.push(if is_repeated { before } else { winner(lottery) });
+        steps.push(if is_repeated { before } else { winner(table, lottery) });
     }
     steps.into_iter().map(|step| Draw { step, seed: dice.below(10_000) }).collect()
 }
 
 /// Each step draws as many tickets as its weight, and the highest wins. So a new step in the table changes only those places of a
 /// seed that it wins.
-fn winner(lottery: Dice) -> &'static Step {
+fn winner(table: &'static [Step], lottery: Dice) -> &'static Step {
     let best_ticket = |step: &&Step| {
         let mut dice = lottery.named(step.name);
         (0..step.weight).map(|_| dice.roll()).max()
     };
-    STEPS.iter().max_by_key(best_ticket).expect("there are steps")
+    table.iter().max_by_key(best_ticket).expect("there are steps")
 }
 
 #[test]
 fn seeds_reach_every_step_and_a_printed_step_can_be_read_again() {
-    let drawn: Vec<Draw> = (0..200).flat_map(|seed| steps(seed).split_off(OPENING.len())).collect();
-    for step in STEPS {
-        assert!(drawn.iter().any(|draw| draw.step.name == step.name), "no seed draws {}", step.name);
-    }
-    for text in drawn.iter().map(Draw::to_string) {
-        assert_eq!(Draw::parse(&text).map(|draw| draw.to_string()), Some(text));
+    for (first, has_store) in [(0, false), (FIRST_SEED_WITH_STORE, true)] {
+        let seeds = first..first + 400;
+        let drawn: Vec<Draw> = seeds.flat_map(|seed| steps(seed).split_off(OPENING.len())).collect();
+        let is_drawn = |step: &Step| drawn.iter().any(|draw| draw.step.name == step.name);
+        for step in STEPS {
+            assert!(is_drawn(step), "no seed from {first} on draws {}", step.name);
+        }
+        for step in STORE_STEPS {
+            assert_eq!(is_drawn(step), has_store, "seeds from {first} on, and {}", step.name);
+        }
+        for text in drawn.iter().map(Draw::to_string) {
+            assert_eq!(Draw::parse(&text).map(|draw| draw.to_string()), Some(text));
+        }
     }
 }

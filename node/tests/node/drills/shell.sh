@@ -1,20 +1,29 @@
 # The functions that the commands of a drill use. A drill reads this file into bash, and so does whoever pastes its commands.
-# Node N keeps its data in dN, and the log of its last process in logN.
+# Node N keeps its data in dN, and the log of its last process in logN. Nodes 11 to 14 are nodes 1 to 4 of a second cluster.
 set -o pipefail
 pids=()
 
 # drill PORT NODES [FLAG...]: prepares the current directory for a cluster whose nodes all get these flags.
 drill() {
-  port=$1 nodes=$2 flags=("${@:3}") controllers= HIGHWATER_BOOTSTRAP=
-  local n
-  for n in $(seq "$nodes"); do
-    mkdir "d$n"
-    HIGHWATER_BOOTSTRAP+=${HIGHWATER_BOOTSTRAP:+,}127.0.0.1:$((port + n))
-    [ "$n" -gt 3 ] || controllers+=${controllers:+,}$n@127.0.0.1:$((port + 4 + n))
-  done
-  export HIGHWATER_BOOTSTRAP
+  nodes=$2 flags=("${@:3}")
+  cluster 0 "$1"
+  ask 0
   trap 'kill -KILL "${pids[@]}" 2>/dev/null; wait' EXIT
 }
+
+# cluster C PORT: gives the first cluster (0) or the second one (1) its ports and new directories.
+cluster() {
+  ports[$1]=$2 brokers[$1]= controllers[$1]=
+  local n
+  for n in $(seq "$nodes"); do
+    rm -rf "d$((10 * $1 + n))" && mkdir "d$((10 * $1 + n))" || return
+    brokers[$1]+=${brokers[$1]:+,}127.0.0.1:$(($2 + n))
+    [ "$n" -gt 3 ] || controllers[$1]+=${controllers[$1]:+,}$n@127.0.0.1:$(($2 + 4 + n))
+  done
+}
+
+# ask C: the following commands go to this cluster.
+ask() { export HIGHWATER_BOOTSTRAP=${brokers[$1]}; }
 
 # volume N...: gives each node a small file system of its own.
 volume() {
@@ -23,17 +32,23 @@ volume() {
 }
 
 # start N [FLAG...]: starts a node, and does not wait. The short times are what keeps a drill short.
+# The node backs up into the directory stores/$store, if that variable is set. It runs behind the words of $prefix.
 start() {
-  local n=$1
+  local n=$1 id=$(($1 % 10)) port=${ports[$1 / 10]} backup=()
+  [ -z "$store" ] || backup=(
+    --set "highwater.tiering.url=file://$PWD/stores/$store" --set highwater.tiering.backup=true
+    --set highwater.tiering.interval.ms=300 --set highwater.tiering.metadata.interval.ms=300
+    --set remote.log.manager.task.interval.ms=200 --set remote.log.manager.task.retry.backoff.max.ms=1000
+  )
   [ ! -e "log$n" ] || cat "log$n" >>"log$n.earlier"
   : >"ready$n"
   : >"log$n"
-  highwater serve --node-id "$n" --data-dir "d$n" --initial-controllers "$controllers" \
-    --listen "127.0.0.1:$((port + n))" --peer-listen "127.0.0.1:$((port + 4 + n))" \
-    --admin "127.0.0.1:$((port + 100 + n))" --schemas "127.0.0.1:$((port + 104 + n))" \
+  $prefix highwater serve --node-id "$id" --data-dir "d$n" --initial-controllers "${controllers[n / 10]}" \
+    --listen "127.0.0.1:$((port + id))" --peer-listen "127.0.0.1:$((port + 4 + id))" \
+    --admin "127.0.0.1:$((port + 100 + id))" --schemas "127.0.0.1:$((port + 104 + id))" \
     --set replica.lag.time.max.ms=4000 --set offsets.topic.num.partitions=2 --set auto.create.topics.enable=false \
     --set authorizer.class.name=StandardAuthorizer --set super.users=User:ANONYMOUS \
-    --set highwater.disk.free.bytes.min=0 "${flags[@]}" "${@:2}" >>"ready$n" 2>>"log$n" &
+    --set highwater.disk.free.bytes.min=0 "${backup[@]}" "${flags[@]}" "${@:2}" >>"ready$n" 2>>"log$n" &
   pids[n]=$!
 }
 
@@ -51,13 +66,15 @@ ready() {
   return 1
 }
 
-# stop N [SECONDS]: SIGTERM. Fails, and kills the node, if it has not ended in time.
+# stop N...: SIGTERM, for all at once. Fails, and kills a node, if it has not ended within a minute.
 stop() {
-  local end=$((SECONDS + ${2:-60})) status=0
-  ! runs "$1" || kill -TERM "${pids[$1]}"
-  while runs "$1" && [ $SECONDS -lt $end ]; do sleep 0.1; done
-  ! runs "$1" || status=1
-  crash "$1"
+  local n end=$((SECONDS + 60)) status=0
+  for n; do ! runs "$n" || kill -TERM "${pids[n]}"; done
+  for n; do
+    while runs "$n" && [ $SECONDS -lt $end ]; do sleep 0.1; done
+    ! runs "$n" || status=1
+    crash "$n"
+  done
   return $status
 }
 
@@ -69,7 +86,7 @@ crash() {
 }
 
 # syncz N: asks /syncz of the node.
-syncz() { timeout -k1 10 highwater health --sync --admin "127.0.0.1:$((port + 100 + $1))"; }
+syncz() { timeout -k1 10 highwater health --sync --admin "127.0.0.1:$((ports[0] + 100 + $1))"; }
 
 # empty N: the node's disk is replaced by an empty one.
 empty() { find "d$1" -mindepth 1 -delete; }
@@ -98,4 +115,29 @@ remount() {
   done <"sizes$1"
   # The old file system stays until the new one is there, which so gets another device number.
   mkdir -p old && mount --bind "d$1" old && umount "d$1" && volume "$1" && cp -a old/. "d$1" && umount old
+}
+
+# persist COMMAND...: repeats a command that fails while a node is in the middle of a write.
+persist() {
+  local end=$((SECONDS + 30))
+  until "$@"; do [ $SECONDS -lt $end ] || return 1; done
+}
+
+# unmount_store: an empty directory takes the place of the store, as when its volume is not mounted.
+unmount_store() { mv stores/main stores/away && mkdir -p stores/main; }
+
+# mount_store: the store is back, and what was written to the empty directory is out of sight.
+mount_store() {
+  rm -rf stores/main
+  mv -T stores/away stores/main
+}
+
+# isolate: makes a network of its own, in which the commands behind $isolated run.
+isolate() {
+  crash 10
+  : >isolated
+  PATH=$PATH:/usr/sbin unshare -n sh -c 'ip link set lo up && echo >isolated && exec sleep infinity' &
+  pids[10]=$! isolated="nsenter -n -t $!"
+  while runs 10 && [ ! -s isolated ]; do sleep 0.1; done
+  runs 10
 }

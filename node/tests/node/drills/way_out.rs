@@ -1,11 +1,11 @@
 //! The third oracle: there is a way out. It does only what the program's messages name, and what `docs/operations.md` and
 //! `docs/cluster.md` prescribe. It orders a loss only where a step has destroyed the last complete copy.
 
-use super::claims;
 use super::drill::{Drill, highwater, highwater_within};
 use super::failure::{Checked, Failure, Oracle};
 use super::ledger::Key;
 use super::views::{self, Partition, items, text};
+use super::{backup, claims, store};
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use std::time::Instant;
 const REVIVALS_MAX: usize = 3;
 
 /// The commands that a message names in backticks, without the program's name.
-fn named_commands(message: &str) -> Vec<String> {
+pub(super) fn named_commands(message: &str) -> Vec<String> {
     let quoted = message.split('`').skip(1).step_by(2);
     let is_plain =
         |words: &&str| words.chars().all(|it| it.is_ascii_alphanumeric() || " -_.,:/=@".contains(it));
@@ -32,6 +32,7 @@ fn is_harmless(words: &str) -> bool {
 /// Brings the cluster back to health, and checks what it then claims.
 pub(super) fn mend(drill: &mut Drill) -> Checked {
     drill.make_room();
+    let had_store_fault = store::end_fault(drill)?;
     for node in drill.nodes() {
         drill.launch(node);
     }
@@ -77,7 +78,8 @@ pub(super) fn mend(drill: &mut Drill) -> Checked {
     drill.harmed.clear();
     // A damaged segment may be noticed only later.
     drill.stranded.retain(|name| drill.damaged.iter().any(|(_, damaged)| damaged == name));
-    claims::replicas_are_complete(drill)
+    claims::replicas_are_complete(drill)?;
+    if had_store_fault { backup::catch_up(drill) } else { Ok(()) }
 }
 
 /// If a node has ended by itself, does what its last words say, and starts it again.
@@ -182,13 +184,15 @@ pub(super) fn elect_unclean(drill: &mut Drill, partition: &Partition) {
         let is_here = holders.iter().any(|(_, held)| *held == name);
         let is_kept = candidates.iter().all(|node| holders.contains(&(*node, name.clone())));
         // Only a record has one value, so that its mark proves that a replica is not behind.
-        is_here && !(is_kept && matches!(key, Key::Record { .. }))
+        is_here && !(is_kept && matches!(key, Key::Record { .. })) && !drill.store.saved.contains(key)
     });
 }
 
 /// The runbook for a lost quorum. All nodes are stopped.
 pub(super) fn recover_quorum(drill: &mut Drill, survivor: i64) -> Checked {
     for flag in ["", " --execute"] {
+        // The survivor may be behind its backup, and then waits for `backup reclaim`.
+        drill.store.needs_operator = true;
         let words = format!("cluster recover-quorum --data-dir d{survivor}{flag}");
         let ran = drill.act(&highwater_within(60, &words));
         if !ran.is_ok() {

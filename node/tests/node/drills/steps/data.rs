@@ -29,7 +29,12 @@ pub(super) fn try_write(drill: &mut Drill, topic: &str, partition: i64) {
 }
 
 /// The same where the cluster must take a record.
-pub(super) fn insist_on_record(drill: &mut Drill, topic: &str, partition: i64, padding: usize) -> Checked {
+pub(in crate::drills) fn insist_on_record(
+    drill: &mut Drill,
+    topic: &str,
+    partition: i64,
+    padding: usize,
+) -> Checked {
     // The list of commands gets the first attempt and the last one.
     let listed = drill.commands.len() + 1;
     let written = drill.retry(drill.patience, |drill| {
@@ -54,6 +59,30 @@ pub(super) fn produce(drill: &mut Drill, _: &mut Dice) -> Checked {
         try_write(drill, topic, partition);
     }
     Ok(())
+}
+
+/// The same where the cluster must take them.
+pub(super) fn insist_on_records(drill: &mut Drill) -> Checked {
+    PARTITIONS.into_iter().try_for_each(|(topic, partition)| insist_on_record(drill, topic, partition, 0))
+}
+
+/// Registers a schema that no cluster has seen, which must get an id that no other one has had.
+pub(super) fn insist_on_schema(drill: &mut Drill) -> Checked {
+    let (subject, input) = new_schema(drill);
+    let register = highwater(&format!("schema register {subject} - --type avro --json"));
+    let id = Value::Is(text(&drill.insist_on_answer(&format!("{input}{register}"))?.json()["id"]));
+    if let Some(other) = drill.ledger.subject_with_id(&id) {
+        let detail = format!("{subject} has the id of {other:?}: {id:?}");
+        return Err(Failure::new(Oracle::SuccessIsTrue, "a schema id is given out again", detail));
+    }
+    drill.ledger.acknowledge(Key::Schema { subject }, id);
+    Ok(())
+}
+
+/// A new subject, and the pipe that gives a command its schema.
+fn new_schema(drill: &mut Drill) -> (String, String) {
+    let number = drill.fresh_number();
+    (format!("subject-{number}"), format!(r#"echo '{{"type":"fixed","name":"F","size":{number}}}' | "#))
 }
 
 /// One of the keys that the ledger owes, for a command that deletes it.
@@ -96,9 +125,7 @@ pub(super) fn schema(drill: &mut Drill, dice: &mut Dice) -> Checked {
         drill.enter(&outcome, Key::Schema { subject }, Value::Absent);
         return Ok(());
     }
-    let number = drill.fresh_number();
-    let subject = format!("subject-{number}");
-    let input = format!(r#"echo '{{"type":"fixed","name":"F","size":{number}}}' | "#);
+    let (subject, input) = new_schema(drill);
     let outcome = drill.order(dice, &input, &format!("schema register {subject} - --type avro --json"));
     enter_told(drill, &outcome, Key::Schema { subject }, "/id");
     Ok(())

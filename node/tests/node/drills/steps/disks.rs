@@ -5,7 +5,7 @@ use crate::drills::copies::{entries, is_partition, name_of};
 use crate::drills::drill::{Drill, highwater};
 use crate::drills::failure::{Checked, Failure};
 use crate::drills::plan::Dice;
-use crate::drills::views::{self, items};
+use crate::drills::views::{self, Partition, items};
 use crate::drills::{audit, way_out};
 
 /// More than the pages of a full tmpfs have left.
@@ -30,7 +30,7 @@ const FILES: [(&str, &str); 12] = [
 
 /// Mends an earlier harm.
 pub(super) fn prepare(drill: &mut Drill) -> Checked {
-    if drill.harmed.is_empty() && drill.full.is_empty() {
+    if drill.harmed.is_empty() && drill.full.is_empty() && drill.store.fault.is_none() {
         return Ok(());
     }
     way_out::mend(drill)
@@ -217,6 +217,14 @@ pub(super) fn lose_internal_topic(drill: &mut Drill, dice: &mut Dice) -> Checked
     let node = drill.pick_node(dice);
     let topic = dice.pick(&["__schemas", "__consumer_offsets"]);
     let Some(partitions) = views::partitions(drill, topic) else { return Ok(()) };
+    lose_with_one_node(drill, &partitions, node)?;
+    drill.insist(&highwater("cluster reassign --internal"))?;
+    audit::audit(drill)
+}
+
+/// Moves all partitions of a topic to one node, takes its disk, and mends the cluster.
+pub(super) fn lose_with_one_node(drill: &mut Drill, partitions: &[Partition], node: i64) -> Checked {
+    let topic = partitions[0].topic.as_str();
     let alone = [node];
     let places: Vec<_> = partitions.iter().map(|partition| (topic, partition.index, &alone[..])).collect();
     drill.insist(&highwater(&format!("cluster undrain {node}")))?;
@@ -231,6 +239,5 @@ pub(super) fn lose_internal_topic(drill: &mut Drill, dice: &mut Dice) -> Checked
         drill.empty(&alone, true);
         way_out::mend(drill)?;
     }
-    drill.insist(&highwater("cluster reassign --internal"))?;
-    audit::audit(drill)
+    Ok(())
 }

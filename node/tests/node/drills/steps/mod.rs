@@ -3,18 +3,25 @@
 //! A step is a small function. It chooses with its own dice, runs lines of shell through the drill, and enters what was acknowledged
 //! in the ledger. It must work in any state and on any shape, if only by doing nothing.
 
+mod backups;
 mod cluster;
 mod data;
 mod disks;
 mod nodes;
+mod restores;
+mod second_cluster;
+mod store_faults;
 
 use super::drill::{Drill, highwater};
 use super::failure::Checked;
 use super::ledger::{Key, Value};
 use super::plan::Dice;
 use super::views::listed;
-use super::way_out;
+use super::{store, way_out};
 use crate::ports::cluster_ports;
+
+pub(super) use data::insist_on_record;
+pub(super) use restores::last_restore;
 
 type Run = fn(&mut Drill, &mut Dice) -> Checked;
 
@@ -35,7 +42,7 @@ const fn event(name: &'static str, weight: u32, run: Run) -> Step {
     Step { name, weight, is_command: false, run }
 }
 
-/// A new area, such as object stores, mirrors or HTTP, gets a file beside this one and its rows here.
+/// A new area, such as mirrors or HTTP, gets a file beside this one and its rows here.
 pub(super) const STEPS: &[Step] = &[
     command("produce", 6, data::produce),
     command("offset", 3, data::offset),
@@ -65,6 +72,29 @@ pub(super) const STEPS: &[Step] = &[
     event("lose-internal-topic", 1, disks::lose_internal_topic),
 ];
 
+/// The steps that need an object store. Drills with one draw from both tables.
+pub(super) const STORE_STEPS: &[Step] = &[
+    event("backup-now", 2, backups::now),
+    event("backup-status", 2, backups::status),
+    event("tier", 1, backups::tier),
+    event("sweep", 2, backups::sweep),
+    event("lose-only-replica", 3, backups::lose_only_replica),
+    event("unmount-store", 2, store_faults::unmount),
+    event("full-store", 2, store_faults::full),
+    event("forget-store", 2, store_faults::forget),
+    event("empty-store", 2, store_faults::empty),
+    event("lose-manifest", 2, store_faults::lose_manifest),
+    event("move-cluster", 3, restores::after_clean_stop),
+    event("lose-all-disks", 2, restores::after_backup_now),
+    event("lose-last-minutes", 2, restores::with_old_backup),
+    event("shorter-retention", 2, restores::with_shorter_retention),
+    event("restore-deleted", 2, restores::deleted_topic),
+    event("restore-beside", 2, restores::living_topic),
+    event("staging", 3, second_cluster::staging),
+    event("rival", 2, second_cluster::rival),
+    event("read-only", 2, second_cluster::read_only),
+];
+
 /// The first steps of each seed, which give the cluster something to lose.
 pub(super) const OPENING: [&str; 5] = ["produce", "offset", "schema", "setting", "acl"];
 
@@ -82,6 +112,9 @@ pub(super) fn found_cluster(drill: &mut Drill) -> Checked {
     drill.arrange(&line);
     if drill.has_mounts {
         drill.arrange(&format!("volume {}", listed(&drill.nodes()).replace(',', " ")));
+    }
+    if shape.has_store {
+        store::create(drill);
     }
     if shape.has_odd_file {
         drill.odd_settings.insert(shape.unlucky, format!("min.insync.replicas={}", 3 - shape.min_isr));
@@ -110,9 +143,7 @@ pub(super) fn found_cluster(drill: &mut Drill) -> Checked {
 
 /// A healthy cluster must take records, and changes of its metadata.
 pub(super) fn use_cluster(drill: &mut Drill) -> Checked {
-    for (topic, partition) in PARTITIONS {
-        data::insist_on_record(drill, topic, partition, 0)?;
-    }
+    data::insist_on_records(drill)?;
     data::insist_on_setting(drill)
 }
 
