@@ -1,4 +1,4 @@
-"""For tiering.py: a cluster with an S3 store, and the store itself."""
+"""For tiering.py and cold.py: a cluster with an S3 store, and the store itself."""
 
 import os
 import re
@@ -87,14 +87,16 @@ class Store:
 
 
 class Cluster(Broker):
-    """Three nodes that keep their ports and directories when they start again. Each also has a listener with logins."""
+    """Nodes that keep their ports and directories when they start again. Each also has a listener with logins."""
 
-    def __init__(self, place: Place, store: Store) -> None:
+    def __init__(self, place: Place, store: Store, nodes: int = NODES, settings: dict[str, str] | None = None) -> None:
         super().__init__("Highwater")
         self.place = place
         self.store = store
-        ports = free_ports(3 * NODES)
-        self.ports, self.login_ports, self.peer_ports = ports[:NODES], ports[NODES : 2 * NODES], ports[2 * NODES :]
+        self.nodes = nodes
+        self.settings = SETTINGS | (settings or {})
+        ports = free_ports(3 * nodes)
+        self.ports, self.login_ports, self.peer_ports = ports[:nodes], ports[nodes : 2 * nodes], ports[2 * nodes :]
         self.address = ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def home(self, node: int) -> Path:
@@ -105,7 +107,7 @@ class Cluster(Broker):
         listeners = (
             f"PLAINTEXT://127.0.0.1:{self.ports[node - 1]},SASL_PLAINTEXT://127.0.0.1:{self.login_ports[node - 1]}"
         )
-        settings = SETTINGS | {"listeners": listeners, "highwater.tiering.url": self.store.url}
+        settings = self.settings | {"listeners": listeners, "highwater.tiering.url": self.store.url}
         command = [self.place.highwater, "serve", "--admin=none", f"--data-dir={self.home(node)}", f"--node-id={node}"]
         command += [f"--peer-listen=127.0.0.1:{self.peer_ports[node - 1]}", f"--initial-controllers={voters}"]
         command += [f"--set={name}={value}" for name, value in settings.items()]
@@ -113,9 +115,9 @@ class Cluster(Broker):
             return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def start(self) -> None:
-        self.processes = [self.start_node(node) for node in range(1, NODES + 1)]
+        self.processes = [self.start_node(node) for node in range(1, self.nodes + 1)]
         self.wait_for(self.ports)
-        wait_until("all nodes have joined", lambda: len(self.admin().list_topics(timeout=5).brokers) == NODES)
+        wait_until("all nodes have joined", lambda: len(self.admin().list_topics(timeout=5).brokers) == self.nodes)
 
     def crash(self, node: int, away_seconds: float) -> None:
         self.processes[node - 1].kill()
@@ -125,7 +127,7 @@ class Cluster(Broker):
 
     def lose_all_disks(self) -> None:
         self.kill()
-        for node in range(1, NODES + 1):
+        for node in range(1, self.nodes + 1):
             shutil.rmtree(self.home(node))
 
     def run(self, *words: str) -> str:
@@ -133,7 +135,7 @@ class Cluster(Broker):
 
     def create(self, topic: str, partitions: int, settings: dict[str, int | str]) -> None:
         flags = [f"--config={name}={value}" for name, value in settings.items()]
-        self.run("topic", "create", topic, f"--partitions={partitions}", f"--replication-factor={NODES}", *flags)
+        self.run("topic", "create", topic, f"--partitions={partitions}", f"--replication-factor={self.nodes}", *flags)
 
     def admin(self) -> AdminClient:
         return AdminClient({"bootstrap.servers": self.address, "log_level": 0})

@@ -9,6 +9,8 @@ EARLIEST, LATEST, EARLIEST_LOCAL, LATEST_TIERED = -2, -1, -4, -5
 SECONDS_MAX = 60
 # The default of max.partition.fetch.bytes.
 FETCH_BYTES = 1 << 20
+# The default of fetch.max.bytes.
+ANSWER_BYTES = 50 << 20
 
 
 class Refused(Exception):
@@ -28,6 +30,8 @@ class Connection:
         return self.receive(size)[4:]
 
     def receive(self, size: int) -> memoryview:
+        if size > len(self.buffer):
+            self.buffer = bytearray(size)
         view = memoryview(self.buffer)[:size]
         filled = 0
         while filled < size:
@@ -47,30 +51,37 @@ class Connection:
             raise Refused(f"ListOffsets of {topic}-{partition}: error {error}")
         return int(offset)
 
-    def fetch(self, topic: str, partition: int, offset: int) -> tuple[int, int]:
-        """Fetch 4. Returns the next offset, and the bytes of the whole batches that came."""
+    def fetch_many(self, topic: str, offsets: dict[int, int], bytes_max: int = ANSWER_BYTES) -> int:
+        """Fetch 4. Returns the bytes of the whole batches that came, and moves the offsets behind them.
+
+        As clients do, it asks last for the partitions that have just had their turn.
+        """
         name = struct.pack(">h", len(topic)) + topic.encode()
-        head = struct.pack(">iiiibi", -1, 500, 1, FETCH_BYTES, 0, 1)
-        answer = self.ask(1, 4, head + name + struct.pack(">iiqi", 1, partition, offset, FETCH_BYTES))
-        at = 4 + 4 + len(name) + 4
-        _, error, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
-        if error != 0:
-            raise Refused(f"Fetch of {topic}-{partition} at {offset}: error {error}")
-        at = first = at + 26 + 16 * max(aborted, 0) + 4
-        while at + 27 <= len(answer):
-            base, length, last_delta = struct.unpack_from(">qi11xi", answer, at)
-            if at + 12 + length > len(answer):
-                break
-            at += 12 + length
-            offset = base + last_delta + 1
-        return offset, at - first
+        head = struct.pack(">iiiibi", -1, 500, 1, bytes_max, 0, 1) + name + struct.pack(">i", len(offsets))
+        answer = self.ask(1, 4, head + b"".join(struct.pack(">iqi", *place, FETCH_BYTES) for place in offsets.items()))
+        at, total = 4 + 4 + len(name) + 4, 0
+        while at < len(answer):
+            partition, error, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
+            if error != 0:
+                raise Refused(f"Fetch of {topic}-{partition} at {offsets[partition]}: error {error}")
+            at += 26 + 16 * max(aborted, 0) + 4
+            end = at + max(struct.unpack_from(">i", answer, at - 4)[0], 0)
+            while at + 27 <= end:
+                base, length, last_delta = struct.unpack_from(">qi11xi", answer, at)
+                if at + 12 + length > end:
+                    break
+                at += 12 + length
+                total += 12 + length
+                del offsets[partition]
+                offsets[partition] = base + last_delta + 1
+            at = end
+        return total
 
     def read(self, topic: str, partition: int, start: int, end: int) -> int:
         """Reads up to `end`, and returns the bytes."""
-        total = 0
-        while start < end:
-            start, size = self.fetch(topic, partition, start)
-            total += size
+        offsets, total = {partition: start}, 0
+        while offsets[partition] < end:
+            total += self.fetch_many(topic, offsets, FETCH_BYTES)
         return total
 
 
