@@ -233,7 +233,9 @@ async fn a_damaged_and_a_missing_object_are_named_and_all_else_is_read() {
     let log = broker.stop_cleanly();
     for (object, lost) in [(damaged, &lost[0]), (missing, &lost[1])] {
         let name = object.file_name().unwrap().to_str().unwrap();
-        let lines: Vec<_> = log.lines().filter(|line| line.contains(name)).collect();
+        // The controller's search for lost objects may have found it, too.
+        let is_of_read = |line: &&str| line.contains(name) && !line.contains("has lost an object");
+        let lines: Vec<_> = log.lines().filter(is_of_read).collect();
         let offsets = format!("offsets {} to {}", lost.start, lost.end - 1);
         assert!(lines.len() == 1 && lines[0].contains(&offsets), "{log}");
     }
