@@ -24,8 +24,8 @@ pub struct QuorumView {
     pub end: i64,
     /// How much of it may be on the device.
     pub durable: i64,
-    /// Who votes: by the log before the high watermark, and by the whole log.
-    pub voters: [VoterSet; 2],
+    /// Who votes: by the log before the high watermark, and by each change since.
+    pub voters: Vec<VoterSet>,
 }
 
 impl QuorumView {
@@ -36,6 +36,9 @@ impl QuorumView {
 
     fn see(quorum: &Quorum, log: &Log) -> Self {
         let (vote, high_watermark) = (quorum.stored_vote(), quorum.high_watermark());
+        let ends = high_watermark.0..=quorum.log_end().max(high_watermark).0;
+        let mut voters = Vec::from_iter(ends.map(|end| quorum.voters_at(Offset(end))));
+        voters.dedup();
         Self {
             key: quorum.me(),
             epoch: quorum.epoch().0,
@@ -44,7 +47,7 @@ impl QuorumView {
             high_watermark: high_watermark.0,
             end: quorum.log_end().0,
             durable: log.flushed_through().max(quorum.log_start().end).0,
-            voters: [quorum.voters_at(high_watermark).clone(), quorum.voters().clone()],
+            voters: voters.into_iter().cloned().collect(),
         }
     }
 }
@@ -125,8 +128,8 @@ impl QuorumLedger {
 
 /// O39: what a replica knows to be committed is held by a majority of those who vote. `views` are those that can be looked
 /// at; a voter that cannot, or whose disk was lost since, may have held it. A log counts as far as it is on the device.
-/// Who votes is told by the log before the
-/// high watermark, or by all of it: a leader goes by its newest set even before that is committed.
+/// Any set of voters from the high watermark on may have committed it: a leader goes by its newest set even before that is
+/// committed, and a replica that has restarted knows only an earlier high watermark.
 pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), String> {
     let holds = |id: BrokerId, disk: DirectoryId| match views.iter().find(|other| other.key.id == id) {
         Some(other) => {
@@ -144,7 +147,8 @@ pub fn majority_holds(view: &QuorumView, views: &[QuorumView]) -> Result<(), Str
     }
     let ends: Vec<_> =
         views.iter().map(|other| format!("{} {}, flushed {}", other.key, other.end, other.durable)).collect();
-    let voters: Vec<_> = view.voters[1].iter().map(|(id, voter)| (id, voter.directory_id)).collect();
+    let newest = view.voters.last().into_iter().flat_map(VoterSet::iter);
+    let voters: Vec<_> = newest.map(|(id, voter)| (id, voter.directory_id)).collect();
     Err(format!(
         "{} takes everything up to {} for committed; logs end at {ends:?}, voters are {voters:?}",
         view.key, view.high_watermark
@@ -197,7 +201,7 @@ mod tests {
             high_watermark,
             end,
             durable: end,
-            voters: [voters.clone(), voters],
+            voters: vec![voters],
         }
     }
 

@@ -41,7 +41,9 @@ impl Starts {
     /// Whether it has deleted records by itself. It may hear of a pointer before its leader: of one that starts later, or of
     /// one that ends tiering, with which it loses its cold records.
     fn has_deleted_since(&self, before: &Self) -> bool {
-        let has_ended_tiering = before.log < before.local && !self.pointer.is_tiered();
+        // A follower can start over at the store's end, and hear of the end of tiering, between two looks.
+        let was_tiered = before.log < before.local || before.pointer.is_tiered();
+        let has_ended_tiering = was_tiered && !self.pointer.is_tiered();
         before.log < self.log && self.pointer.start < self.log && !has_ended_tiering
     }
 }

@@ -142,7 +142,11 @@ fn judge_read(
     mut aborted: Vec<Aborted>,
 ) -> Result<(), String> {
     let offset = from.offset;
-    if read.records.is_empty() && offset < read.bounds.end && read.origin != Origin::StoreFails {
+    // The driver's checkpoints lag by any number of offsets, so after a restart the high watermark can lie inside of a batch.
+    let ends_in_batch =
+        ledger.behind(offset).first().is_some_and(|first| first.header.next_offset() > read.bounds.end);
+    let has_batch = offset < read.bounds.end && !ends_in_batch;
+    if read.records.is_empty() && has_batch && read.origin != Origin::StoreFails {
         return Err(format!("a read at offset {offset} gives nothing, and may go on to {}", read.bounds.end));
     }
     let mut committed = ledger.within(offset, read.bounds.end).iter();
