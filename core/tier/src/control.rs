@@ -125,6 +125,14 @@ pub struct Ownership {
     pub held_by: Option<BrokerId>,
 }
 
+impl Status {
+    /// Leaves out all that it says of other topics.
+    pub fn retain_topics(&mut self, is_meant: impl Fn(&str) -> bool) {
+        self.topics.retain(|topic| is_meant(&topic.name));
+        self.missing.retain(|it| it.partition.rsplit_once('-').is_none_or(|(topic, _)| is_meant(topic)));
+    }
+}
+
 impl Command {
     /// The bytes of the request.
     pub fn encode(&self) -> Bytes {

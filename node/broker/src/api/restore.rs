@@ -12,7 +12,7 @@ use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Restoration};
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, RestoreRequest, RestoreResponse};
 use highwater_protocol::{ErrorCode, Message};
-use highwater_tier::control::Command;
+use highwater_tier::control::{Answer, Command};
 use std::time::Duration;
 
 const KEY: i16 = RestoreRequest::KEY;
@@ -53,9 +53,15 @@ pub(super) fn handle(call: Call<'_>) {
     };
     if let Some(command) = command {
         let (backups, responder) = (cluster.metadata().backups().clone(), call.responder);
+        let access = call.broker.clone();
         return call.broker.spawn(async move {
             let response = match backups.command(command).await {
-                Ok(done) => RestoreResponse { survey: done.encode(), ..RestoreResponse::default() },
+                Ok(mut done) => {
+                    if let Answer::Status(status) = &mut done {
+                        status.retain_topics(|topic| access.shows(topic));
+                    }
+                    RestoreResponse { survey: done.encode(), ..RestoreResponse::default() }
+                }
                 Err(why) => RestoreResponse::refused(ErrorCode::InvalidRequest, why.to_string()),
             };
             answer(responder, &response);

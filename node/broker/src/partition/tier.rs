@@ -13,6 +13,7 @@ use highwater_tier::upload::{
     Failure, Local, LocalLog, Request, Rules, Shortfall, Task, Uploader, first_pending,
 };
 use std::collections::VecDeque;
+use std::task::Poll;
 use std::time::Duration;
 
 /// How many past positions of the last stable offset a partition remembers.
@@ -152,14 +153,12 @@ impl Partition {
         requested.ok().flatten()
     }
 
-    /// Whether it has done what it can for a request.
-    pub(crate) fn has_met(&self, request: &Request) -> bool {
-        self.inspect(|replica, log| request.is_met(replica, log)).unwrap_or(true)
-    }
-
-    /// What it could not do for a request that it has met.
-    pub(crate) fn shortfall(&self, request: &Request) -> Option<Shortfall> {
-        self.inspect(|replica, _| request.shortfall(replica)).ok().flatten()
+    /// Whether it has done what it can for a request, and then what it could not do.
+    pub(crate) fn outcome_of(&self, request: &Request) -> Poll<Option<Shortfall>> {
+        let outcome = self.inspect(|replica, log| {
+            if request.is_met(replica, log) { Poll::Ready(request.shortfall(replica)) } else { Poll::Pending }
+        });
+        outcome.unwrap_or(Poll::Ready(None))
     }
 
     /// Begins the turn that the partition is listed for.

@@ -33,6 +33,8 @@ impl Orders {
         }
         match command {
             Command::Status => {
+                // It loads a whole backup, and anybody who may describe the cluster can ask for it.
+                let _turn = self.status_turn.lock().await;
                 let status = status(&self.duties, &image).await?;
                 Ok(Answer::Status(Status { missing: self.missing(&image), ..status }))
             }
@@ -133,25 +135,34 @@ async fn reclaim(
     let has_our_id = found.claim.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
     found.was_never_ours =
         !found.is_settled && !has_our_id && !claim::was_ever_of(&*store, &owner, image).await?;
-    if !found.is_settled && !found.was_never_ours {
-        let newest = restore::newest_backup(&*store, &backup::list(&*store).await?, None).await?;
-        if let Some(theirs) =
-            newest.map(|chosen| chosen.backup).filter(|it| !is_own_history(image, &it.image))
-        {
-            found.newest_backup_at = Some(theirs.name.time);
-            found.topics_ahead = topics_ahead(&theirs.image, image);
-        }
-    }
-    if !executes || found.is_settled || found.was_never_ours || present != after {
+    if found.is_settled || found.was_never_ours {
         return Ok(Answer::Owner(found));
     }
-    let of_backups = backup::list(&*store).await?.last().map(|name| name.generation);
+    let backups = backup::list(&*store).await?;
+    let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
+    if let Some(theirs) = newest.filter(|it| !is_own_history(image, &it.image)) {
+        found.newest_backup_at = Some(theirs.name.time);
+        found.topics_ahead = topics_ahead(&theirs.image, image);
+    }
+    if !executes || present != after {
+        return Ok(Answer::Owner(found));
+    }
+    let of_backups = backups.last().map(|name| name.generation);
     let generation = present.max(of_backups).unwrap_or(0).max(image.restored_generation()) + 1;
-    let Standing::Ours(_) = claim::claim(&*store, generation, &owner, duties.clock().timestamp()).await?
-    else {
+    take_store(duties, &*store, generation, owner).await
+}
+
+/// Claims the store in a generation that nobody has used.
+async fn take_store(
+    duties: &Duties,
+    store: &dyn Store,
+    generation: u32,
+    owner: Owner,
+) -> Result<Answer, Refusal> {
+    let Standing::Ours(_) = claim::claim(store, generation, &owner, duties.clock().timestamp()).await? else {
         return Err("another cluster has just claimed the store".into());
     };
-    Receipt::default().write(&*store, &Receipt::name(generation)).await?;
+    Receipt::default().write(store, &Receipt::name(generation)).await?;
     duties
         .commit(|controller| controller.plan_reclaimed(generation))
         .await
@@ -173,9 +184,7 @@ async fn ownership(
     let Some((generation, owner)) = claim else { return Ok(Ownership::default()) };
     let newest = lease::newest(store, *generation, None).await?;
     let is_known = |token| image.store_lease().tokens.contains(&token);
-    let is_lost = duties.bucket.lease_fault().is_some();
-    let is_foreign =
-        |lease: &lease::Lease| !is_known(lease.token) || (is_lost && duties.bucket.lease().is_none());
+    let is_foreign = |lease: &lease::Lease| !is_known(lease.token) || duties.bucket.has_lost_lease();
     let is_fresh =
         |lease: &lease::Lease| !lease.is_released && lease.age(duties.clock().timestamp()) < lease.duration();
     let is_own = newest.is_none_or(|lease| lease.is_ok_and(|lease| !is_foreign(&lease)));

@@ -26,6 +26,7 @@ use highwater_tier::upload::{Request, Rules, Shortfall};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 const VERSION: u8 = 0;
@@ -106,6 +107,7 @@ pub(crate) struct Orders {
     backed_up: Mutex<Option<(u64, bool)>>,
     /// What the last audit has found.
     broken: Mutex<Vec<sweep::Broken>>,
+    pub(super) status_turn: tokio::sync::Mutex<()>,
 }
 
 fn remember<T>(known: &mut VecDeque<(u64, T)>, number: u64, value: T) {
@@ -128,6 +130,7 @@ impl Orders {
             uploads: Mutex::default(),
             backed_up: Mutex::default(),
             broken: Mutex::default(),
+            status_turn: tokio::sync::Mutex::default(),
         });
         orders.peers.handle(FrameKind::Backup, Arc::<Self>::downgrade(&orders));
         orders
@@ -368,10 +371,8 @@ impl Orders {
         let mut uploading = swap(Uploading::default());
         while let Some((partition, request)) = uploading.left.last() {
             if let Some(partition) = partition.upgrade() {
-                if !partition.has_met(request) {
-                    break;
-                }
-                uploading.shortfalls.extend(partition.shortfall(request).map(|why| (partition.id(), why)));
+                let Poll::Ready(shortfall) = partition.outcome_of(request) else { break };
+                uploading.shortfalls.extend(shortfall.map(|why| (partition.id(), why)));
                 uploading.shortfalls.truncate(SHORTFALLS_MAX);
             }
             uploading.left.pop();

@@ -96,9 +96,7 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
             "there is no topic {name}\n  `highwater topic list` shows the topics"
         )));
     }
-    let is_meant = |topic: &str| names.is_empty() || names.iter().any(|name| name == topic);
-    status.topics.retain(|topic| is_meant(&topic.name));
-    status.missing.retain(|it| it.partition.rsplit_once('-').is_none_or(|(topic, _)| is_meant(topic)));
+    status.retain_topics(|topic| names.is_empty() || names.iter().any(|name| name == topic));
     Ok(status)
 }
 

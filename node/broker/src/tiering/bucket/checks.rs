@@ -1,6 +1,6 @@
 //! What the active controller asks of the store before it takes a setting.
 
-use super::Bucket;
+use super::{Bucket, TAKING_OVER};
 use crate::runtime::clock::Clock;
 use highwater_core::config::StoreSettings;
 use highwater_core::metadata::MetadataImage;
@@ -14,11 +14,12 @@ impl Bucket {
     pub(crate) fn refusal_of_topics(&self, image: &MetadataImage) -> Option<String> {
         let has_uploaded = || image.pointers().any(|(_, pointer)| pointer.has_records());
         let why = match self.standing() {
-            Some(Standing::Foreign(claim)) => format!(
-                "the object store belongs to another cluster, {}. `highwater restore` takes it over, and \
-                 `highwater backup reclaim` takes it back after a mistaken restore; or give this cluster another prefix in highwater.tiering.url",
-                claim.owner.cluster_id
-            ),
+            Some(Standing::Foreign(claim)) => {
+                format!(
+                    "the object store belongs to another cluster, {}. {TAKING_OVER}",
+                    claim.owner.cluster_id
+                )
+            }
             Some(Standing::Unclaimed) if has_uploaded() => ClaimError::WrongStore.to_string(),
             Some(Standing::Unclaimed) if self.meter.has_just_failed() && self.meter.is_refused() => {
                 self.trouble()?

@@ -1,6 +1,6 @@
 //! Every node follows the store's newest claim. The active controller also makes the cluster's first one.
 
-use super::Metered;
+use super::{Metered, TAKING_OVER};
 use crate::tiering::duties::Duties;
 use highwater_core::metadata::{ConfigResource, FORMAT_FEATURE, FORMAT_TIERING, HAS_STORE, MetadataImage};
 use highwater_core::time::Instant;
@@ -165,9 +165,7 @@ impl Follower {
                 let id = &claim.owner.cluster_id;
                 let which = if image.cluster_id() == Some(id) { "another cluster with the id" } else { "the cluster" };
                 self.duties.bucket.set_obstacle(Some(format!(
-                    "the object store belongs to {which} {id}, so this cluster writes nothing there. `highwater \
-                     restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken restore; or give \
-                     this cluster another prefix in highwater.tiering.url"
+                    "the object store belongs to {which} {id}, so this cluster writes nothing there. {TAKING_OVER}"
                 )));
             }
             Standing::Unclaimed => self.wait(

@@ -51,7 +51,7 @@ impl Bucket {
     /// Whether uploads can succeed now or soon: the store answers, is this cluster's, and no other has its lease.
     pub(in crate::tiering) fn is_usable(&self) -> bool {
         let state = self.state.lock();
-        let is_lost = state.lease_fault.is_some() && state.lease.is_none();
+        let is_lost = state.has_lost_lease();
         let is_ours = matches!(state.standing, Some(Standing::Ours(_)));
         drop(state);
         is_ours && !is_lost && !self.meter.has_just_failed()
@@ -60,8 +60,11 @@ impl Bucket {
     /// Whether another cluster has the claim or the lease.
     pub(in crate::tiering) fn is_taken(&self) -> bool {
         let state = self.state.lock();
-        matches!(state.standing, Some(Standing::Foreign(_)))
-            || (state.lease_fault.is_some() && state.lease.is_none())
+        matches!(state.standing, Some(Standing::Foreign(_))) || state.has_lost_lease()
+    }
+
+    pub(in crate::tiering) fn has_lost_lease(&self) -> bool {
+        self.state.lock().has_lost_lease()
     }
 
     /// A checksum of what tells this store from another.

@@ -25,6 +25,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
+/// What an operator can do about a store that another cluster has claimed.
+const TAKING_OVER: &str = "`highwater restore` takes it over, and `highwater backup reclaim` takes it back after a mistaken \
+    restore; or give this cluster another prefix in highwater.tiering.url";
+
 /// Opens the store that these settings name. It sends no request, and does not wait for the network.
 pub type OpenStore = Arc<dyn Fn(&StoreSettings) -> Result<Arc<dyn Store>, StoreError> + Send + Sync>;
 
@@ -66,6 +70,11 @@ struct State {
 impl State {
     fn generation(&self) -> Option<u32> {
         self.standing.as_ref()?.generation().filter(|_| self.is_leased)
+    }
+
+    /// Whether another cluster has the lease, or nobody can read it.
+    const fn has_lost_lease(&self) -> bool {
+        self.lease_fault.is_some() && self.lease.is_none()
     }
 
     /// Lets the store know what it may do.
