@@ -82,7 +82,7 @@ def speed_beside_slow_reader(cluster: Cluster, end: int) -> float:
 def measure(run: Run, relay: Relay) -> None:
     cluster = run.cluster
     write_quiet_week(cluster)
-    cluster.run("config", "set", "highwater.tiering.interval.ms=20000", "remote.log.manager.task.interval.ms=1000")
+    cluster.run("config", "set", "highwater.tiering.interval.ms=20000")
     for topic, partitions, megabytes in (("wide", WIDE_PARTITIONS, 1000), ("cold", 1, 600), ("local", 1, 600)):
         cluster.create(topic, partitions, {} if topic == "local" else TIERED)
         loads.produce(cluster, topic, partitions, run.scaled(megabytes) // loads.RECORD_BYTES)
@@ -141,7 +141,7 @@ def main() -> None:
             "highwater.tiering.endpoint": relay.url,
             # Until the quiet week is written, each record becomes a piece.
             "highwater.tiering.interval.ms": "1",
-            "remote.log.manager.task.interval.ms": "10",
+            "remote.log.manager.task.interval.ms": "1000",
         }
         cluster = Cluster(Place(args.highwater, Path(), directory), store, nodes=1, settings=settings)
         try:
