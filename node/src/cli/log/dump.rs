@@ -2,11 +2,14 @@
 
 use super::places::{LogDir, Place, Segment};
 use super::walk::{Found, Next, Walk};
+use bytes::Bytes;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{bytes, json_line};
 use highwater_core::batch::{Record, TimestampType, records};
+use highwater_core::config::BROKER;
 use highwater_core::ids::Offset;
+use highwater_core::metadata::{self, MirrorRecord};
 use highwater_report::record::RecordJson;
 use highwater_report::{CliError, datetime};
 use serde::Serialize;
@@ -169,11 +172,30 @@ fn read(found: &Found) -> (Vec<Record>, Option<String>) {
     };
     for record in reader {
         match record {
-            Ok(record) => content.push(record),
+            Ok(record) => content.push(Record { value: record.value.map(without_secrets), ..record }),
             Err(error) => return (content, Some(error.to_string())),
         }
     }
     (content, None)
+}
+
+/// The metadata log has the credentials of mirrors and secret settings, and people paste dumps into bug reports.
+fn without_secrets(value: Bytes) -> Bytes {
+    const HIDDEN: &str = "[hidden]";
+    let is_secret = |name: &str| {
+        name.ends_with("sasl.jaas.config")
+            || name.ends_with(".password")
+            || BROKER.definition(name).is_some_and(|it| it.is_sensitive())
+    };
+    let Ok(mut record) = metadata::Record::decode(&value) else { return value };
+    match &mut record {
+        metadata::Record::Mirror(MirrorRecord::Mirror(_, Some(mirror))) => mirror.client = HIDDEN.into(),
+        metadata::Record::Config { name, value: Some(text), .. } if is_secret(name) => {
+            HIDDEN.clone_into(text);
+        }
+        _ => return value,
+    }
+    record.encode().into()
 }
 
 fn record_json(record: &Record) -> RecordJson<'_> {
