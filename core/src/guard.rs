@@ -457,7 +457,7 @@ AssignmentEpoch,
     MirrorReportEpoch,
     /// A copied offset is not beyond what the copy has.
     CopiedOffsetsHeldBack,
-    /// A mirror leaves the offsets of a group alone once it has worked here.
+    /// A mirror leaves the offsets of a group alone in the topics on which it works here.
     CopiedOffsetsSpareMovedGroup,
     // -- object store
     /// A replica deletes local segments only below a committed pointer (O71).

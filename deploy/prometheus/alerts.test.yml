@@ -501,6 +501,21 @@ tests:
               summary: The source deleted records of orders before they were copied.
               runbook_url: docs/operations.md#a-mirror-lacks-records
 
+  - name: MirrorDiffers
+    interval: 1m
+    input_series:
+      - { series: 'highwater_mirror_findings{job="highwater",instance="n1",mirror="old",verdict="differs"}', values: 0x30 1x60 }
+      - { series: 'highwater_mirror_findings{job="highwater",instance="n1",mirror="old",verdict="unknown"}', values: 1x90 }
+    alert_rule_test:
+      - { eval_time: 45m, alertname: HighwaterMirrorDiffers, exp_alerts: [] }
+      - eval_time: 46m
+        alertname: HighwaterMirrorDiffers
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, mirror: old }
+            exp_annotations:
+              summary: Mirror old does not copy all that its source has.
+              runbook_url: docs/operations.md#a-mirror-differs-from-its-source
+
   - name: MirrorSourceGrown
     interval: 1m
     input_series:

@@ -256,6 +256,15 @@ groups:
           summary: "Mirror {{ $labels.mirror }} does not copy new topics and the offsets of groups."
           runbook_url: docs/operations.md#a-mirror-is-behind
 
+      - alert: HighwaterMirrorDiffers
+        expr: sum without (verdict) (highwater_mirror_findings{verdict=~"differs|pending"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} does not copy all that its source has."
+          runbook_url: docs/operations.md#a-mirror-differs-from-its-source
+
       - alert: HighwaterMirrorLag
         expr: highwater_mirror_lag_seconds > 60
         for: 5m

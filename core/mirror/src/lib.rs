@@ -4,9 +4,10 @@
 //! | module | what it decides | where it runs |
 //! | --- | --- | --- |
 //! | [`copy`] | what to fetch, whether the source still has what was copied, when a partition stops | each leader |
-//! | [`catalog`] | which topics and settings come along | the active controller, and `mirror check` |
+//! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings come along | the active controller, and `mirror check` |
 //! | [`plan`] | the metadata records for a command, and for news from the source | the active controller |
 //! | [`offsets`] | which offsets of groups are copied | the active controller |
+//! | [`finding`] | what a difference that is not copied means for a move | the active controller, and each command |
 //! | [`promotion`] | whether nothing is missing | the active controller |
 //! | [`message`] | what commands, controller and leaders send each other | |
 //!
@@ -18,8 +19,12 @@
 
 pub mod catalog;
 pub mod copy;
+pub mod error;
+pub mod finding;
 pub mod message;
 pub mod offsets;
 pub mod plan;
 pub mod promotion;
+pub mod selection;
+pub mod settings;
 pub mod status;

@@ -2,11 +2,14 @@
 //!
 //! The bytes are one byte of version, and then postcard. Enums only grow at their end; anything else needs a new version.
 
-use crate::status::{MirrorStatus, PartitionReport};
+use crate::catalog::Catalog;
+use crate::finding::Finding;
+use crate::status::{Details, MirrorStatus, PartitionReport};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
+use highwater_core::coordinator::group::HeldGroup;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::metadata::Mirror;
+use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::security::Secret;
 use highwater_protocol::ErrorCode;
 use serde::de::DeserializeOwned;
@@ -16,7 +19,7 @@ use std::fmt;
 const VERSION: u8 = 0;
 
 /// One step of `highwater mirror`. Each can be sent again. An empty list of topics means all topics of the mirror.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a mirror, or changes the one of this name. The controller fills in `cluster_id`. Answered by [`Answer::Done`].
     Create {
@@ -56,6 +59,65 @@ pub enum Command {
         /// Deletes the topics that are not promoted. Without this they are a reason to refuse.
         deletes_topics: bool,
     },
+    /// As `Status`, and answered by [`Answer::Described`]. Earlier releases know neither this command nor the following ones.
+    Describe {
+        /// One mirror, or all.
+        name: Option<String>,
+    },
+    /// Compares both clusters now, and copies what can be copied. Answered by [`Answer::Described`].
+    Compare {
+        /// The mirror's name.
+        name: String,
+        /// Tells this command from earlier ones, whose comparisons began earlier.
+        number: u64,
+    },
+    /// As `Create`, with other options.
+    Define {
+        /// The mirror's name.
+        name: String,
+        /// What it copies.
+        mirror: Box<Mirror>,
+        /// Its options.
+        options: Box<MirrorOptions>,
+    },
+    /// What would a new mirror find, if its source had this catalog? Changes nothing. Answered by [`Answer::Found`].
+    Preview {
+        /// What it would copy.
+        mirror: Box<Mirror>,
+        /// Its options.
+        options: Box<MirrorOptions>,
+        /// What the command has read.
+        catalog: Box<Catalog>,
+    },
+    /// Lets groups that have worked here follow the source again. Answered by [`Answer::Attached`].
+    Attach {
+        /// The mirror's name.
+        mirror: String,
+        /// The groups.
+        groups: Vec<String>,
+        /// Without this nothing changes.
+        executes: bool,
+    },
+    /// The offsets that these topics have missed no longer count. Answered by [`Answer::Done`].
+    AcceptMissed(Scope),
+}
+
+/// The code of a refusal that only says that the source is being read. The same command, sent again, waits for the same work.
+pub const STILL_READING: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+
+/// An offset that `attach` replaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachedOffset {
+    /// The group's id.
+    pub group: String,
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// What the group had here.
+    pub from: Option<i64>,
+    /// What it gets from the source.
+    pub to: Option<i64>,
 }
 
 /// Topics of one mirror.
@@ -80,6 +142,12 @@ pub enum Answer {
     Promoted(Vec<String>),
     /// The topics as they were when the copy stopped, with their new phase. Those of an earlier attempt have no reports.
     FailedOver(Box<MirrorStatus>),
+    /// The mirrors, by name, each with its details.
+    Described(Vec<(MirrorStatus, Details)>),
+    /// What a comparison has found.
+    Found(Vec<Finding>),
+    /// The offsets that are replaced, or would be.
+    Attached(Vec<AttachedOffset>),
 }
 
 /// Why a command is refused.
@@ -95,6 +163,11 @@ impl Refusal {
     /// A refusal that another attempt will not change.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: message.into() }
+    }
+
+    /// A refusal after which the command is sent again.
+    pub fn for_now(message: impl Into<String>) -> Self {
+        Self { code: ErrorCode::RequestTimedOut, message: message.into() }
     }
 }
 
@@ -122,6 +195,10 @@ pub enum Question {
     Report(String),
     /// Its coordinators are to take these offsets.
     Offsets(Vec<GroupOffsets>),
+    /// The same, also in the place of offsets that were committed here. This question and the next need level 7.
+    Attach(Vec<GroupOffsets>),
+    /// What do the groups of these partitions of `__consumer_offsets` have in the topics of this mirror?
+    Held(String, Vec<TopicPartition>),
 }
 
 /// A broker's answer to a [`Question`].
@@ -133,6 +210,8 @@ pub enum Reply {
     Offsets(Vec<GroupOutcome>),
     /// It takes another node for the active controller.
     NotFromController,
+    /// What the groups have, or Kafka's error code.
+    Held(Result<Vec<HeldGroup>, i16>),
 }
 
 /// Offsets of one group, for our own partitions.
@@ -142,7 +221,7 @@ pub struct GroupOffsets {
     pub group: String,
     /// Whether it is a share group. Then these are its start offsets.
     pub is_share: bool,
-    /// Each offset with its metadata, in the order of the partitions.
+    /// Each offset with its metadata, in the order of the partitions. From level 7 on, −1 removes an offset.
     pub offsets: Vec<(TopicPartition, Offset, String)>,
 }
 

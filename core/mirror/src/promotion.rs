@@ -1,9 +1,10 @@
 //! Whether a mirror topic has everything, so that producers may be let in.
 
-use crate::status::{CopyState, PartitionReport, Reports};
+use crate::finding::{Finding, Verdict};
+use crate::status::{CopyState, PartitionReport, Reports, Stop};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, PartitionState};
+use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
 use std::time::Duration;
 
 /// The source's ends have to stand still for so long. Producers that have stopped may still have requests on their way.
@@ -39,7 +40,7 @@ pub fn hindrances(image: &MetadataImage, id: TopicId, source: &SourceEnds, repor
     };
     let name = &topic.name;
     if source.id != copy.source_id && copy.source_id != TopicId::ZERO {
-        return vec![format!("{name} was deleted and created again at the source")];
+        return vec![format!("{name}: {}", Stop::Recreated)];
     }
     let (ours, theirs) = (topic.partitions.len(), source.partitions.len());
     if ours != theirs {
@@ -53,6 +54,30 @@ pub fn hindrances(image: &MetadataImage, id: TopicId, source: &SourceEnds, repor
         }
     }
     found
+}
+
+/// A finding for each stopped partition of a topic. No waiting mends those.
+pub fn stops(image: &MetadataImage, id: TopicId, reports: &Reports) -> Vec<Finding> {
+    let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
+    let finding = |(_, stop)| Finding::of_topic(Verdict::Differs, &topic.name, format!("{stop}."));
+    stopped_partitions(topic, reports).into_iter().map(finding).collect()
+}
+
+/// The partitions of a topic whose present leaders have stopped.
+pub(crate) fn stopped_partitions<'a>(
+    topic: &Topic,
+    reports: &'a Reports,
+) -> Vec<(&'a PartitionReport, &'a Stop)> {
+    let mut stops = Vec::new();
+    for (index, state) in topic.partitions.iter() {
+        if let Some(report) = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })
+            && let CopyState::Stopped(stop) = &report.state
+            && is_current(report, state)
+        {
+            stops.push((report, stop));
+        }
+    }
+    stops
 }
 
 /// Whether a report is of the partition's present leader. Another one may have another log.

@@ -1,11 +1,13 @@
 //! How a mirror is: what leaders report, and what `mirror status`, the page and the metrics show.
 
+use crate::finding::{Finding, Verdict};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
-use highwater_core::metadata::{Mirror, MirrorPhase};
+use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+
+pub use highwater_core::metadata::MirrorStop as Stop;
 
 /// The reports of the leaders that have answered.
 pub type Reports = SortedMap<TopicPartition, PartitionReport>;
@@ -31,6 +33,41 @@ pub struct MirrorStatus {
     pub moved_groups: Vec<String>,
     /// Its topics, by name.
     pub topics: Vec<TopicStatus>,
+    /// What commands of earlier releases could not read. It travels beside the status.
+    #[serde(skip)]
+    pub details: Details,
+}
+
+/// The rest of a [`MirrorStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    /// The mirror's other options.
+    pub options: MirrorOptions,
+    /// What the last comparison has found. `None` if this controller has made none, or is of an earlier release.
+    pub findings: Option<Vec<Finding>>,
+    /// The groups that follow the source, and have members there.
+    pub active_groups: Vec<String>,
+    /// When each topic had everything at least, as the metadata remember it.
+    pub current_at: SortedMap<String, Timestamp>,
+}
+
+impl MirrorStatus {
+    /// All that differs or is not known to be equal, as of the last comparison.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = self.details.findings.clone().unwrap_or_default();
+        let why = match (&self.trouble, &self.details.findings) {
+            (Some(trouble), _) => &trouble.why,
+            (None, None) => "the active controller has not compared them",
+            (None, Some(_)) => return findings,
+        };
+        let why = why.trim_end_matches('.');
+        if !findings.iter().any(|finding| finding.to_string().contains(why)) {
+            let sentence =
+                format!("Topics, settings, ACLs and the offsets of groups could not be compared: {why}.");
+            findings.insert(0, Finding::new(Verdict::Unknown, sentence));
+        }
+        findings
+    }
 }
 
 /// A topic of a mirror.
@@ -42,7 +79,7 @@ pub struct TopicStatus {
     pub phase: MirrorPhase,
     /// Whether it or its mirror is paused.
     pub is_paused: bool,
-    /// How many offsets the source has gained since the promotion. Somebody still writes there.
+    /// How many offsets the source has behind the end at which producers were let in here.
     pub grown: i64,
     /// Its partitions, in order.
     pub partitions: Vec<PartitionStatus>,
@@ -134,70 +171,15 @@ impl Trouble {
     }
 }
 
-/// Why a partition is not copied any further.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stop {
-    /// From this offset on, the source has lost records that the copy has.
-    Diverged(Offset),
-    /// The source has no such topic or partition any more.
-    Deleted,
-    /// The source has another topic of this name.
-    Recreated,
-    /// The batch at this offset cannot be copied, and why.
-    Unreadable(Offset, String),
-    /// The source has compacted from this offset on, after the copy was behind for longer than `delete.retention.ms`.
-    Outdated(Offset),
-    /// The source has deleted the offsets from here on before they were copied, and a transaction of the copy is open.
-    Overtaken(Offset),
-}
-
-impl Stop {
-    /// One word for tables, JSON and metrics.
-    pub const fn word(&self) -> &'static str {
-        match self {
-            Self::Diverged(_) => "diverged",
-            Self::Deleted => "deleted",
-            Self::Recreated => "recreated",
-            Self::Unreadable(..) => "unreadable",
-            Self::Outdated(_) => "outdated",
-            Self::Overtaken(_) => "overtaken",
-        }
-    }
-}
-
-impl fmt::Display for Stop {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const ANEW: &str = "`highwater mirror resume --truncate` drops the copy and begins anew";
-        match self {
-            Self::Diverged(at) => write!(
-                f,
-                "the source has lost records that the copy has, from offset {at} on; `highwater mirror resume \
-                 --truncate` drops them here, too"
-            ),
-            Self::Deleted => f.write_str("the source no longer has it; the copy keeps its records"),
-            Self::Recreated => write!(f, "the topic was deleted and created again at the source; {ANEW}"),
-            Self::Unreadable(at, why) => write!(
-                f,
-                "the batch at offset {at} of the source cannot be copied: {why}; `highwater mirror resume` tries again"
-            ),
-            Self::Outdated(at) => write!(
-                f,
-                "the copy was behind for longer than delete.retention.ms, and may miss tombstones from offset {at} \
-                 on; {ANEW}, and `resume` alone goes on"
-            ),
-            Self::Overtaken(at) => write!(
-                f,
-                "the source deleted the records from offset {at} on before they were copied, perhaps with the end \
-                 of an open transaction; {ANEW}"
-            ),
-        }
-    }
-}
-
 impl PartitionReport {
     /// How many offsets of the source the copy lacks, as of [`SourceLog::at`].
     pub fn lag_records(&self) -> Option<i64> {
         self.source.map(|source| (source.end.0 - self.end.max(source.start).0).max(0))
+    }
+
+    /// Whether this cluster has deleted records that the source had when it was last seen.
+    pub fn starts_later(&self) -> bool {
+        self.source.is_some_and(|source| source.start < self.start)
     }
 
     /// For how long the copy has not been known to have everything. `None` if this leader never had.

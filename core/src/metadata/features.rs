@@ -39,5 +39,8 @@ pub(crate) const FORMAT_SCHEMA_LOSSES: i16 = 7;
 /// The level from which on a cluster holds a [lease](super::StoreLease) on its object store, and brokers upload on request.
 pub(crate) const FORMAT_STORE_LEASE: i16 = 7;
 
+/// The level from which on mirrors have [options](super::MirrorOptions), and brokers tell the controller the offsets of groups.
+pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
+
 /// The newest level that this release knows.
 pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;

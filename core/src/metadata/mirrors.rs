@@ -3,9 +3,13 @@
 //! The crate `highwater-mirror` decides what is written here.
 
 use super::cow_map::CowMap;
+use super::features::{FORMAT_FEATURE, FORMAT_MIRROR_OPTIONS};
+use super::image::MetadataImage;
+use super::mirror_stop::MirrorStop;
 use super::records::QuotaEntity;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::security::{Acl, Secret};
+use crate::sorted::SortedSet;
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -37,6 +41,32 @@ pub struct Mirror {
     pub schemas_url: Option<String>,
 }
 
+/// The options of a mirror that need [level 7](MetadataImage::takes_mirror_options).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorOptions {
+    /// A regular expression for the topics that stay behind although [`Mirror::topics`] matches them. It may be empty.
+    pub excluded_topics: String,
+    /// The same for groups.
+    pub excluded_groups: String,
+    /// The same for ACLs, by their principals or by the names of their resources.
+    pub excluded_acls: String,
+    /// The settings of topics and groups that this cluster decides by itself.
+    pub excluded_settings: Vec<String>,
+    /// Whether its topics are tiered here.
+    pub tiers: bool,
+}
+
+/// The offsets of one partition that the source deleted before they were copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedOffsets {
+    /// Which partition.
+    pub partition: PartitionIndex,
+    /// How many, without those that the operator has accepted.
+    pub count: i64,
+    /// The last such offsets: the first, and the one behind the last.
+    pub last: (Offset, Offset),
+}
+
 /// A topic that a mirror has created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
@@ -52,7 +82,7 @@ pub struct MirrorTopic {
     pub is_fenced: bool,
     /// Rises with each `resume`, so that stopped partitions try again.
     pub attempt: u32,
-    /// When all partitions had everything, at least. Only kept up for compacted topics. `None` after the operator has accepted
+    /// When all partitions had everything, at least. It is renewed only now and then. `None` after the operator has accepted
     /// that tombstones may be missing.
     pub current_at: Option<Timestamp>,
     /// The last cut that the operator has ordered in each partition.
@@ -92,7 +122,23 @@ pub enum CopiedRule {
     Acl(Acl),
     /// One quota of some clients, by its key.
     Quota(QuotaEntity, String),
+    /// A quota or a group's setting, by its key, with the value that was copied. Another value was set here. From level 7 on.
+    Value(ValueOwner, String, String),
+    /// The rule that it [only adds](Mirrors::only_adds), left to it by a deleted mirror of the same source. From level 7 on.
+    OnlyAdds,
 }
+
+/// Whose value a mirror has copied.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ValueOwner {
+    /// It is a quota of these clients.
+    Clients(QuotaEntity),
+    /// It is a setting of this group.
+    Group(String),
+}
+
+/// Groups, each with a topic in which it has worked here and then at the source again.
+pub type ReturnedGroups = SortedSet<(String, String)>;
 
 /// A change of the mirrors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +149,14 @@ pub enum MirrorRecord {
     Topic(TopicId, Option<Box<MirrorTopic>>),
     /// The mirror of this name has brought a rule, or no longer answers for it.
     Rule(String, CopiedRule, bool),
+    /// The mirror of this name has other options. This kind and the following ones need level 7.
+    Options(String, Box<MirrorOptions>),
+    /// All that a mirror topic has missed, in the order of its partitions.
+    Missed(TopicId, Vec<MissedOffsets>),
+    /// All groups that have gone back to the source of the mirror of this name.
+    Returned(String, ReturnedGroups),
+    /// All partitions of a mirror topic that have stopped, in order.
+    Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
 
 /// What a mirror topic's settings have to say of its mirror.
@@ -122,6 +176,61 @@ pub struct Mirrors {
     by_name: CowMap<String, Arc<Mirror>>,
     topics: CowMap<TopicId, Arc<MirrorTopic>>,
     rules: CowMap<(String, CopiedRule), ()>,
+    // These four have no entry that is equal to the default.
+    options: CowMap<String, Arc<MirrorOptions>>,
+    missed: CowMap<TopicId, Arc<Vec<MissedOffsets>>>,
+    returned: CowMap<String, Arc<ReturnedGroups>>,
+    stopped: CowMap<TopicId, Arc<Vec<(PartitionIndex, MirrorStop)>>>,
+}
+
+impl MetadataImage {
+    /// Whether mirrors can have [options](MirrorOptions), remember what they have missed, and compare the offsets of groups.
+    pub fn takes_mirror_options(&self) -> bool {
+        self.level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
+    }
+}
+
+/// How a setting of a mirror topic follows its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettingRule {
+    /// It has the source's value, and cannot be changed here.
+    Follows,
+    /// It is a limit of retention or compaction that only rises, by the source or here.
+    OnlyRises,
+    /// It gets the source's value when the topic is created, and is this cluster's from then on.
+    Once,
+    /// The operator has excluded it.
+    Excluded,
+    /// It speaks of one cluster's brokers or object store, so each cluster keeps its own.
+    Local,
+}
+
+impl SettingRule {
+    /// The rule for the setting of this name.
+    pub fn of(name: &str, keeps_longer: bool, options: &MirrorOptions) -> Self {
+        let is_local = name.ends_with(".throttled.replicas")
+            || name.starts_with("remote.")
+            || name.starts_with("local.retention.");
+        match name {
+            _ if is_local => Self::Local,
+            _ if options.excluded_settings.iter().any(|excluded| excluded == name) => Self::Excluded,
+            // People empty a topic by these, and that must not reach a copy that keeps records longer.
+            "retention.ms" | "retention.bytes" | "min.compaction.lag.ms" | "max.compaction.lag.ms"
+                if keeps_longer =>
+            {
+                Self::OnlyRises
+            }
+            "cleanup.policy" if keeps_longer => Self::Once,
+            _ if name.starts_with("highwater.") => Self::Once,
+            _ => Self::Follows,
+        }
+    }
+}
+
+/// Whether a value of a [limit](SettingRule::OnlyRises) keeps less than another one. A negative one is no limit.
+pub fn keeps_less(value: &str, other: &str) -> bool {
+    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+    limit(value) < limit(other)
 }
 
 impl MirrorPhase {
@@ -162,6 +271,43 @@ impl Mirrors {
         self.rules.iter().filter(move |((mirror, _), ())| mirror == name).map(|((_, rule), ())| rule)
     }
 
+    /// The options of one mirror.
+    pub fn options(&self, name: &str) -> Arc<MirrorOptions> {
+        self.options.get(name).cloned().unwrap_or_default()
+    }
+
+    /// What a mirror topic has missed, in the order of its partitions.
+    pub fn missed(&self, id: TopicId) -> &[MissedOffsets] {
+        self.missed.get(&id).map_or(&[], |missed| missed)
+    }
+
+    /// The partitions of a mirror topic that have stopped, in order.
+    pub fn stopped(&self, id: TopicId) -> &[(PartitionIndex, MirrorStop)] {
+        self.stopped.get(&id).map_or(&[], |stopped| stopped)
+    }
+
+    /// The other mirrors that have the same source as this one.
+    pub fn siblings<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let source = self.get(name).map(|mirror| &mirror.cluster_id);
+        self.iter()
+            .filter(move |(other, it)| *other != name && Some(&it.cluster_id) == source)
+            .map(|(other, _)| other)
+    }
+
+    /// Whether applications have moved here from this mirror's source, by any mirror. Taking the old cluster apart must not take
+    /// their ACLs, quotas and schemas away then.
+    pub fn only_adds(&self, name: &str) -> bool {
+        self.siblings(name).chain([name]).any(|mirror| {
+            self.rules.contains_key(&(mirror.to_owned(), CopiedRule::OnlyAdds))
+                || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_own())
+        })
+    }
+
+    /// The groups that have gone back to the source of one mirror.
+    pub fn returned(&self, name: &str) -> Arc<ReturnedGroups> {
+        self.returned.get(name).cloned().unwrap_or_default()
+    }
+
     /// The mirror that alone writes to a topic, if one does.
     pub fn role_of(&self, id: TopicId) -> Option<MirrorRole> {
         let topic = self.topic(id).filter(|topic| !topic.phase.is_own())?;
@@ -179,6 +325,8 @@ impl Mirrors {
             }
             MirrorRecord::Mirror(name, None) => {
                 self.by_name.remove(name.as_str());
+                self.options.remove(name.as_str());
+                self.returned.remove(name.as_str());
                 for rule in Vec::from_iter(self.rules_of(name).cloned()) {
                     self.rules.remove(&(name.clone(), rule));
                 }
@@ -193,11 +341,17 @@ impl Mirrors {
             MirrorRecord::Rule(name, rule, false) => {
                 self.rules.remove(&(name.clone(), rule.clone()));
             }
+            MirrorRecord::Options(name, options) => set(&mut self.options, name, &**options),
+            MirrorRecord::Missed(id, missed) => set(&mut self.missed, id, missed),
+            MirrorRecord::Returned(name, groups) => set(&mut self.returned, name, groups),
+            MirrorRecord::Stopped(id, stopped) => set(&mut self.stopped, id, stopped),
         }
     }
 
     pub(super) fn topic_is_gone(&mut self, id: TopicId) {
         self.topics.remove(&id);
+        self.missed.remove(&id);
+        self.stopped.remove(&id);
     }
 
     /// Records that lead from `before` to this state.
@@ -207,10 +361,22 @@ impl Mirrors {
             if before.get(name) != Some(mirror) {
                 records.push(MirrorRecord::Mirror(name.to_owned(), Some(Box::new((**mirror).clone()))));
             }
+            if before.options(name) != self.options(name) {
+                records.push(MirrorRecord::Options(name.to_owned(), Box::new((*self.options(name)).clone())));
+            }
+            if before.returned(name) != self.returned(name) {
+                records.push(MirrorRecord::Returned(name.to_owned(), (*self.returned(name)).clone()));
+            }
         }
         for (id, topic) in self.topics.iter() {
             if before.topic(*id) != Some(topic) {
                 records.push(MirrorRecord::Topic(*id, Some(Box::new((**topic).clone()))));
+            }
+            if before.missed(*id) != self.missed(*id) {
+                records.push(MirrorRecord::Missed(*id, self.missed(*id).to_vec()));
+            }
+            if before.stopped(*id) != self.stopped(*id) {
+                records.push(MirrorRecord::Stopped(*id, self.stopped(*id).to_vec()));
             }
         }
         for (id, _) in before.topics.iter() {
@@ -238,5 +404,21 @@ impl Mirrors {
             assert!(has_topic(*id), "a mirror topic exists");
             assert!(self.get(&topic.mirror).is_some(), "a mirror topic has its mirror");
         }
+        let mut names =
+            self.options.iter().map(|(name, _)| name).chain(self.returned.iter().map(|(name, _)| name));
+        assert!(names.all(|name| self.get(name).is_some()), "options and groups have their mirror");
+        assert!(
+            self.missed.iter().all(|(id, _)| self.topic(*id).is_some()),
+            "only mirror topics miss offsets"
+        );
+        assert!(self.stopped.iter().all(|(id, _)| self.topic(*id).is_some()), "only mirror topics stop");
+    }
+}
+
+fn set<K: Clone + Ord, V: Clone + Default + PartialEq>(map: &mut CowMap<K, Arc<V>>, key: &K, value: &V) {
+    if *value == V::default() {
+        map.remove(key);
+    } else {
+        map.insert(key.clone(), Arc::new(value.clone()));
     }
 }

@@ -19,6 +19,7 @@ mod failures;
 mod features;
 mod following;
 mod image;
+mod mirror_stop;
 mod mirrors;
 pub mod peer;
 mod placement;
@@ -47,8 +48,10 @@ pub use features::{
 };
 pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
+pub use mirror_stop::MirrorStop;
 pub use mirrors::{
-    CopiedRule, Mirror, MirrorCut, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, Mirrors,
+    CopiedRule, Mirror, MirrorCut, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic,
+    Mirrors, MissedOffsets, ReturnedGroups, SettingRule, ValueOwner, keeps_less,
 };
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,

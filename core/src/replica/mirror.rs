@@ -59,6 +59,10 @@ pub struct CopyPosition {
     pub leader_epoch: LeaderEpoch,
     /// The log's start.
     pub start: Offset,
+    /// The first offset on its disk. The object store has those before it.
+    pub local_start: Offset,
+    /// No cut can go below this offset: other replicas may have the records before it only in the object store.
+    pub tiered_end: Offset,
     /// The offset behind the last batch that it has taken.
     pub end: Offset,
     /// Every replica in sync has the log up to here. `None` while a new leader does not know that.
@@ -87,6 +91,8 @@ impl Replica {
         self.is_copying().then(|| CopyPosition {
             leader_epoch: leader.leader_epoch,
             start,
+            local_start: self.log.local_start,
+            tiered_end: if self.pointer().is_tiered() { self.pointer().end } else { Offset::ZERO },
             end,
             high_watermark: self.high_watermark,
             committed: leader.least_end(self.high_watermark),
@@ -127,7 +133,9 @@ impl Replica {
                 self.start_over(start, CutReason::SourceStartsLater, out);
                 self.restart_epoch();
             }
-            CopyChange::Cut(to) if position.is_settled && to < position.end => {
+            CopyChange::Cut(to)
+                if position.is_settled && (position.tiered_end..position.end).contains(&to) =>
+            {
                 self.cut_copy(to, position, out);
             }
             CopyChange::StartAt(_) | CopyChange::Cut(_) => {}

@@ -218,6 +218,11 @@ impl<D: Dial> Cluster<D> {
         Ok(self.retry(|| self.ask(request)).await?.1)
     }
 
+    /// Sends to any broker that can be reached, once. That broker has [`ClientOptions::request_max`] for its answer.
+    pub async fn send_once<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
+        Ok(self.ask(request).await?.1)
+    }
+
     /// Sends to one broker, once. A broker that is not known is asked for.
     pub async fn send_to<R: Request + Sync>(
         &self,

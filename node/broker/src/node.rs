@@ -236,8 +236,7 @@ impl Node {
             let duties = Duties::new(&shell, &view, &controller, &data_dir);
             let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
-            let parts =
-                mirrors::Parts::new(&view, &controller, &shell.peers, &data_dir, &shares, registry, seed);
+            let parts = mirrors::Parts::new(&view, &controller, &shell, &data_dir, &shares, registry, seed);
             Self {
                 me: me.clone(),
                 mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),

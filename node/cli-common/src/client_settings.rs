@@ -65,13 +65,18 @@ pub(crate) fn client_settings() -> impl Iterator<Item = &'static str> {
 
 /// Reads the settings of a connection from a `client.properties`. The error does not name the file.
 pub fn read(path: &Path) -> Result<ConfigMap, String> {
+    read_with(path, &[])
+}
+
+/// The same for a caller that also uses these settings.
+pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, String> {
     let text = text::read_file(path, FILE_BYTES_MAX, Legacy::Latin1)?;
     let entries =
         properties::parse(&text).map_err(|error| format!("line {}: {}", error.line, error.message))?;
     let (read, others): (ConfigMap, ConfigMap) = entries
         .into_iter()
         .map(|(_, name, value)| (name.trim().to_owned(), value))
-        .partition(|(name, _)| is_read(name));
+        .partition(|(name, _)| is_read(name) || more.contains(&name.as_str()));
     if others.contains_key("listeners") {
         return Err(
             "this file has the settings of a broker, and the command needs those of a client".to_owned()

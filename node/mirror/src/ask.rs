@@ -2,11 +2,31 @@
 
 use highwater_client::{ClientError, Connection};
 use highwater_mirror::message::{Answer, Command, decode, encode};
+use highwater_mirror::status::MirrorStatus;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorRequest;
 
 /// Sends a command to any node of a cluster, once. After an error that is retriable, it can be sent again.
+///
+/// Statuses come as [`Answer::Status`], with their details.
 pub async fn ask(connection: &Connection, command: &Command) -> Result<Answer, ClientError> {
+    let answer = match command {
+        Command::Status { name } => match send(connection, &Command::Describe { name: name.clone() }).await {
+            // A controller of an earlier release knows only the other command.
+            Err(ClientError::Kafka(code, _)) if !code.is_retriable() => send(connection, command).await,
+            answer => answer,
+        },
+        _ => send(connection, command).await,
+    };
+    Ok(match answer? {
+        Answer::Described(all) => Answer::Status(
+            all.into_iter().map(|(status, details)| MirrorStatus { details, ..status }).collect(),
+        ),
+        answer => answer,
+    })
+}
+
+async fn send(connection: &Connection, command: &Command) -> Result<Answer, ClientError> {
     let response = connection.mirror(&MirrorRequest { command: encode(command) }).await?;
     if response.error_code.is_error() {
         let message = String::from_utf8_lossy(&response.answer).into_owned();

@@ -1,32 +1,37 @@
 //! The commands of `highwater mirror`, on the active controller.
 
-use crate::source::Source;
-use crate::{Mirrors, Running, syncing};
+use crate::jobs::Place;
+use crate::syncing::{self, Round};
+use crate::{Mirrors, Running, not_controller, schemas};
 use bytes::Bytes;
-use highwater_core::metadata::Mirror;
-use highwater_mirror::catalog::Selection;
+use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
+use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{Answer, Command, Refusal, Scope, decode, encode};
 use highwater_mirror::plan::{self, Truncation};
+use highwater_mirror::status::{MirrorStatus, Trouble};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorResponse;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::Instant;
 
 /// The longest command: a mirror's definition, or the names of many topics.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
+/// The longest one that only asks: it has one name.
+const ASKING_BYTES_MAX: usize = 64 << 10;
 /// How many commands a node carries out at a time. Each may ask all brokers and the source.
 pub(crate) const COMMANDS_MAX: usize = 16;
-/// A command that reads the source ends before its client gives up.
-const SOURCE_TIME_MAX: Duration = Duration::from_secs(20);
 /// The most sentences in one answer.
 const SENTENCES_MAX: usize = 100;
 
 impl Mirrors {
     /// Whether a request only asks. Any other one changes something, or cannot be read.
     pub fn only_asks(command: &[u8]) -> bool {
-        command.len() <= COMMAND_BYTES_MAX && matches!(decode(command), Some(Command::Status { .. }))
+        command.len() <= ASKING_BYTES_MAX
+            && matches!(
+                decode(command),
+                Some(Command::Status { .. } | Command::Describe { .. } | Command::Compare { .. })
+            )
     }
 
     /// Carries out a command whose rights are checked. `then` gets the response.
@@ -37,13 +42,13 @@ impl Mirrors {
         };
         let me = self.clone();
         self.runtime.spawn(async move {
-            let command = Some(&command).filter(|it| it.len() <= COMMAND_BYTES_MAX).and_then(|it| decode(it));
-            let answer = match command {
-                Some(command) => me.carry_out(command).await,
-                None => Err(Refusal::invalid(
-                    "The request cannot be read: run the command of the same release as the nodes.",
-                )),
-            };
+            let answer =
+                match Some(&command).filter(|it| it.len() <= COMMAND_BYTES_MAX).and_then(|it| decode(it)) {
+                    Some(decoded) => me.carry_out(decoded, command).await,
+                    None => Err(Refusal::invalid(
+                        "The request cannot be read: run the command of the same release as the nodes.",
+                    )),
+                };
             drop(permit);
             then(match answer {
                 Ok(answer) => {
@@ -54,75 +59,74 @@ impl Mirrors {
         });
     }
 
-    async fn carry_out(self: &Arc<Self>, command: Command) -> Result<Answer, Refusal> {
+    /// A command that reads the source runs as a job, which its repetitions find by its `bytes`.
+    async fn carry_out(self: &Arc<Self>, command: Command, bytes: Bytes) -> Result<Answer, Refusal> {
+        let (me, jobs) = (self.clone(), &self.jobs);
         match command {
-            Command::Create { name, mirror } => self.create(&name, *mirror).await,
-            Command::Status { name } => self.statuses(name).await,
+            Command::Status { name } => self.statuses(name).await.map(Answer::Status),
+            Command::Describe { name } => self.statuses(name).await.map(described),
             Command::Pause(scope) => self.commit(|image| plan::pause(image, &scope)).await.map(Answer::Done),
-            Command::Resume { scope, truncates } => self.resume(&scope, truncates).await,
-            Command::Promote { scope, fences } => self.promote(&*self.started(&scope)?, &scope, fences).await,
-            Command::Failover(scope) => self.fail_over(&*self.started(&scope)?, &scope).await,
+            Command::Promote { scope, fences } => {
+                self.promote(&self.started(&scope.mirror)?, &scope, fences).await
+            }
+            Command::Failover(scope) => self.fail_over(&*self.started(&scope.mirror)?, &scope).await,
             Command::Delete { name, deletes_topics } => {
                 self.commit(|image| plan::delete(image, &name, deletes_topics)).await.map(Answer::Done)
+            }
+            Command::AcceptMissed(scope) => {
+                let reports = self.reports(&scope.mirror).await;
+                self.commit(|image| plan::accept_missed(image, &scope, &reports)).await.map(Answer::Done)
+            }
+            Command::Create { name, mirror } => {
+                jobs.join(bytes, Place::Any, me.create(name, *mirror, None)).await
+            }
+            Command::Define { name, mirror, options } => {
+                jobs.join(bytes, Place::Any, me.create(name, *mirror, Some(*options))).await
+            }
+            Command::Preview { mirror, options, catalog } => {
+                jobs.join(bytes, Place::Any, me.preview(*mirror, *options, *catalog)).await
+            }
+            Command::Resume { scope, truncates } => {
+                jobs.join(bytes, Place::Any, me.resume(scope, truncates)).await
+            }
+            Command::Compare { name, .. } => jobs.join(bytes, Place::Spare, me.compare(name)).await,
+            Command::Attach { mirror, groups, executes } => {
+                let run = self.started(&mirror)?;
+                jobs.join(bytes, Place::Any, async move { me.attach(&run, &groups, executes).await }).await
             }
         }
     }
 
-    fn started(&self, scope: &Scope) -> Result<Arc<Running>, Refusal> {
-        plan::mirror_of(&self.host.image(), &scope.mirror)?;
-        let starts =
-            || Refusal { code: ErrorCode::RequestTimedOut, message: "The mirror is starting.".to_owned() };
-        self.run_of(&scope.mirror).ok_or_else(starts)
+    /// The tasks of a mirror, once they go by its present definition.
+    fn started(&self, name: &str) -> Result<Arc<Running>, Refusal> {
+        let image = self.host.image();
+        plan::mirror_of(&image, name)?;
+        self.run_of(name)
+            .filter(|run| run.is_current(&image))
+            .ok_or_else(|| Refusal::for_now("The mirror is starting."))
     }
 
-    async fn create(&self, name: &str, mut mirror: Mirror) -> Result<Answer, Refusal> {
-        (mirror.cluster_id, mirror.is_paused) = (String::new(), false);
-        plan::check_definition(&self.host.image(), name, &mirror)?;
-        let selection = Selection::of(&mirror).map_err(Refusal::invalid)?;
-        let source = self.open(&mirror).map_err(Refusal::invalid)?;
-        let catalog = timeout(SOURCE_TIME_MAX, source.catalog(&selection, mirror.copies_rules)).await;
-        let catalog =
-            catalog.unwrap_or_else(|_| Err("it does not answer in time".to_owned())).map_err(|why| {
-                Refusal::invalid(format!("Node {} cannot read the source: {why}", self.host.id()))
-            })?;
-        if self.is_this_cluster(&source, &catalog.cluster_id) {
-            return Err(Refusal::invalid(format!(
-                "{} is this cluster itself. --from names the source, and --bootstrap the cluster that gets the copy.",
-                mirror.bootstrap
-            )));
+    async fn compare(self: Arc<Self>, name: String) -> Result<Answer, Refusal> {
+        let (run, begun) = (self.started(&name)?, Instant::now());
+        let failure = syncing::round(&self, &run, Round::Complete).await.err();
+        if failure.is_none() {
+            schemas::compare_since(&self, &run, begun).await;
         }
-        if !catalog.missing_rights.is_empty() {
-            return Err(Refusal::invalid(first_sentences(catalog.missing_rights).join("\n")));
+        if !self.host.is_active_controller() {
+            return Err(not_controller());
         }
-        self.check_registry(&mirror).await.map_err(|why| {
-            Refusal::invalid(format!(
-                "Node {} cannot read the source's schema registry: {why}",
-                self.host.id()
-            ))
-        })?;
-        mirror.cluster_id.clone_from(&catalog.cluster_id);
-        let mut notes = self.commit(|image| plan::create(image, name, &mirror)).await?;
-        if catalog.topics.is_empty() {
-            notes.push(
-                "No topic of the source matches yet, or the mirror's user may describe none.".to_owned(),
-            );
+        if !self.started(&name).is_ok_and(|now| Arc::ptr_eq(&now, &run)) {
+            return Err(Refusal::for_now("The mirror has changed meanwhile."));
         }
-        notes.extend_from_slice(&catalog.notes);
-        // The mirror's task would do the same. This way the topics are there when the command ends.
-        let followed = syncing::follow(self, name, &catalog).await.map_err(|_| crate::not_controller())?;
-        notes.extend(followed.0);
-        Ok(Answer::Done(notes))
+        let mut statuses = self.statuses(Some(name)).await?;
+        for (status, why) in statuses.iter_mut().zip(failure) {
+            // The round of a paused mirror may have passed since, without reading anything.
+            status.trouble.get_or_insert(Trouble { since: status.now, why: why.to_string() });
+        }
+        Ok(described(statuses))
     }
 
-    /// The id alone does not tell: two clusters that began from one compose file have the same.
-    fn is_this_cluster(&self, source: &Source, cluster_id: &str) -> bool {
-        let (image, theirs) = (self.host.image(), source.cluster().brokers());
-        let mut ours = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
-        image.cluster_id() == Some(cluster_id)
-            && ours.any(|our| theirs.values().any(|their| their.host == our.host && their.port == our.port))
-    }
-
-    async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Answer, Refusal> {
+    async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, Refusal> {
         // An empty plan waits until all that was planned before is committed.
         let names = self.commit(|image| match name {
             Some(name) => plan::mirror_of(image, &name).map(|_| (Vec::new(), vec![name.clone()])),
@@ -140,18 +144,23 @@ impl Mirrors {
         for task in asking {
             statuses.extend(task.await.ok().flatten());
         }
-        Ok(Answer::Status(statuses))
+        Ok(statuses)
     }
 
-    async fn resume(self: &Arc<Self>, scope: &Scope, truncates: bool) -> Result<Answer, Refusal> {
-        let run = self.started(scope)?;
+    async fn resume(self: Arc<Self>, scope: Scope, truncates: bool) -> Result<Answer, Refusal> {
+        let (run, scope) = (self.started(&scope.mirror)?, &scope);
         let mut catalog = None;
         if truncates {
             // Nothing is dropped unless the source is there to fill it again.
             let read = async {
-                let (source, selection) = run.source.as_ref()?;
-                let catalog = source.catalog(selection, false).await?;
-                check_cluster(&run.mirror.cluster_id, &catalog.cluster_id).map(|()| catalog)
+                let (source, selection) = run.source()?;
+                let image = self.host.image();
+                let copies = SortedSet::from_iter(
+                    plan::members(&image, &run.name).iter().map(|(it, _)| it.name.to_string()),
+                );
+                let catalog = source.topics(selection, &copies).await?;
+                check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
+                Ok::<_, SourceError>(catalog)
             };
             catalog = Some(
                 read.await.map_err(|why| Refusal::invalid(format!("The source cannot be read: {why}")))?,
@@ -167,7 +176,15 @@ impl Mirrors {
     }
 }
 
-fn first_sentences(mut sentences: Vec<String>) -> Vec<String> {
+fn described(statuses: Vec<MirrorStatus>) -> Answer {
+    let apart = |mut status: MirrorStatus| {
+        let details = std::mem::take(&mut status.details);
+        (status, details)
+    };
+    Answer::Described(statuses.into_iter().map(apart).collect())
+}
+
+pub(crate) fn first_sentences(mut sentences: Vec<String>) -> Vec<String> {
     if sentences.len() > SENTENCES_MAX {
         let more = sentences.split_off(SENTENCES_MAX).len();
         sentences.push(format!("There are {more} more."));

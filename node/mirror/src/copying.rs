@@ -4,6 +4,7 @@ use crate::source::Source;
 use crate::{Mirrors, Running};
 use highwater_core::ids::BrokerId;
 use highwater_mirror::copy::{Copier, Request, wanted};
+use highwater_mirror::error::SourceError;
 use highwater_mirror::status::PartitionReport;
 use highwater_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataResponse};
 use std::sync::Arc;
@@ -17,9 +18,9 @@ pub(crate) enum Event {
     /// The metadata have changed.
     Assign,
     Report(oneshot::Sender<Vec<PartitionReport>>),
-    Metadata(Result<MetadataResponse, String>),
-    Ends(BrokerId, Result<[ListOffsetsResponse; 2], String>),
-    Fetched(BrokerId, Result<FetchResponse, String>),
+    Metadata(Result<MetadataResponse, SourceError>),
+    Ends(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
+    Fetched(BrokerId, Result<FetchResponse, SourceError>),
 }
 
 /// The way to the task. Its queue is short: the copier has one request under way for each broker of the source.
@@ -86,7 +87,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn carry_out(source: Result<Source, String>, request: Request) -> Event {
+async fn carry_out(source: Result<Source, SourceError>, request: Request) -> Event {
     match request {
         Request::Metadata(topics) => {
             Event::Metadata(async { source?.metadata(Some(&topics), false).await }.await)

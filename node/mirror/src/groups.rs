@@ -1,20 +1,24 @@
 //! The active controller takes the offsets of the source's groups to our coordinators.
 
-use crate::{Mirrors, Running};
+use crate::syncing::Memory;
+use crate::{Mirrors, Running, interrupted};
+use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
 use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, SHARE_STATE, TopicSettings};
-use highwater_core::ids::BrokerId;
-use highwater_core::metadata::Controller;
+use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::metadata::{Controller, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::message::{GroupOffsets, GroupOutcome, Question, Reply};
-use highwater_mirror::offsets::to_copy;
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::message::{
+    Answer, AttachedOffset, GroupOffsets, GroupOutcome, Question, Refusal, Reply,
+};
+use highwater_mirror::offsets::{Compared, Here, SourceGroup};
+use highwater_mirror::plan;
 use highwater_mirror::status::Reports;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Offsets that have not changed are sent again after this time. That keeps them from expiring, and shows which groups have moved.
-const RESEND_AFTER: Duration = Duration::from_secs(20);
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// A coordinator writes the offsets of a group as one batch, so a large group comes in parts of about this size.
@@ -22,89 +26,237 @@ const PART_BYTES_MAX: usize = 256 << 10;
 /// What a record needs beside the group's id and the metadata: above all a topic's name.
 const RECORD_BYTES: usize = 350;
 
-/// What the coordinators have taken, by group.
-#[derive(Default)]
-pub(crate) struct SentGroups(SortedMap<String, Sent>);
+/// What the groups of this cluster have in a mirror's topics, by id.
+pub(crate) type Held = SortedMap<String, HeldGroup>;
 
-struct Sent {
-    offsets: GroupOffsets,
-    at: Instant,
-    works_here: bool,
+/// Why that is not known. All offsets are sent then, and the coordinators tell which groups work here.
+pub(crate) enum Unheld {
+    /// Brokers of an earlier release would not answer.
+    Level,
+    /// A coordinator has not answered.
+    Coordinator(ErrorCode),
 }
 
-impl SentGroups {
-    /// The groups that follow the source, and those that have moved.
-    pub(crate) fn names(&self) -> (Vec<String>, Vec<String>) {
-        let named = |works_here| {
-            self.0
-                .iter()
-                .filter(|(_, sent)| sent.works_here == works_here)
-                .map(|(id, _)| id.clone())
-                .collect()
-        };
-        (named(false), named(true))
+/// Asks all coordinators. That also keeps the copied offsets from expiring.
+pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unheld> {
+    let image = mirrors.host.image();
+    if !image.takes_mirror_options() {
+        return Err(Unheld::Level);
     }
+    let Some(topic) = image.topic(OFFSETS.name) else { return Ok(Held::new()) };
+    let mut by_broker: SortedMap<BrokerId, Vec<TopicPartition>> = SortedMap::new();
+    let mut failure = None;
+    for (&partition, state) in topic.partitions.iter() {
+        match state.leader {
+            Some(leader) => {
+                by_broker.entry(leader).or_default().push(TopicPartition { topic_id: topic.id, partition });
+            }
+            None => failure = Some(ErrorCode::CoordinatorNotAvailable),
+        }
+    }
+    let questions = by_broker.into_iter().map(|(broker, ids)| (broker, Question::Held(name.to_owned(), ids)));
+    let mut held = Held::new();
+    for reply in mirrors.ask_all(questions.collect(), COMMIT_TIME_MAX).await {
+        match reply {
+            Some(Reply::Held(Ok(groups))) => {
+                held.extend(groups.into_iter().map(|group| (group.id.clone(), group)));
+            }
+            Some(Reply::Held(Err(code))) => failure = Some(error_code(code)),
+            _ => failure = Some(ErrorCode::RequestTimedOut),
+        }
+    }
+    failure.map_or(Ok(held), |code| Err(Unheld::Coordinator(code)))
 }
 
-/// Copies the offsets that have changed. Returns what could not be copied, in sentences.
+fn error_code(code: i16) -> ErrorCode {
+    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
+}
+
+/// Compares the offsets of both clusters, and copies those that differ.
 ///
-/// `promoting` has the topics whose last copy before a promotion this is. Then all offsets are sent, and those must be stable.
+/// `promoting` has the topics whose last copy before a promotion this is. Their offsets must be stable.
 pub(crate) async fn copy(
     mirrors: &Arc<Mirrors>,
     run: &Running,
-    sent: &mut SentGroups,
+    memory: &mut Memory,
     reports: &Reports,
     promoting: &[String],
-) -> Result<Vec<String>, String> {
-    let (source, selection) = run.source.as_ref()?;
-    let is_last = !promoting.is_empty();
-    let (groups, mut failures) = source.groups(selection, is_last).await?;
-    if failures.is_empty() {
-        let present = SortedSet::from_iter(groups.iter().map(|group| &group.id));
-        sent.0.retain(|id, _| present.contains(id));
-    }
+) -> Result<Compared, SourceError> {
+    let (source, selection) = run.source()?;
+    let (held, nothing) = (held(mirrors, &run.name).await, Held::new());
+    let ours = held.as_ref().unwrap_or(&nothing);
+    let following = ours.values().filter(|group| group.topics.values().any(|topic| !topic.works_here));
+    let known = Vec::from_iter(following.map(|group| (group.id.clone(), group.is_share)));
+    let read = source.groups(selection, &known, !promoting.is_empty()).await?;
+
     let image = mirrors.host.image();
-    let mut due = Vec::new();
-    for group in &groups {
-        let known = sent.0.get(&group.id);
-        if let Some(topic) = group.unstable_topics.iter().find(|topic| promoting.contains(topic))
-            && !known.is_some_and(|known| known.works_here)
-        {
-            failures.push(format!(
-                "A transaction is open at the source with offsets of the group {} in {topic}.",
-                group.id
-            ));
+    let here = Here { image: &image, mirror: &run.name, reports, held: ours };
+    let mut compared = here.compare(&read.groups, &mut memory.movements);
+    compared.findings.extend(unstable(&read.groups, promoting));
+    if let Err(why) = &held {
+        // Without our side, only the coordinators' answers say what differs.
+        compared
+            .findings
+            .iter_mut()
+            .filter(|it| it.verdict == Verdict::Differs)
+            .for_each(|it| it.verdict = Verdict::Unknown);
+        compared.findings.extend((!compared.copied.is_empty()).then(|| why.finding()));
+    } else if compared.returned != *image.mirrors().returned(&run.name) {
+        let record = Record::Mirror(MirrorRecord::Returned(run.name.clone(), compared.returned.clone()));
+        let noted =
+            mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(&run.name).map(|_| record)), ())));
+        noted.await.map_err(interrupted)?;
+    }
+    compared.findings.extend(read.findings);
+
+    let mut changes = std::mem::take(&mut compared.changes);
+    keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?;
+    for (offsets, outcome) in changes.iter().zip(send(mirrors, &changes, Question::Offsets).await?) {
+        let group = &offsets.group;
+        let why = match outcome {
+            GroupOutcome::Taken => continue,
+            GroupOutcome::WorksHere if held.is_err() => {
+                compared.copied.remove(group);
+                compared.active.remove(group);
+                compared.moved.insert(group.clone());
+                continue;
+            }
+            GroupOutcome::WorksHere => "it is in use here".to_owned(),
+            GroupOutcome::Failed(code) => error_code(code).to_string(),
+        };
+        let sentence = format!("The offsets of the group {group} are not copied yet: {why}.");
+        let topics =
+            offsets.offsets.iter().filter_map(|(at, ..)| Some(&*image.topic_by_id(at.topic_id)?.name));
+        compared.findings.push(Finding::new(Verdict::Pending, sentence).about(SortedSet::from_iter(topics)));
+    }
+    Ok(compared)
+}
+
+impl Unheld {
+    fn finding(&self) -> Finding {
+        match self {
+            Self::Level => Finding::new(
+                Verdict::Note,
+                "Groups that have worked here are not compared, and no offset is removed. That needs `highwater cluster \
+                 features upgrade`.",
+            ),
+            Self::Coordinator(code) => Finding::new(
+                Verdict::Pending,
+                format!("The offsets of some groups here cannot be read: {code}."),
+            ),
         }
-        let offsets = to_copy(&image, &run.name, reports, group);
-        let is_there =
-            known.is_some_and(|known| known.offsets == offsets && known.at.elapsed() < RESEND_AFTER);
-        if !offsets.offsets.is_empty() && (is_last || !is_there) {
-            due.push(offsets);
+    }
+}
+
+fn unstable(groups: &[SourceGroup], promoting: &[String]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for group in groups {
+        for topic in group.unstable_topics.iter().filter(|topic| promoting.contains(topic)) {
+            let text = format!("a transaction is open at the source with offsets of the group {}.", group.id);
+            findings.push(Finding::of_topic(Verdict::Pending, topic, text));
         }
     }
-    if due.is_empty() {
-        return Ok(failures);
+    findings
+}
+
+/// A source drops the offsets of a topic that it deletes, and hides those of one that the mirror's user may not describe. The
+/// leaders may not have noticed either yet, and a failover needs those offsets. So the source is asked once more.
+async fn keep_offsets_of_lost_topics(
+    mirrors: &Mirrors,
+    run: &Running,
+    changes: &mut Vec<GroupOffsets>,
+) -> Result<(), SourceError> {
+    let image = mirrors.host.image();
+    let removals =
+        changes.iter().flat_map(|it| &it.offsets).filter(|(_, offset, _)| *offset == REMOVED_OFFSET);
+    let mut lost = SortedSet::from_iter(removals.map(|(at, ..)| at.topic_id));
+    if lost.is_empty() {
+        return Ok(());
     }
-    create_internal_topic(mirrors, &OFFSETS).await?;
-    if due.iter().any(|offsets| offsets.is_share) {
-        create_internal_topic(mirrors, &SHARE_STATE).await?;
-    }
-    let outcomes = send(mirrors, &due).await;
-    for (offsets, outcome) in due.into_iter().zip(outcomes) {
-        if let GroupOutcome::Failed(code) = outcome {
-            let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-            failures.push(format!("The offsets of the group {} are not copied yet: {code}.", offsets.group));
-            sent.0.remove(&offsets.group);
-        } else {
-            let works_here = outcome == GroupOutcome::WorksHere;
-            sent.0.insert(offsets.group.clone(), Sent { offsets, at: Instant::now(), works_here });
+    let names = Vec::from_iter(lost.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.to_string())));
+    for found in run.source()?.0.metadata(Some(&names), false).await?.topics {
+        let Some(topic) = found.name.as_deref().and_then(|name| image.topic(name)) else { continue };
+        let source_id = image.mirrors().topic(topic.id).map(|copy| copy.source_id);
+        if !found.error_code.is_error() && source_id == Some(TopicId(found.topic_id.0)) {
+            lost.remove(&topic.id);
         }
     }
-    Ok(failures)
+    changes.iter_mut().for_each(|group| group.offsets.retain(|(at, ..)| !lost.contains(&at.topic_id)));
+    changes.retain(|group| !group.offsets.is_empty());
+    Ok(())
+}
+
+impl Mirrors {
+    /// Lets groups that have worked here follow the source again, or shows what that would change.
+    pub(crate) async fn attach(
+        self: &Arc<Self>,
+        run: &Running,
+        ids: &[String],
+        executes: bool,
+    ) -> Result<Answer, Refusal> {
+        let unreadable = |why: SourceError| Refusal::invalid(format!("The source cannot be read: {why}"));
+        plan::check_takes_options(&self.host.image(), "`attach`")?;
+        let (source, selection) = run.source().map_err(unreadable)?;
+        let _turn = run.syncing.turn.lock().await;
+        let reports = self.reports(&run.name).await;
+        let held = held(self, &run.name)
+            .await
+            .map_err(|_| Refusal::for_now("A coordinator of groups does not answer."))?;
+        let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
+        let read = source.groups(selection, &named, false).await.map_err(unreadable)?;
+        let image = self.host.image();
+        let here = Here { image: &image, mirror: &run.name, reports: &reports, held: &held };
+        let mut changes = Vec::new();
+        for id in SortedSet::from_iter(ids) {
+            let group = read.groups.iter().find(|group| group.id == *id && !group.offsets.is_empty());
+            let Some(group) = group else {
+                return Err(no_such_group(id, selection.has_group(id), &read.findings));
+            };
+            changes.push(here.attachment(group)?);
+        }
+        changes.retain(|change| !change.offsets.is_empty());
+        let attached = changes.iter().flat_map(|change| {
+            change.offsets.iter().filter_map(|(at, to, _)| {
+                let ours = held.get(&change.group).and_then(|group| group.topics.get(&at.topic_id));
+                Some(AttachedOffset {
+                    group: change.group.clone(),
+                    topic: image.topic_by_id(at.topic_id)?.name.to_string(),
+                    partition: at.partition.0,
+                    from: ours.and_then(|topic| topic.offsets.get(&at.partition)).map(|(offset, _)| offset.0),
+                    to: (*to != REMOVED_OFFSET).then_some(to.0),
+                })
+            })
+        });
+        let attached = attached.collect();
+        if executes {
+            let outcomes = send(self, &changes, Question::Attach).await.map_err(unreadable)?;
+            if let Some((change, _)) =
+                changes.iter().zip(outcomes).find(|(_, outcome)| *outcome != GroupOutcome::Taken)
+            {
+                return Err(Refusal::for_now(format!(
+                    "The group {} is in use here, or its coordinator does not answer.",
+                    change.group
+                )));
+            }
+        }
+        Ok(Answer::Attached(attached))
+    }
+}
+
+fn no_such_group(id: &str, is_selected: bool, findings: &[Finding]) -> Refusal {
+    Refusal::invalid(match findings.iter().find(|finding| finding.verdict.holds_up()) {
+        _ if !is_selected => format!(
+            "The mirror leaves the group {id} out. `create` with --groups or --no-exclusions changes that."
+        ),
+        Some(finding) => finding.to_string(),
+        None => format!(
+            "The source has no offsets of the group {id}. `highwater group delete {id}` removes those here."
+        ),
+    })
 }
 
 /// No client may have asked for a coordinator yet.
-async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> Result<(), String> {
+async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> Result<(), SourceError> {
     if mirrors.host.image().topic(topic.name).is_some() {
         return Ok(());
     }
@@ -118,12 +270,22 @@ async fn create_internal_topic(mirrors: &Mirrors, topic: &CoordinatorTopic) -> R
             controller.plan_internal_topic(context, topic.name, partitions, replication_factor, &configs, id);
         Ok((plan.records, plan.response))
     });
-    let created = created.await.map_err(|refusal| refusal.message)?;
-    created.map_err(|code| format!("{} cannot be created: {code}", topic.name))
+    let created = created.await.map_err(interrupted)?;
+    created.map_err(|code| SourceError::Unavailable(format!("{} cannot be created: {code}", topic.name)))
 }
 
 /// Sends each group to its coordinator. Returns the outcomes in the same order.
-async fn send(mirrors: &Arc<Mirrors>, groups: &[GroupOffsets]) -> Vec<GroupOutcome> {
+async fn send(
+    mirrors: &Arc<Mirrors>,
+    groups: &[GroupOffsets],
+    question: fn(Vec<GroupOffsets>) -> Question,
+) -> Result<Vec<GroupOutcome>, SourceError> {
+    if !groups.is_empty() {
+        create_internal_topic(mirrors, &OFFSETS).await?;
+    }
+    if groups.iter().any(|offsets| offsets.is_share) {
+        create_internal_topic(mirrors, &SHARE_STATE).await?;
+    }
     let image = mirrors.host.image();
     let unanswered = GroupOutcome::Failed(ErrorCode::CoordinatorNotAvailable.code());
     let mut outcomes = vec![GroupOutcome::Taken; groups.len()];
@@ -136,9 +298,13 @@ async fn send(mirrors: &Arc<Mirrors>, groups: &[GroupOffsets]) -> Vec<GroupOutco
         };
         let longest = group.offsets.iter().map(|(_, _, metadata)| metadata.len()).max().unwrap_or_default();
         let (parts, places) = by_broker.entry(broker).or_default();
-        for part in
-            group.offsets.chunks((PART_BYTES_MAX / (RECORD_BYTES + group.group.len() + longest)).max(1))
-        {
+        // A share group loses its offsets topic by topic, and each of them is a write of its own.
+        let at_once = if group.is_share {
+            usize::MAX
+        } else {
+            PART_BYTES_MAX / (RECORD_BYTES + group.group.len() + longest)
+        };
+        for part in group.offsets.chunks(at_once.max(1)) {
             parts.push(GroupOffsets {
                 group: group.group.clone(),
                 is_share: group.is_share,
@@ -147,10 +313,8 @@ async fn send(mirrors: &Arc<Mirrors>, groups: &[GroupOffsets]) -> Vec<GroupOutco
             places.push(place);
         }
     }
-    let (questions, places): (Vec<_>, Vec<_>) = by_broker
-        .into_iter()
-        .map(|(broker, (parts, places))| ((broker, Question::Offsets(parts)), places))
-        .unzip();
+    let (questions, places): (Vec<_>, Vec<_>) =
+        by_broker.into_iter().map(|(broker, (parts, places))| ((broker, question(parts)), places)).unzip();
     for (places, reply) in places.into_iter().zip(mirrors.ask_all(questions, COMMIT_TIME_MAX).await) {
         let answered = if let Some(Reply::Offsets(answered)) = reply { answered } else { Vec::new() };
         for (place, outcome) in
@@ -161,5 +325,5 @@ async fn send(mirrors: &Arc<Mirrors>, groups: &[GroupOffsets]) -> Vec<GroupOutco
             }
         }
     }
-    outcomes
+    Ok(outcomes)
 }

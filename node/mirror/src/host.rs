@@ -3,11 +3,14 @@
 use crate::schemas::SchemaCopier;
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::ids::{BrokerId, TopicId};
+use highwater_core::coordinator::group::HeldGroup;
+use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Record};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use highwater_mirror::copy::Logs;
 use highwater_mirror::message::{GroupOffsets, GroupOutcome};
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -41,8 +44,15 @@ pub trait Host: Logs + Send + Sync {
     /// Sends a message to the mirrors of another node. It may get lost. False if it has not even left.
     fn send(&self, to: BrokerId, message: Bytes) -> bool;
 
-    /// Hands a group's offsets to its coordinator, if that lives here.
-    fn copy_offsets(&self, offsets: GroupOffsets, done: oneshot::Sender<GroupOutcome>);
+    /// Hands a group's offsets to its coordinator, if that lives here. With `attaches` they replace the group's own.
+    fn copy_offsets(&self, offsets: GroupOffsets, attaches: bool, done: oneshot::Sender<GroupOutcome>);
+
+    /// Asks one partition of `__consumer_offsets` what its groups have in these topics. No answer comes unless it lives here.
+    fn held_offsets(
+        &self,
+        coordinator: TopicPartition,
+        topics: Arc<SortedMap<String, TopicId>>,
+    ) -> oneshot::Receiver<Result<Vec<HeldGroup>, ErrorCode>>;
 
     /// A copier from the schema registry at `url` into this cluster's.
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;

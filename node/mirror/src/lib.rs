@@ -18,26 +18,30 @@
 mod ask;
 mod commands;
 mod copying;
+mod creating;
 mod dial;
 mod groups;
 mod host;
+mod jobs;
 mod peers;
 mod promoting;
 pub mod schemas;
 pub mod source;
 mod status;
 mod syncing;
+mod writers;
 
 pub use ask::ask;
 pub use dial::{OpenSource, SourceDial};
 pub use host::Host;
 
-use highwater_core::metadata::{MetadataImage, Mirror, PlanContext, Record};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, PlanContext, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::OpenQuestions;
-use highwater_mirror::catalog::Selection;
+use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{Refusal, Reply, open_client};
+use highwater_mirror::selection::Selection;
 use highwater_protocol::ErrorCode;
 use source::Source;
 use std::fmt;
@@ -54,6 +58,7 @@ pub struct Mirrors {
     running: Mutex<SortedMap<String, Arc<Running>>>,
     asked: Mutex<OpenQuestions<oneshot::Sender<Reply>>>,
     commands: Arc<Semaphore>,
+    jobs: jobs::Jobs,
     supervisor: Mutex<Supervisor>,
     bell: Notify,
 }
@@ -69,8 +74,9 @@ enum Supervisor {
 struct Running {
     name: String,
     mirror: Mirror,
+    options: Arc<MirrorOptions>,
     /// The way to the source for everything but records, whose fetches would hold it up.
-    source: Result<(Source, Selection), String>,
+    source: Result<(Source, Selection), SourceError>,
     copying: copying::Handle,
     syncing: syncing::Shared,
     schemas: schemas::Shared,
@@ -101,6 +107,7 @@ impl Mirrors {
             running: Mutex::default(),
             asked: Mutex::new(OpenQuestions::new(seed)),
             commands: Arc::new(Semaphore::new(commands::COMMANDS_MAX)),
+            jobs: jobs::Jobs::default(),
             supervisor: Mutex::new(Supervisor::Unneeded),
             bell: Notify::new(),
         })
@@ -117,6 +124,7 @@ impl Mirrors {
 
     /// Ends all tasks, for good.
     pub fn stop(&self) {
+        self.jobs.clear();
         if let Supervisor::Running(task) =
             std::mem::replace(&mut *self.supervisor.lock(), Supervisor::Stopped)
         {
@@ -135,8 +143,7 @@ impl Mirrors {
     fn follow_metadata(self: &Arc<Self>, tasks: &mut SortedMap<String, [Task; 4]>) {
         let image = self.host.image();
         let mut running = self.running.lock().clone();
-        running
-            .retain(|name, run| image.mirrors().get(name).is_some_and(|now| is_same_way(now, &run.mirror)));
+        running.retain(|_, run| run.is_current(&image));
         tasks.retain(|name, _| running.contains_key(name));
         for (name, mirror) in image.mirrors().iter() {
             if let Some(run) = running.get(name) {
@@ -145,11 +152,14 @@ impl Mirrors {
                 continue;
             }
             let (copying, events) = copying::Handle::new();
-            let source = self.open(mirror).and_then(|source| Ok((source, Selection::of(mirror)?)));
+            let options = image.mirrors().options(name);
+            let selection = Selection::of(mirror, &options).map_err(|why| SourceError::Unusable(why.message));
+            let source = self.open(mirror).and_then(|source| Ok((source, selection?)));
             let (name, mirror) = (name.to_owned(), (**mirror).clone());
             let run = Arc::new(Running {
                 name: name.clone(),
                 mirror,
+                options,
                 source,
                 copying,
                 syncing: Default::default(),
@@ -168,10 +178,15 @@ impl Mirrors {
     }
 
     /// A new client of a mirror's source. It connects when it is first used.
-    fn open(&self, mirror: &Mirror) -> Result<Source, String> {
-        let open = self.open_source.as_ref().ok_or("this node cannot connect to other clusters")?;
-        let settings = open_client(&mirror.client).ok_or("the settings of the connection cannot be read")?;
-        Source::new(open(&settings)?, &mirror.bootstrap)
+    fn open(&self, mirror: &Mirror) -> Result<Source, SourceError> {
+        let unusable = |why: &str| SourceError::Unusable(why.to_owned());
+        let open = self
+            .open_source
+            .as_ref()
+            .ok_or_else(|| unusable("this node cannot connect to other clusters"))?;
+        let settings = open_client(&mirror.client)
+            .ok_or_else(|| unusable("the settings of the connection cannot be read"))?;
+        Source::new(open(&settings).map_err(SourceError::Unusable)?, &mirror.bootstrap, &settings)
     }
 
     fn run_of(&self, name: &str) -> Option<Arc<Running>> {
@@ -209,8 +224,20 @@ fn not_controller() -> Refusal {
     }
 }
 
-/// Whether the tasks of one definition can go on under the other.
-fn is_same_way(a: &Mirror, b: &Mirror) -> bool {
-    let way = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
-    way(a) == way(b)
+impl Running {
+    /// Whether its tasks can go on under the definition in these metadata.
+    fn is_current(&self, image: &MetadataImage) -> bool {
+        let way = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
+        image.mirrors().get(&self.name).is_some_and(|now| way(now) == way(&self.mirror))
+            && image.mirrors().options(&self.name) == self.options
+    }
+
+    fn source(&self) -> Result<(&Source, &Selection), SourceError> {
+        self.source.as_ref().map(|(source, selection)| (source, selection)).map_err(Clone::clone)
+    }
+}
+
+/// A commit that has failed ends a round as a source that is away does: the next round, or the next controller, goes on.
+fn interrupted(refusal: Refusal) -> SourceError {
+    SourceError::Unavailable(refusal.message)
 }

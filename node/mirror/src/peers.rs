@@ -1,8 +1,11 @@
 //! Questions of the active controller, and the brokers' answers.
 
 use crate::Mirrors;
-use highwater_core::ids::BrokerId;
-use highwater_mirror::message::{GroupOutcome, PeerMessage, Question, Reply, decode, encode};
+use highwater_core::coordinator::group::HeldGroup;
+use highwater_core::ids::{BrokerId, TopicPartition};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::message::{GroupOffsets, GroupOutcome, PeerMessage, Question, Reply, decode, encode};
+use highwater_mirror::plan::members;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,23 +81,47 @@ impl Mirrors {
                 None => Reply::Report(Vec::new()),
             },
             // A deposed controller would bring older offsets than its successor has.
-            Question::Offsets(_) if self.host.active_controller() != Some(from) => Reply::NotFromController,
-            Question::Offsets(groups) => {
-                let mut waiting = Vec::new();
-                for group in groups {
-                    let (done, outcome) = oneshot::channel();
-                    self.host.copy_offsets(group, done);
-                    waiting.push(outcome);
-                }
-                let mut outcomes = Vec::new();
-                for outcome in waiting {
-                    outcomes.push(
-                        outcome.await.unwrap_or(GroupOutcome::Failed(ErrorCode::NotCoordinator.code())),
-                    );
-                }
-                Reply::Offsets(outcomes)
+            Question::Offsets(_) | Question::Attach(_) if self.host.active_controller() != Some(from) => {
+                Reply::NotFromController
+            }
+            Question::Offsets(groups) => self.take_offsets(groups, false).await,
+            Question::Attach(groups) => self.take_offsets(groups, true).await,
+            Question::Held(name, coordinators) => {
+                Reply::Held(self.held_here(&name, coordinators).await.map_err(|code| code.code()))
             }
         }
+    }
+
+    async fn take_offsets(&self, groups: Vec<GroupOffsets>, attaches: bool) -> Reply {
+        let mut waiting = Vec::new();
+        for group in groups {
+            let (done, outcome) = oneshot::channel();
+            self.host.copy_offsets(group, attaches, done);
+            waiting.push(outcome);
+        }
+        let mut outcomes = Vec::new();
+        for outcome in waiting {
+            outcomes.push(outcome.await.unwrap_or(GroupOutcome::Failed(ErrorCode::NotCoordinator.code())));
+        }
+        Reply::Offsets(outcomes)
+    }
+
+    async fn held_here(
+        &self,
+        name: &str,
+        coordinators: Vec<TopicPartition>,
+    ) -> Result<Vec<HeldGroup>, ErrorCode> {
+        let image = self.host.image();
+        let topics = members(&image, name).into_iter();
+        let topics =
+            Arc::new(SortedMap::from_iter(topics.map(|(topic, _)| (topic.name.to_string(), topic.id))));
+        let waiting =
+            Vec::from_iter(coordinators.into_iter().map(|id| self.host.held_offsets(id, topics.clone())));
+        let mut held = Vec::new();
+        for told in waiting {
+            held.extend(told.await.map_err(|_| ErrorCode::NotCoordinator)??);
+        }
+        Ok(held)
     }
 }
 

@@ -1,21 +1,26 @@
 //! `promote` and `failover` on the active controller. Each is two batches of metadata: one that closes the topics, and one that
 //! lets producers in. A command that dies in between leaves nothing but the first, which lapses.
+//!
+//! A slow source is read by a [job](crate::jobs). Only a command that still waits commits what that has prepared.
 
-use crate::syncing::follow_catalog;
+use crate::jobs::Place;
+use crate::syncing::{self, Round};
 use crate::{Mirrors, Running};
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::MirrorPhase;
+use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::message::{Answer, Refusal, Scope};
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict, merged, sentences};
+use highwater_mirror::message::{Answer, Refusal, STILL_READING, Scope, encode};
 use highwater_mirror::plan;
-use highwater_mirror::promotion::{LAPSE, STILLNESS, SourceEnds, hindrances};
+use highwater_mirror::promotion::{LAPSE, STILLNESS, SourceEnds, hindrances, stops};
 use highwater_mirror::status::{CopyState, Reports};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-/// An attempt ends before the node that has forwarded it would send it again.
-const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(8);
+/// What was read of the source counts for so long.
+const READY_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a failover waits for leaders to say where they have stopped.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
 const STOP_PAUSE: Duration = Duration::from_millis(30);
@@ -32,9 +37,19 @@ pub(crate) struct Attempts {
 }
 
 /// The topics of a command that are not promoted yet.
+#[derive(Clone)]
 struct Closed {
     ids: Vec<TopicId>,
     names: Vec<String>,
+    /// Whether the command has named no topics, and so means all that the source has.
+    means_all: bool,
+}
+
+/// What an attempt has come to.
+enum Prepared {
+    Waiting(Vec<String>),
+    /// Nothing was missing at this time, when the source had these ends.
+    Ready(Instant, Vec<(TopicId, SourceEnds)>, Reports),
 }
 
 impl Mirrors {
@@ -44,25 +59,46 @@ impl Mirrors {
         let topics = plan::in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own());
         let (ids, names): (Vec<_>, _) = topics.map(|(topic, _)| (topic.id, topic.name.to_string())).unzip();
         run.syncing.attempts.lock().asked_at.extend(ids.iter().map(|id| (*id, Instant::now())));
-        Ok(Closed { ids, names })
+        Ok(Closed { ids, names, means_all: scope.topics.is_empty() })
     }
 
     pub(crate) async fn promote(
         self: &Arc<Self>,
-        run: &Running,
+        run: &Arc<Running>,
         scope: &Scope,
         fences: bool,
     ) -> Result<Answer, Refusal> {
-        self.renew(run, scope)?;
-        self.commit(|image| plan::begin_promotion(image, scope, fences)).await?;
-        let closed = self.renew(run, scope)?;
+        let (_, selection) = run.source().map_err(|why| Refusal::invalid(why.to_string()))?;
+        let meant = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
+        self.renew(run, &meant(&self.host.image())?)?;
+        self.commit(|image| plan::begin_promotion(image, &meant(image)?, fences)).await?;
+        let closed =
+            Closed { means_all: scope.topics.is_empty(), ..self.renew(run, &meant(&self.host.image())?)? };
         if !closed.ids.is_empty() {
-            if fences {
-                fence(run, &closed).await?;
-            }
-            let attempt = timeout(ATTEMPT_TIME_MAX, self.try_promotion(run, &closed)).await;
-            let waits = attempt.unwrap_or_else(|_| Err("the source does not answer in time".to_owned()));
-            let waits = waits.unwrap_or_else(|why| vec![why]);
+            let key = encode(&(&run.name, &closed.ids, closed.means_all, fences));
+            let (me, its_run, its_topics) = (self.clone(), run.clone(), closed.clone());
+            let attempt = async move { me.prepare(&its_run, &its_topics, fences).await };
+            let waits = match self.jobs.join(key, Place::Any, attempt).await {
+                Err(refusal) if refusal.code == STILL_READING => vec![refusal.message],
+                Err(refusal) => return Err(refusal),
+                Ok(Prepared::Waiting(waits)) => waits,
+                Ok(Prepared::Ready(at, ..)) if at.elapsed() > READY_TIME_MAX => {
+                    vec!["the source is read once more".to_owned()]
+                }
+                Ok(Prepared::Ready(_, ends, reports)) => {
+                    let planned = self.commit(|image| {
+                        let scope = meant(image)?;
+                        let open = plan::in_scope(image, &scope)?
+                            .into_iter()
+                            .filter(|(_, copy)| !copy.phase.is_own());
+                        if open.count() > ends.len() {
+                            return Ok((Vec::new(), vec!["the source has just got a new topic".to_owned()]));
+                        }
+                        plan::promote(image, &ends, &reports)
+                    });
+                    planned.await?
+                }
+            };
             if !waits.is_empty() {
                 return Ok(Answer::Waiting(waits));
             }
@@ -89,11 +125,67 @@ impl Mirrors {
         ))
     }
 
-    /// Returns what the promotion waits for; nothing once it is committed.
-    async fn try_promotion(self: &Arc<Self>, run: &Running, closed: &Closed) -> Result<Vec<String>, String> {
-        let ends = source_ends(run, closed).await?;
-        let moving = moving(run, closed, &ends);
+    /// One attempt. What only an operator can mend is a refusal, because producers stand still while the command waits.
+    async fn prepare(
+        self: &Arc<Self>,
+        run: &Running,
+        closed: &Closed,
+        fences: bool,
+    ) -> Result<Prepared, Refusal> {
+        let attempt = async {
+            if fences && !closed.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
+                // Writers are not shut out for a promotion that cannot succeed.
+                let findings = self.findings_for(run, closed, Round::Complete).await?;
+                if findings.iter().any(|finding| finding.verdict >= Verdict::Unknown) {
+                    return Ok(Err(findings));
+                }
+                fence(run, closed).await?;
+            }
+            self.try_promotion(run, closed).await
+        };
+        let refusal = |why: String| Err(Refusal::invalid(format!("Nothing is promoted.\n{why}")));
+        match attempt.await {
+            Ok(Ok(prepared)) => Ok(prepared),
+            Ok(Err(findings)) if findings.iter().any(|finding| finding.verdict == Verdict::Differs) => {
+                refusal(sentences(&findings, Verdict::holds_up).join("\n"))
+            }
+            Ok(Err(findings)) => Ok(Prepared::Waiting(sentences(&findings, Verdict::holds_up))),
+            Err(why) if why.is_transient() => Ok(Prepared::Waiting(vec![why.to_string()])),
+            Err(why) => refusal(why.to_string()),
+        }
+    }
+
+    /// Compares both clusters now. Returns what holds these topics up.
+    async fn findings_for(
+        self: &Arc<Self>,
+        run: &Running,
+        closed: &Closed,
+        round: Round<'_>,
+    ) -> Result<Vec<Finding>, SourceError> {
+        let mut findings = syncing::round(self, run, round).await?;
+        findings.extend(run.schemas.findings());
+        let image = self.host.image();
+        let members =
+            SortedSet::from_iter(plan::members(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name));
+        let names = SortedSet::from_iter(closed.names.iter().map(String::as_str));
+        let is_meant = |topic: &str| names.contains(topic) || (closed.means_all && !members.contains(topic));
+        Ok(findings.iter().filter(|it| it.verdict.holds_up()).filter_map(|it| it.within(is_meant)).collect())
+    }
+
+    /// The inner error has the findings that hold the promotion up.
+    async fn try_promotion(
+        self: &Arc<Self>,
+        run: &Running,
+        closed: &Closed,
+    ) -> Result<Result<Prepared, Vec<Finding>>, SourceError> {
+        let ends = source_ends(run, closed).await;
         let (reports, image) = (self.reports(&run.name).await, self.host.image());
+        let stops = Vec::from_iter(closed.ids.iter().flat_map(|id| stops(&image, *id, &reports)));
+        if !stops.is_empty() {
+            return Ok(Err(merged(stops)));
+        }
+        let ends = ends?;
+        let moving = moving(run, closed, &ends);
         let mut waits =
             Vec::from_iter(ends.iter().flat_map(|(id, ends)| hindrances(&image, *id, ends, &reports)));
         if !moving.is_empty() {
@@ -104,24 +196,16 @@ impl Mirrors {
         }
         waits.extend(still_since(run, closed).and_then(|since| crate::schemas::hindrance(run, since)));
         if !waits.is_empty() {
-            return Ok(waits);
+            return Ok(Ok(Prepared::Waiting(waits)));
         }
-
-        let mut memory = run.syncing.turn.lock().await;
-        let (_, has_changed) = follow_catalog(self, run, &mut memory).await?;
-        if has_changed {
-            // A new topic may belong to this promotion.
-            return Ok(vec!["topics or settings have just changed at the source".to_owned()]);
-        }
-        let failures = crate::groups::copy(self, run, &mut memory.groups, &reports, &closed.names).await?;
-        if !failures.is_empty() {
-            return Ok(failures);
+        let findings = self.findings_for(run, closed, Round::Last(&closed.names)).await?;
+        if !findings.is_empty() {
+            return Ok(Err(findings));
         }
         if source_ends(run, closed).await? != ends {
-            return Ok(vec!["the source has just got new records".to_owned()]);
+            return Ok(Ok(Prepared::Waiting(vec!["the source has just got new records".to_owned()])));
         }
-        let promoted = self.commit(|image| plan::promote(image, &ends, &reports));
-        promoted.await.map_err(|refusal| refusal.message)
+        Ok(Ok(Prepared::Ready(Instant::now(), ends, reports)))
     }
 
     pub(crate) async fn fail_over(self: &Arc<Self>, run: &Running, scope: &Scope) -> Result<Answer, Refusal> {
@@ -168,22 +252,18 @@ impl Mirrors {
     }
 }
 
-async fn fence(run: &Running, closed: &Closed) -> Result<(), Refusal> {
-    if closed.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
-        return Ok(());
-    }
-    let fenced = async { run.source.as_ref()?.0.fence(&closed.names).await }.await;
-    fenced.map_err(|why| Refusal::invalid(format!("Writes at the source cannot be denied: {why}")))?;
+async fn fence(run: &Running, closed: &Closed) -> Result<(), SourceError> {
+    run.source()?.0.fence(&closed.names).await?;
     run.syncing.attempts.lock().fenced.extend(closed.ids.iter().copied());
     Ok(())
 }
 
-async fn source_ends(run: &Running, closed: &Closed) -> Result<Vec<(TopicId, SourceEnds)>, String> {
-    let mut found = run.source.as_ref()?.0.ends(&closed.names).await?;
+async fn source_ends(run: &Running, closed: &Closed) -> Result<Vec<(TopicId, SourceEnds)>, SourceError> {
+    let mut found = run.source()?.0.ends(&closed.names).await?;
     let mut ends = Vec::new();
     for (id, name) in closed.ids.iter().zip(&closed.names) {
         let of_topic = found.remove(name).unwrap_or_else(|| Err("the source leaves it out".to_owned()));
-        ends.push((*id, of_topic.map_err(|why| format!("{name}: {why}"))?));
+        ends.push((*id, of_topic.map_err(|why| SourceError::Unavailable(format!("{name}: {why}")))?));
     }
     Ok(ends)
 }

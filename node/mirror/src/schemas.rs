@@ -9,6 +9,7 @@ use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_core::sync::Mutex;
+use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::message::open_client;
 use highwater_mirror::plan;
 use std::pin::Pin;
@@ -25,6 +26,7 @@ const REST_MAX: Duration = Duration::from_secs(3600);
 
 /// How long `create` waits for the registry.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The most subjects that `status` names.
 const NOTES_MAX: usize = 100;
 
@@ -92,12 +94,37 @@ impl State {
 }
 
 impl Shared {
-    /// What `status` says about schemas.
-    pub(crate) fn notes(&self) -> Vec<String> {
+    /// In what the registries differ, as of the last copy.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        const WAY_OUT: &str =
+            "Mend that here, or leave the registry behind with `highwater mirror create --schemas none`.";
         let state = self.state.lock();
-        let failure = state.failure.iter().map(|why| format!("Schemas cannot be copied now: {why}."));
-        failure.chain(state.conflicts.iter().cloned()).collect()
+        let failure = state
+            .failure
+            .iter()
+            .map(|why| Finding::new(Verdict::Unknown, format!("Schemas cannot be copied now: {why}.")));
+        let conflicts = state
+            .conflicts
+            .iter()
+            .map(|conflict| Finding::new(Verdict::Differs, format!("{conflict} {WAY_OUT}")));
+        failure.chain(conflicts).collect()
     }
+}
+
+/// Waits until the registry was read whole after `time`, or has failed.
+pub(crate) async fn compare_since(mirrors: &Mirrors, run: &Running, time: Instant) {
+    let has_failed = || run.schemas.state.lock().failure.is_some();
+    let is_copied = || mirrors.host.is_active_controller() && is_still_copied(mirrors, run);
+    while is_copied() && hindrance(run, time).is_some() && !has_failed() {
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// The copy ends once all topics take writes here.
+fn is_still_copied(mirrors: &Mirrors, run: &Running) -> bool {
+    let image = mirrors.host.image();
+    let members = plan::members(&image, &run.name);
+    members.is_empty() || members.iter().any(|(_, copy)| !copy.phase.is_own())
 }
 
 /// What a promotion waits for until the schemas of all records that the source had at `time` are here. Asks the task for them.
@@ -106,8 +133,10 @@ pub(crate) fn hindrance(run: &Running, time: Instant) -> Option<String> {
     if run.mirror.schemas_url.is_none() || state.is_copied_after(time) {
         return None;
     }
+    if state.wanted_after < Some(time) || state.failure.is_some() {
+        run.schemas.bell.notify_one();
+    }
     state.wanted_after = state.wanted_after.max(Some(time));
-    run.schemas.bell.notify_one();
     Some(match &state.failure {
         Some(why) => format!("schemas cannot be copied: {why}"),
         None => "the source's schemas are read once more".to_owned(),
@@ -163,7 +192,7 @@ async fn round(
 ) -> Result<(), String> {
     let Some(changes) = allowed_changes(mirrors, run) else { return Ok(()) };
     // Settings that are refused for the source's brokers, such as the name of a file, are refused here too.
-    run.source.as_ref()?;
+    run.source().map_err(|error| error.to_string())?;
     let copier = match copier {
         Some(copier) => copier,
         None => copier.insert(mirrors.open_registry(url, &run.mirror)?),
@@ -197,8 +226,8 @@ fn allowed_changes(mirrors: &Mirrors, run: &Running) -> Option<SchemaChanges> {
     }
     let members = plan::members(&image, &run.name);
     match members.iter().filter(|(_, copy)| copy.phase.is_own()).count() {
-        0 => Some(SchemaChanges::All),
-        own if own < members.len() => Some(SchemaChanges::Additions),
+        0 if !image.mirrors().only_adds(&run.name) => Some(SchemaChanges::All),
+        own if own == 0 || own < members.len() => Some(SchemaChanges::Additions),
         _ => None,
     }
 }

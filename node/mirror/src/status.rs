@@ -4,10 +4,11 @@ use crate::Mirrors;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::security::Secret;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_mirror::finding::{Verdict, merged, sentences};
 use highwater_mirror::message::{Question, Reply};
-use highwater_mirror::plan::members;
-use highwater_mirror::status::{MirrorStatus, PartitionStatus, Reports, TopicStatus};
+use highwater_mirror::plan::{self, members};
+use highwater_mirror::status::{Details, MirrorStatus, PartitionStatus, Reports, TopicStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ impl Mirrors {
                 }
             }
         }
+        plan::recall_stops(&self.host.image(), &mut reports);
         reports
     }
 
@@ -58,20 +60,35 @@ impl Mirrors {
         reports: &Reports,
     ) -> Option<MirrorStatus> {
         let mirror = image.mirrors().get(name)?;
-        let mut seen = self.run_of(name).map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
-        seen.notes.extend(self.run_of(name).iter().flat_map(|run| run.schemas.notes()));
-        let mut topics = Vec::new();
+        let run = self.run_of(name);
+        let seen = run.as_ref().map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
+        let findings = run.zip(seen.findings).map(|(run, found)| {
+            merged(
+                found.iter().cloned().chain(run.schemas.findings()).chain(seen.writers.findings(image, name)),
+            )
+        });
+        let (mut topics, mut current_at) = (Vec::new(), SortedMap::new());
         for (topic, copy) in members(image, name) {
+            current_at.extend(copy.current_at.map(|at| (topic.name.to_string(), at)));
+            let missed = plan::missed(image, topic, reports);
+            let report = |partition| {
+                let mut report = reports.get(&TopicPartition { topic_id: topic.id, partition })?.clone();
+                if let Some(missed) = missed.iter().find(|missed| missed.partition == partition) {
+                    (report.missed, report.last_missed) =
+                        (missed.count, Some(missed.last).filter(|_| missed.count > 0));
+                }
+                Some(report)
+            };
             let partitions = topic.partitions.iter().map(|(index, state)| PartitionStatus {
                 index: *index,
                 leader: state.leader,
-                report: reports.get(&TopicPartition { topic_id: topic.id, partition: *index }).cloned(),
+                report: report(*index),
             });
             topics.push(TopicStatus {
                 name: topic.name.to_string(),
                 phase: copy.phase.clone(),
                 is_paused: !copy.phase.is_own() && (copy.is_paused || mirror.is_paused),
-                grown: seen.grown.get(&topic.id).copied().unwrap_or_default(),
+                grown: seen.writers.grown(topic.id),
                 partitions: partitions.collect(),
             });
         }
@@ -81,10 +98,18 @@ impl Mirrors {
             now: self.host.now().wall,
             synced_at: seen.synced_at,
             trouble: seen.trouble,
-            notes: seen.notes,
+            notes: sentences(findings.as_deref().unwrap_or_default(), |verdict| {
+                !matches!(verdict, Verdict::Excluded | Verdict::Pending)
+            }),
             copied_groups: seen.copied_groups,
             moved_groups: seen.moved_groups,
             topics,
+            details: Details {
+                options: (*image.mirrors().options(name)).clone(),
+                findings,
+                active_groups: seen.active_groups,
+                current_at,
+            },
         })
     }
 }

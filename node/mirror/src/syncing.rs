@@ -1,29 +1,28 @@
-//! The task by which the active controller copies all but records: topics, settings, ACLs, quotas and the offsets of groups.
+//! The rounds in which the active controller compares both clusters, and copies all but records: topics, settings, ACLs, quotas and
+//! the offsets of groups. A task runs them one after the other, and commands that need a verdict run one of their own.
 
-use crate::groups::SentGroups;
 use crate::promoting::Attempts;
-use crate::source::Source;
-use crate::{Mirrors, Running};
-use highwater_core::ids::{Offset, TopicId};
-use highwater_core::metadata::{MetadataImage, MirrorPhase};
-use highwater_core::sorted::SortedMap;
+use crate::writers::Writers;
+use crate::{Mirrors, Running, groups, interrupted};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, Record};
+use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::Catalog;
 use highwater_mirror::copy::check_cluster;
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict, merged};
+use highwater_mirror::offsets::Movements;
 use highwater_mirror::plan;
-use highwater_mirror::status::{CopyState, Reports, Trouble};
+use highwater_mirror::status::{Reports, Trouble};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// After a round that has left something to do, the next one comes so soon, a few times.
 const HASTY_PAUSE: Duration = Duration::from_millis(300);
 const HASTY_ROUNDS_MAX: u32 = 10;
-
-/// The most notes that are kept for `status`.
-const NOTES_MAX: usize = 100;
 
 /// What the task shares with commands.
 #[derive(Default)]
@@ -41,20 +40,42 @@ pub(crate) struct Shared {
 pub(crate) struct Seen {
     pub(crate) synced_at: Option<Timestamp>,
     pub(crate) trouble: Option<Trouble>,
-    pub(crate) notes: Vec<String>,
+    /// `None` until a round has compared everything.
+    pub(crate) findings: Option<Arc<[Finding]>>,
     pub(crate) copied_groups: Vec<String>,
+    pub(crate) active_groups: Vec<String>,
     pub(crate) moved_groups: Vec<String>,
-    /// How many offsets promoted topics have gained at the source.
-    pub(crate) grown: SortedMap<TopicId, i64>,
+    pub(crate) writers: Writers,
     pub(crate) reports: Arc<Reports>,
 }
 
-/// What spares a round from doing the last one's work again.
+/// What one round hands to the next.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// The last catalog that asked for no change, the metadata that it was held against, and its notes.
-    followed: Option<(Catalog, Offset, Vec<String>)>,
-    pub(crate) groups: SentGroups,
+    listing: Option<Listing>,
+    /// The place of the topic whose settings are read again next.
+    next_topic: usize,
+    /// When the ends of promoted topics were last read.
+    writers_at: Option<Instant>,
+    pub(crate) movements: Movements,
+}
+
+/// The source's catalog, and in what this cluster differed from it then.
+struct Listing {
+    catalog: Catalog,
+    at: Instant,
+    findings: Vec<Finding>,
+}
+
+/// How much a round reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Round<'a> {
+    /// The offsets of groups, and of the rest as much as an idle mirror may cost.
+    Regular,
+    /// Everything, also while the mirror is paused.
+    Complete,
+    /// Everything, right before these topics are promoted.
+    Last(&'a [String]),
 }
 
 impl Shared {
@@ -69,27 +90,47 @@ pub(crate) async fn run(mirrors: Arc<Mirrors>, run: Arc<Running>) {
     let mut hasty_rounds = 0;
     loop {
         if !mirrors.host.is_active_controller() {
-            *run.syncing.seen.lock() = Seen::default();
             *run.syncing.turn.lock().await = Memory::default();
+            *run.syncing.seen.lock() = Seen::default();
             hasty_rounds = 0;
             run.syncing.bell.notified().await;
             continue;
         }
-        let outcome = round(&mirrors, &run).await;
-        hasty_rounds = if outcome == Ok(true) { 0 } else { hasty_rounds + 1 };
-        note_outcome(&mirrors, &run, outcome.err());
+        let may_pass_soon = match round(&mirrors, &run, Round::Regular).await {
+            Ok(findings) => {
+                findings.iter().any(|it| matches!(it.verdict, Verdict::Pending | Verdict::Unknown))
+            }
+            Err(why) => why.is_transient(),
+        };
+        hasty_rounds = if may_pass_soon { hasty_rounds + 1 } else { 0 };
         let is_hasty = (1..=HASTY_ROUNDS_MAX).contains(&hasty_rounds);
         sleep(if is_hasty { HASTY_PAUSE.min(interval) } else { interval }).await;
     }
 }
 
-fn note_outcome(mirrors: &Mirrors, run: &Running, failure: Option<String>) {
-    let (mirror, now) = (&run.name, mirrors.host.now().wall);
+/// One round. Returns what differs, but for schemas and for records that came after a promotion.
+pub(crate) async fn round(
+    mirrors: &Arc<Mirrors>,
+    run: &Running,
+    round: Round<'_>,
+) -> Result<Vec<Finding>, SourceError> {
+    let mut memory = run.syncing.turn.lock().await;
+    let compared = compare(mirrors, run, &mut memory, round).await;
+    let image = mirrors.host.image();
+    let members = plan::members(&image, &run.name);
+    // After a failover of everything, the source is not expected back.
+    let is_left =
+        !members.is_empty() && members.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
+    let (compared, failure) = match compared {
+        Ok((findings, unread)) => (Ok(findings), unread),
+        Err(why) => (Err(why.clone()), Some(why.to_string())),
+    };
     let mut seen = run.syncing.seen.lock();
+    let mirror = &run.name;
     match failure {
         Some(why) => {
-            let is_first = Trouble::note(&mut seen.trouble, now, why.clone());
-            if is_first {
+            let is_first = Trouble::note(&mut seen.trouble, mirrors.host.now().wall, why.clone());
+            if is_first && !is_left {
                 tracing::warn!(
                     mirror,
                     "topics, settings and offsets cannot be copied, which is tried again: {why}"
@@ -99,134 +140,158 @@ fn note_outcome(mirrors: &Mirrors, run: &Running, failure: Option<String>) {
         None if seen.trouble.take().is_some() => tracing::info!(mirror, "the source is copied again"),
         None => {}
     }
+    compared
 }
 
-/// One round. Returns whether nothing is left for the next one.
-async fn round(mirrors: &Arc<Mirrors>, run: &Running) -> Result<bool, String> {
-    let (name, image) = (&run.name, mirrors.host.image());
-    let reports = Arc::new(mirrors.reports(name).await);
+/// Returns the findings, and why a part of the source could not be read.
+async fn compare(
+    mirrors: &Arc<Mirrors>,
+    run: &Running,
+    memory: &mut Memory,
+    round: Round<'_>,
+) -> Result<(Vec<Finding>, Option<String>), SourceError> {
+    let reports = Arc::new(mirrors.reports(&run.name).await);
     run.syncing.seen.lock().reports = reports.clone();
-    let members = plan::members(&image, name);
-    // After a failover of everything, the source is not expected back.
-    let is_left =
-        !members.is_empty() && members.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
-    if image.mirrors().get(name).is_none_or(|mirror| mirror.is_paused) {
-        return Ok(true);
-    }
-    let synced = sync(mirrors, run, &reports).await;
-    if is_left { Ok(true) } else { synced }
-}
+    let noted =
+        mirrors.commit(|image| Ok((plan::note_progress(image, mirrors.context(), &run.name, &reports), ())));
+    noted.await.map_err(interrupted)?;
 
-async fn sync(mirrors: &Arc<Mirrors>, run: &Running, reports: &Reports) -> Result<bool, String> {
-    let (source, _) = run.source.as_ref()?;
-    let renewal =
-        mirrors.commit(|image| Ok((plan::renew_current(image, mirrors.context(), &run.name, reports), ())));
-    renewal.await.map_err(|refusal| refusal.message)?;
+    let is_paused = mirrors.host.image().mirrors().get(&run.name).is_none_or(|mirror| mirror.is_paused);
+    let rests = is_paused && round == Round::Regular;
+    let read = async {
+        look_for_writers(mirrors, run, memory, round).await?;
+        if rests { Ok(Vec::new()) } else { follow_catalog(mirrors, run, memory, round).await }
+    };
+    let mut findings = match read.await {
+        Ok(findings) if !rests => findings,
+        read => {
+            // The copied offsets must not expire meanwhile. If a coordinator does not answer, the next round asks again.
+            let _ = groups::held(mirrors, &run.name).await;
+            return read.map(|nothing| (nothing, None));
+        }
+    };
+    let promoting = if let Round::Last(topics) = round { topics } else { &[] };
+    let groups = groups::copy(mirrors, run, memory, &reports, promoting).await?;
+    findings.extend(groups.findings);
+    findings.extend(missed(&mirrors.host.image(), &run.name, &reports));
+    let findings = merged(findings);
+    let unread =
+        findings.iter().find(|it| it.verdict == Verdict::Unknown && !is_paused).map(Finding::to_string);
 
-    let mut memory = run.syncing.turn.lock().await;
-    let (mut notes, has_changed) = follow_catalog(mirrors, run, &mut memory).await?;
-    let copied = crate::groups::copy(mirrors, run, &mut memory.groups, reports, &[]).await;
-    let (copied_groups, moved_groups) = memory.groups.names();
-    drop(memory);
-    let failures = copied.as_deref().unwrap_or_default();
-    notes.extend_from_slice(failures);
-    let grown = grown(source, &mirrors.host.image(), run).await?;
-
-    let is_starting = reports.values().any(|report| report.state == CopyState::Starting);
-    let is_done = !has_changed && !is_starting && failures.is_empty();
     let mut seen = run.syncing.seen.lock();
-    if notes.len() > NOTES_MAX {
-        let more = notes.split_off(NOTES_MAX).len();
-        notes.push(format!("There are {more} more such notes."));
+    let before = seen.findings.replace(findings.as_slice().into()).unwrap_or_default();
+    // The text of a finding may have offsets in it, which change with each round.
+    let is_new = |finding: &&Finding| {
+        !before.iter().any(|it| (it.verdict, &it.topics) == (finding.verdict, &finding.topics))
+    };
+    for finding in
+        findings.iter().filter(|it| matches!(it.verdict, Verdict::Note | Verdict::Differs)).filter(is_new)
+    {
+        tracing::warn!(mirror = run.name, "{finding}");
     }
-    (seen.notes, seen.grown, seen.copied_groups, seen.moved_groups) =
-        (notes, grown, copied_groups, moved_groups);
-    copied?;
-    seen.synced_at = Some(mirrors.host.now().wall);
-    Ok(is_done)
+    [seen.copied_groups, seen.active_groups, seen.moved_groups] =
+        [groups.copied, groups.active, groups.moved].map(Vec::from_iter);
+    if unread.is_none() && !is_paused {
+        seen.synced_at = Some(mirrors.host.now().wall);
+    }
+    Ok((findings, unread))
 }
 
-/// Reads the source's topics and rules, and makes ours follow. Returns what cannot come along, and whether anything has changed.
-pub(crate) async fn follow_catalog(
+fn missed(image: &MetadataImage, name: &str, reports: &Reports) -> Vec<Finding> {
+    let text = format!(
+        "the source deleted records before they were copied. `highwater mirror resume {name} --accept-missed` ends this note."
+    );
+    let mut topics = plan::members(image, name);
+    topics.retain(|(topic, _)| plan::missed(image, topic, reports).iter().any(|missed| missed.count > 0));
+    topics.iter().map(|(topic, _)| Finding::of_topic(Verdict::Note, &topic.name, &text)).collect()
+}
+
+async fn look_for_writers(
     mirrors: &Mirrors,
     run: &Running,
     memory: &mut Memory,
-) -> Result<(Vec<String>, bool), String> {
-    let (source, selection) = run.source.as_ref()?;
-    let catalog = source.catalog(selection, run.mirror.copies_rules).await?;
-    check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
-    if let Some((known, offset, notes)) = &memory.followed
-        && *offset == mirrors.host.image().offset()
-        && *known == catalog
-    {
-        return Ok((notes.clone(), false));
+    round: Round<'_>,
+) -> Result<(), SourceError> {
+    let rest = memory.listing.as_ref().map(|listing| listing.catalog.rest()).unwrap_or_default();
+    if round == Round::Regular && memory.writers_at.is_some_and(|at| at.elapsed() < rest) {
+        return Ok(());
     }
-    let (mut notes, offset, has_changed) = follow(mirrors, &run.name, &catalog).await?;
-    notes.splice(0..0, catalog.missing_rights.iter().chain(&catalog.notes).cloned());
-    let known = memory.followed.as_ref().map_or(&[][..], |(_, _, known)| known);
-    for note in notes.iter().take(NOTES_MAX).filter(|note| !known.contains(note)) {
-        tracing::warn!(mirror = run.name, "{note}");
-    }
-    memory.followed = Some((catalog, offset, notes.clone()));
-    Ok((notes, has_changed))
+    let before = run.syncing.seen.lock().writers.clone();
+    let writers = Writers::read(run.source()?.0, &mirrors.host.image(), &run.name, &before).await?;
+    run.syncing.seen.lock().writers = writers;
+    memory.writers_at = Some(Instant::now());
+    Ok(())
 }
 
-/// Commits batches until the catalog asks for no more. Returns its notes, the metadata's offset then, and whether there was a batch.
+/// The topics that the mirror copies already. They go on, whatever its patterns say by now.
+pub(crate) fn copies(image: &MetadataImage, name: &str) -> SortedSet<String> {
+    let members = plan::members(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own());
+    members.map(|(topic, _)| topic.name.to_string()).collect()
+}
+
+/// Reads the source's catalog if that is due, and makes this cluster follow. Returns what differs from the last catalog.
+async fn follow_catalog(
+    mirrors: &Mirrors,
+    run: &Running,
+    memory: &mut Memory,
+    round: Round<'_>,
+) -> Result<Vec<Finding>, SourceError> {
+    let (source, selection) = run.source()?;
+    let copies = copies(&mirrors.host.image(), &run.name);
+    let catalog = match memory.listing.as_ref().filter(|_| round == Round::Regular) {
+        Some(last) if last.at.elapsed() < last.catalog.rest() => return Ok(last.findings.clone()),
+        Some(last) => {
+            let mut reread = last.catalog.topics_to_reread(&mut memory.next_topic, last.at.elapsed());
+            // A topic that is about to be created here gets the settings that it has now.
+            let image = mirrors.host.image();
+            reread.extend(
+                last.catalog
+                    .topics
+                    .iter()
+                    .filter(|it| image.topic(&it.name).is_none())
+                    .map(|it| it.name.clone()),
+            );
+            source.catalog_after(selection, &copies, &last.catalog, &reread).await?
+        }
+        None => source.catalog(selection, &copies).await?,
+    };
+    check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
+    let findings = follow(mirrors, &run.name, &catalog).await?;
+    memory.listing = Some(Listing { catalog, at: Instant::now(), findings: findings.clone() });
+    Ok(findings)
+}
+
+/// Commits batches until the catalog asks for no more. Returns what still differs.
 pub(crate) async fn follow(
     mirrors: &Mirrors,
     name: &str,
     catalog: &Catalog,
-) -> Result<(Vec<String>, Offset, bool), String> {
-    let mut has_changed = false;
+) -> Result<Vec<Finding>, SourceError> {
+    // The controller does nothing else while it plans, so it is spared a catalog that asks for nothing.
+    let (records, findings) = mirrors.plan_following(&mirrors.host.image(), name, catalog);
+    if records.is_empty() {
+        return Ok(findings);
+    }
     loop {
         let planned = mirrors.commit(|image| {
-            let ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(|_| mirrors.host.new_topic_id()));
-            let (records, notes) =
-                plan::follow(image, mirrors.context(), name, catalog, (&ids, mirrors.host.now().wall));
-            let last = records.is_empty().then(|| (notes, image.offset()));
+            let (records, findings) = mirrors.plan_following(image, name, catalog);
+            let last = records.is_empty().then_some(findings);
             Ok((records, last))
         });
-        match planned.await.map_err(|refusal| refusal.message)? {
-            Some((notes, offset)) => return Ok((notes, offset, has_changed)),
-            None => has_changed = true,
+        if let Some(findings) = planned.await.map_err(interrupted)? {
+            return Ok(findings);
         }
     }
 }
 
-/// How many offsets each promoted topic has gained at the source since.
-async fn grown(
-    source: &Source,
-    image: &MetadataImage,
-    run: &Running,
-) -> Result<SortedMap<TopicId, i64>, String> {
-    let mut promoted = plan::members(image, &run.name);
-    promoted.retain(|(_, copy)| matches!(copy.phase, MirrorPhase::Promoted(_)));
-    let mut grown = SortedMap::new();
-    if promoted.is_empty() {
-        return Ok(grown);
+impl Mirrors {
+    pub(crate) fn plan_following(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        catalog: &Catalog,
+    ) -> (Vec<Record>, Vec<Finding>) {
+        let ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(|_| self.host.new_topic_id()));
+        plan::follow(image, self.context(), name, catalog, (&ids, self.host.now().wall))
     }
-    let found =
-        source.ends(&Vec::from_iter(promoted.iter().map(|(topic, _)| topic.name.to_string()))).await?;
-    for (topic, copy) in promoted {
-        // The topic may be gone from the source by now.
-        let (MirrorPhase::Promoted(ends), Some(Ok(now))) = (&copy.phase, found.get(&*topic.name)) else {
-            continue;
-        };
-        let then = ends.iter().copied().chain(std::iter::repeat(Offset::ZERO));
-        let gains = now.partitions.iter().zip(then).map(|(now, then)| (now.end.0 - then.0).max(0));
-        let offsets = gains.fold(0, i64::saturating_add);
-        if offsets > 0 {
-            if !run.syncing.seen.lock().grown.contains_key(&topic.id) {
-                let (mirror, topic) = (&run.name, &*topic.name);
-                tracing::warn!(
-                    mirror,
-                    topic,
-                    offsets,
-                    "somebody still writes to a promoted topic at the source; that is not copied"
-                );
-            }
-            grown.insert(topic.id, offsets);
-        }
-    }
-    Ok(grown)
 }

@@ -3,7 +3,7 @@
 use highwater_broker::mirrors::SourceDial;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
-use highwater_security::SecureDial;
+use highwater_security::{CLIENT_SETTINGS, SecureDial};
 
 /// Connects as a client's settings say. They come from whoever may create a mirror, who must not make a node read its files.
 pub fn open_source(settings: &ConfigMap) -> Result<SourceDial, String> {
@@ -11,16 +11,21 @@ pub fn open_source(settings: &ConfigMap) -> Result<SourceDial, String> {
         let is_url = ["http://", "https://"].iter().any(|scheme| value.trim().starts_with(scheme));
         name.ends_with(".location") || (name.ends_with(".url") && !is_url)
     };
-    // The trust store of an OAuth provider is named among these options.
-    let options =
-        settings.get("sasl.jaas.config").map(|text| jaas::options(text)).transpose()?.unwrap_or_default();
+    // The trust store of an OAuth provider is named among the options of the login module.
+    let mut options = ConfigMap::new();
+    for (_, text) in settings.iter().filter(|(name, _)| name.ends_with("sasl.jaas.config")) {
+        options.extend(jaas::options(text)?.into_iter().filter(|(name, value)| is_file(name, value)));
+    }
     if let Some((name, _)) = settings.iter().chain(options.iter()).find(|(name, value)| is_file(name, value))
     {
         return Err(format!(
             "{name} names a file, and nodes take keys and certificates for a mirror only as PEM text"
         ));
     }
-    SecureDial::of(settings).map(SourceDial::new)
+    // A name with a listener's prefix would count, too. So only the names that were checked above get through.
+    let mut settings = settings.clone();
+    settings.retain(|name, _| CLIENT_SETTINGS.contains(&name.as_str()));
+    SecureDial::of(&settings).map(SourceDial::new)
 }
 
 #[cfg(test)]
@@ -35,6 +40,8 @@ mod tests {
             ("schema.registry.ssl.ca.location", "ca.pem"),
             ("sasl.oauthbearer.token.endpoint.url", "file:token"),
             ("sasl.jaas.config", jaas),
+            ("listener.name..sasl.jaas.config", jaas),
+            ("listener.name..oauthbearer.sasl.jaas.config", jaas),
         ] {
             let refused = open_source(&ConfigMap::from_iter([(name.to_owned(), value.to_owned())]));
             assert!(refused.is_err_and(|why| why.contains("names a file")), "{name}");

@@ -86,6 +86,13 @@ impl Link {
         self.session.keys().chain(self.changes.keys()).chain(&self.ends).copied().collect()
     }
 
+    /// The partitions for which it will ask again.
+    pub(super) fn wanted_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.partitions()
+            .into_iter()
+            .filter(|id| self.changes.get(id) != Some(&None) || self.ends.contains(id))
+    }
+
     /// The next fetch. `None` if no partition wants one.
     pub(super) fn next_fetch(&mut self) -> Option<Delta> {
         if std::mem::take(&mut self.is_outdated) {

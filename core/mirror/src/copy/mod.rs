@@ -6,6 +6,7 @@
 //! Only partitions with news are looked at, so an idle mirror costs the same with any number of them.
 
 mod compare;
+mod invariants;
 mod link;
 mod partition;
 mod wanted;
@@ -13,6 +14,7 @@ mod wanted;
 pub(crate) use wanted::tombstone_ms;
 pub use wanted::{Wanted, wanted};
 
+use crate::error::SourceError;
 use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{
@@ -56,6 +58,11 @@ pub trait Logs {
 
     /// The first batch that has this offset or a later one.
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader>;
+
+    /// The same for an offset that only the object store has. `None` until the store has answered.
+    fn cold_batch_from(&self, _: TopicPartition, _: Offset) -> Option<BatchHeader> {
+        None
+    }
 
     /// The oldest open transactions: each producer, and its first offset.
     fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)>;
@@ -156,6 +163,7 @@ impl Copier {
         if !before.is_empty() || ids_before.keys().any(|id| !self.by_source_id.contains_key(id)) {
             self.links.values_mut().for_each(Link::ask_anew);
         }
+        self.assert_invariants();
     }
 
     /// The requests that are due.
@@ -170,6 +178,10 @@ impl Copier {
         let mut requests = Vec::from_iter(self.next_metadata());
         for broker in Vec::from_iter(self.links.keys().copied()) {
             requests.extend(self.next_request(now, broker));
+        }
+        // That takes time for each partition, so only tests and simulations do it at every step.
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
         }
         requests
     }
@@ -276,6 +288,7 @@ impl Copier {
             return None;
         }
         let delta = link.next_fetch()?;
+        assert!(link.ends.is_empty(), "a partition that waits for its ends comes before any fetch");
         link.asked = Some(Asked { at: now.wall, ends: SortedMap::new() });
         let has_ids = !self.by_source_id.contains_key(&TopicId::ZERO);
         Some(Request::Fetch(broker, Box::new(self.fetch_request(now, delta)), has_ids))
@@ -327,17 +340,17 @@ impl Copier {
         request
     }
 
-    fn fail(&mut self, now: Now, ids: impl IntoIterator<Item = TopicPartition>, why: &str) {
+    fn fail(&mut self, now: Now, ids: impl IntoIterator<Item = TopicPartition>, why: &SourceError) {
         for id in ids {
             if let Some(part) = self.parts.get_mut(&id) {
-                part.fail(now, why.to_owned());
+                part.fail(now, why);
                 self.touched.insert(id);
             }
         }
     }
 
     /// Takes the answer to [`Request::Metadata`], or why there is none.
-    pub fn take_metadata(&mut self, now: Now, answer: Result<MetadataResponse, String>) {
+    pub fn take_metadata(&mut self, now: Now, answer: Result<MetadataResponse, SourceError>) {
         let Some(mut asked) = self.locating.take() else { return };
         let answer = match answer {
             Ok(answer) => answer,
@@ -365,7 +378,11 @@ impl Copier {
                 }
             }
         }
-        self.fail(now, asked, "the source's metadata leave the topic out");
+        self.fail(
+            now,
+            asked,
+            &SourceError::Unavailable("the source's metadata leave the topic out".to_owned()),
+        );
     }
 
     /// Takes the answers to [`Request::Ends`], or why there are none.
@@ -374,7 +391,7 @@ impl Copier {
         now: Now,
         logs: &dyn Logs,
         broker: BrokerId,
-        answers: Result<[ListOffsetsResponse; 2], String>,
+        answers: Result<[ListOffsetsResponse; 2], SourceError>,
     ) {
         let Some(asked) = self.links.get_mut(&broker).and_then(|link| link.asked.take()) else { return };
         let [starts, ends] = match answers {
@@ -397,7 +414,7 @@ impl Copier {
                     };
                     part.measured(now, logs, source);
                 }
-                (Err(code), _) | (_, Err(code)) => part.fail(now, explain(code)),
+                (Err(code), _) | (_, Err(code)) => part.fail(now, &explain(code)),
             }
             self.touched.insert(id);
         }
@@ -428,7 +445,7 @@ impl Copier {
     }
 
     /// The broker may have lost records meanwhile, so all its partitions compare again.
-    fn link_failed(&mut self, now: Now, broker: BrokerId, asked: Asked, why: &str) {
+    fn link_failed(&mut self, now: Now, broker: BrokerId, asked: Asked, why: &SourceError) {
         let Some(link) = self.links.remove(&broker) else { return };
         let mut failed = link.partitions();
         failed.extend(asked.ends.into_keys());
@@ -448,7 +465,7 @@ impl Copier {
         now: Now,
         logs: &dyn Logs,
         broker: BrokerId,
-        answer: Result<FetchResponse, String>,
+        answer: Result<FetchResponse, SourceError>,
     ) {
         self.look_at_touched(now, logs);
         let Some(link) = self.links.get_mut(&broker) else { return };
@@ -499,13 +516,13 @@ impl Copier {
 }
 
 /// Checks that the source is the cluster that the mirror was created for.
-pub fn check_cluster(expected: &str, found: &str) -> Result<(), String> {
+pub fn check_cluster(expected: &str, found: &str) -> Result<(), SourceError> {
     if found == expected {
         return Ok(());
     }
-    Err(format!(
+    Err(SourceError::Unusable(format!(
         "the cluster {found} answers at the source's address, and the source is the cluster {expected}"
-    ))
+    )))
 }
 
 fn note_silence(link: &Link, id: TopicPartition, part: &mut Part) {

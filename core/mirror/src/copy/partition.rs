@@ -8,6 +8,7 @@
 
 use super::compare::{self, Probe, Verdict};
 use super::{BATCH_BYTES_MAX, Logs, Wanted};
+use crate::error::SourceError;
 use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
 use highwater_core::batch::{self, Builder, Codec, Foreign, StampedBatch};
 use highwater_core::guard;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
+const REFUSED_BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// How soon a partition looks again whether its own replica is ready. The time doubles while it is not.
 const LOOK_MIN: Duration = Duration::from_millis(2);
 const LOOK_MAX: Duration = Duration::from_millis(250);
@@ -86,14 +88,18 @@ fn doubled(least: Duration, times: u32, most: Duration) -> Duration {
 }
 
 /// What an error of the source means for the operator.
-pub(super) fn explain(code: ErrorCode) -> String {
+pub(super) fn explain(code: ErrorCode) -> SourceError {
     match code {
         ErrorCode::TopicAuthorizationFailed => {
-            "the mirror's user may not read the topic at the source".to_owned()
+            SourceError::Denied("the mirror's user may not read the topic at the source".to_owned())
         }
-        ErrorCode::LeaderNotAvailable => "the partition has no leader at the source".to_owned(),
-        code => format!("the source answers {code}"),
+        ErrorCode::LeaderNotAvailable => unavailable("the partition has no leader at the source"),
+        code => SourceError::Unavailable(format!("the source answers {code}")),
     }
+}
+
+fn unavailable(why: &str) -> SourceError {
+    SourceError::Unavailable(why.to_owned())
 }
 
 impl Part {
@@ -145,10 +151,14 @@ impl Part {
     }
 
     /// A request has failed. The partition begins again, after a pause.
-    pub(super) fn fail(&mut self, now: Now, why: String) {
+    pub(super) fn fail(&mut self, now: Now, why: &SourceError) {
         self.back_off(now);
+        if !why.is_transient() {
+            // The source logs each refusal, and nothing changes before an operator acts.
+            self.retry_at = self.retry_at.max(now.mono + REFUSED_BACKOFF_MIN);
+        }
         if self.stop().is_none() {
-            Trouble::note(&mut self.trouble, now.wall, why);
+            Trouble::note(&mut self.trouble, now.wall, why.to_string());
             self.step = Step::Locate;
         }
     }
@@ -180,7 +190,8 @@ impl Part {
 
     /// Does what needs only our own log, and says what is needed from the source.
     pub(super) fn need(&mut self, now: Now, logs: &dyn Logs) -> Need {
-        let Some(position) = self.position(logs).and_then(|position| self.cut_as_ordered(logs, position))
+        let Some(position) =
+            self.position(logs).and_then(|position| self.cut_as_ordered(now, logs, position))
         else {
             return Need::Wait(self.look_again_at(now));
         };
@@ -201,10 +212,15 @@ impl Part {
     }
 
     /// `None` while the cut has to wait.
-    fn cut_as_ordered(&mut self, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
+    fn cut_as_ordered(&mut self, now: Now, logs: &dyn Logs, position: CopyPosition) -> Option<CopyPosition> {
         let Some(cut) = self.wanted.cut.filter(|_| !self.has_cut) else { return Some(position) };
         let mut position = position;
         if position.last_epoch < cut.leader_epoch && position.end > cut.to {
+            if cut.to < position.tiered_end {
+                // The topic was tiered right after the order. The copy must not go on behind records that were to be dropped.
+                self.halt(now, Stop::Diverged(cut.to));
+                return None;
+            }
             position =
                 self.change(logs, position, CopyChange::Cut(cut.to)).filter(|now| now.end <= cut.to)?;
         }
@@ -235,7 +251,7 @@ impl Part {
             return Need::Wait(self.look_again_at(now));
         }
         if !logs.has_room(self.wanted.id) {
-            self.fail(now, "this broker's disk is full".to_owned());
+            self.fail(now, &unavailable("this broker's disk is full"));
             return Need::Wait(self.retry_at);
         }
         let start_lags = position.start < start && !self.wanted.keeps_longer;
@@ -308,7 +324,7 @@ impl Part {
         match topic.error_code {
             ErrorCode::None => {}
             ErrorCode::UnknownTopicOrPartition => return self.halt(now, Stop::Deleted),
-            code => return self.fail(now, explain(code)),
+            code => return self.fail(now, &explain(code)),
         }
         if !guard!(CopySourceTopicId, is_same_topic) {
             return self.halt(now, Stop::Recreated);
@@ -318,10 +334,10 @@ impl Part {
         // Without ids, a topic that was created again shows by its epochs and batches alone.
         let may_start_anew = is_back && self.wanted.source_id == TopicId::ZERO;
         if !guard!(CopySourceEpoch, epoch >= self.source_epoch) && !may_start_anew {
-            return self.fail(now, "the source names an earlier leader than it did before".to_owned());
+            return self.fail(now, &unavailable("the source names an earlier leader than it did before"));
         }
         if leader.0 < 0 {
-            return self.fail(now, explain(ErrorCode::LeaderNotAvailable));
+            return self.fail(now, &explain(ErrorCode::LeaderNotAvailable));
         }
         // The old leader may have been cut off from its cluster, or have had a damaged disk.
         if self.stop().is_some() && !is_back && epoch == self.source_epoch {
@@ -339,11 +355,17 @@ impl Part {
         }
         self.source = Some(source);
         let agreed = position.start.max(source.start);
-        let batch_from = |offset| logs.batch_from(self.wanted.id, offset);
+        let batch_from = |offset: Offset| logs.batch_from(self.wanted.id, offset.max(position.local_start));
         let verdict = if source.end < position.end {
             compare::bisect(agreed, source.end, source.end, &batch_from)
         } else if agreed >= position.end {
             Verdict::Agrees
+        } else if position.local_start == position.end {
+            let Some(ours) = logs.cold_batch_from(self.wanted.id, position.end.plus(-1)) else {
+                return self
+                    .fail(now, &unavailable("the copy's last batch is being read from the object store"));
+            };
+            Verdict::Ask(Probe { ours, agreed, differs: None })
         } else {
             let last = batch_from(position.end.plus(-1));
             last.map_or(Verdict::Agrees, |ours| Verdict::Ask(Probe { ours, agreed, differs: None }))
@@ -369,11 +391,12 @@ impl Part {
     ) -> usize {
         let (Some(position), Some(known)) = (self.position(logs), self.source) else { return 0 };
         if data.error_code.is_error() {
-            self.fail(now, explain(data.error_code));
+            self.fail(now, &explain(data.error_code));
             return 0;
         }
         let id = self.wanted.id;
-        let batch_from = |offset| logs.batch_from(id, offset);
+        // A difference among the tiered records is taken to begin with them. Those cannot be cut anyway.
+        let batch_from = |offset: Offset| logs.batch_from(id, offset.max(position.local_start));
         if data.diverging_epoch.end_offset >= 0 {
             let differs = Offset(data.diverging_epoch.end_offset).min(position.end.plus(-1));
             self.take_verdict(
@@ -436,6 +459,7 @@ impl Part {
                 }
                 _ => return 0,
             }
+            assert!(next > end, "an append moves the end of the copy on");
             self.unconfirmed.push_back((next, bytes));
             (end, self.last_epoch, self.looks) = (next, last_epoch, 0);
             self.bytes += bytes as u64;
@@ -452,6 +476,8 @@ impl Part {
         let (Some(limit_ms), Some(noted)) = (self.wanted.tombstone_ms, self.wanted.current_at) else {
             return false;
         };
+        // A leader that has been level with the source needs no allowance for the controller's rounds.
+        let limit_ms = if self.current_at.is_some() { self.wanted.delete_retention_ms } else { limit_ms };
         let since = [self.current_at, self.begun_at].into_iter().flatten().fold(noted, Timestamp::max);
         let mut next = from;
         let has_gap = |batch: &StampedBatch| {

@@ -20,6 +20,7 @@ pub struct Wanted {
     pub(super) keeps_longer: bool,
     pub(super) is_compacted: bool,
     pub(super) tombstone_ms: Option<i64>,
+    pub(super) delete_retention_ms: i64,
     pub(super) current_at: Option<Timestamp>,
 }
 
@@ -52,6 +53,7 @@ pub fn wanted(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Ve
             keeps_longer: mirror.keeps_longer,
             is_compacted: config.cleanup_policy.compact,
             tombstone_ms: tombstone_ms(mirror, &config),
+            delete_retention_ms: config.delete_retention_ms,
             current_at: copy.current_at,
         }));
     }

@@ -1,9 +1,12 @@
 //! `create` and `delete`.
 
-use super::{NAME_BYTES_MAX, Planned, listed, members, mirror_of, mirror_record, topic_record};
+use super::{
+    NAME_BYTES_MAX, Planned, check_takes_options, listed, members, mirror_of, mirror_record, topic_record,
+};
 use crate::message::Refusal;
 use highwater_core::metadata::{
-    FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorRecord, MirrorTopic, Record,
+    CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
+    MirrorTopic, PlanContext, Record,
 };
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
@@ -71,6 +74,27 @@ pub fn create(image: &MetadataImage, name: &str, wanted: &Mirror) -> Planned {
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
 }
 
+/// Plans the options of a mirror, behind the records of [`create`].
+pub fn set_options(
+    image: &MetadataImage,
+    context: PlanContext<'_>,
+    name: &str,
+    options: &MirrorOptions,
+) -> Result<Option<Record>, Refusal> {
+    if *image.mirrors().options(name) == *options {
+        return Ok(None);
+    }
+    check_takes_options(image, "Each of --tiered and the flags that exclude something")?;
+    if options.tiers && image.broker_config(context.node, context.fixed).tiering.store.is_none() {
+        return Err(Refusal::invalid("--tiered needs an object store. Set highwater.tiering.url first."));
+    }
+    let record = Record::Mirror(MirrorRecord::Options(name.to_owned(), Box::new(options.clone())));
+    if record.encode().len() > DEFINITION_BYTES_MAX {
+        return Err(Refusal::invalid("A mirror's exclusions can have 1 MiB together."));
+    }
+    Ok(Some(record))
+}
+
 /// Plans the end of a mirror. One that does not exist is no error, so the command can be repeated.
 pub fn delete(image: &MetadataImage, name: &str, deletes_topics: bool) -> Planned {
     if let Err(unknown) = mirror_of(image, name) {
@@ -87,6 +111,11 @@ pub fn delete(image: &MetadataImage, name: &str, deletes_topics: bool) -> Planne
     }
     let mut records = Vec::from_iter(copied.iter().map(|(topic, _)| Record::RemoveTopic { id: topic.id }));
     records.extend(own.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
+    if image.mirrors().only_adds(name) && image.takes_mirror_options() {
+        let inherit =
+            |other: &str| Record::Mirror(MirrorRecord::Rule(other.to_owned(), CopiedRule::OnlyAdds, true));
+        records.extend(image.mirrors().siblings(name).map(inherit));
+    }
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
     let notes = (!copied.is_empty()).then(|| format!("These topics are deleted: {names}."));
     Ok((records, Vec::from_iter(notes)))

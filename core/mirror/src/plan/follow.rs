@@ -1,23 +1,21 @@
-//! The metadata records that make this cluster follow a source's topics, settings, ACLs and quotas.
+//! Compares this cluster with a source's catalog. Each difference becomes records that remove it, or a finding.
 //!
 //! Each change passes the controller's own checks, as if an operator had asked for it.
 
 use super::{members, topic_record};
-use crate::catalog::{Catalog, SourceTopic, fence};
-use crate::copy::tombstone_ms;
-use crate::status::Reports;
-use highwater_core::ids::{TopicId, TopicPartition};
+use crate::catalog::{Catalog, SourceTopic};
+use crate::finding::{Finding, Verdict, merged};
+use crate::settings::TopicCopy;
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    ConfigResource, Controller, CopiedRule, MetadataImage, MirrorPhase, MirrorRecord, MirrorTopic,
-    PlanContext, QuotaEntity, Record, resource_type,
+    ConfigResource, Controller, CopiedRule, MetadataImage, Mirror, MirrorOptions, MirrorPhase, MirrorRecord,
+    MirrorTopic, PlanContext, Record, Topic, resource_type,
 };
-use highwater_core::security::{Acl, SecurityRecord};
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, AlterConfigsRequest, AlterConfigsResource,
-    AlterableConfig, CreatableTopic, CreateTopicsRequest, EntityData, OpData,
-};
+use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest};
+use std::sync::Arc;
 
 /// One batch of metadata creates so many topics at most. The next batch follows at once.
 pub const NEW_TOPICS_MAX: usize = 200;
@@ -25,7 +23,12 @@ pub const NEW_TOPICS_MAX: usize = 200;
 /// A batch is closed once it has so many records, because the controller does nothing else while it plans.
 const RECORDS_MAX: usize = 5000;
 
-/// Plans what has changed at the source. Returns records, and what cannot come along. Plan again until there are no records.
+const TIERING: &str = "remote.storage.enable";
+
+/// The topic in which Confluent's schema registry and Karapace keep their schemas.
+const REGISTRY_TOPIC: &str = "_schemas";
+
+/// Plans what has changed at the source. Plan again until there are no records: then the findings are all that differs.
 ///
 /// `ids` has [`NEW_TOPICS_MAX`] fresh random ids.
 pub fn follow(
@@ -33,90 +36,99 @@ pub fn follow(
     context: PlanContext<'_>,
     name: &str,
     catalog: &Catalog,
-    (ids, now): (&[TopicId], Timestamp),
-) -> (Vec<Record>, Vec<String>) {
-    let is_its_source = |cluster_id: &String| *cluster_id == catalog.cluster_id;
-    if !image.mirrors().get(name).is_some_and(|it| is_its_source(&it.cluster_id) && !it.is_paused) {
-        return (Vec::new(), Vec::new());
-    }
-    let controller = Controller::new(image.clone());
-    let mut draft = Draft { controller, context, name, records: Vec::new(), notes: Vec::new() };
-    let mut ids = ids.iter().copied().peekable();
-    for source in &catalog.topics {
-        if draft.is_full() {
-            break;
-        }
-        if image.topic(&source.name).is_none()
-            && let Some(id) = ids.peek().copied()
-            && draft.create(source, id, now)
-        {
-            ids.next();
-        }
-        draft.follow_topic(source);
-    }
-    // Once applications work here, taking the old cluster apart must not take their rights away.
-    let removes = !image.mirrors().topics_of(name).any(|(_, copy)| copy.phase.is_own());
-    let copied = SortedSet::from_iter(image.mirrors().rules_of(name).cloned());
+    (mut ids, now): (&[TopicId], Timestamp),
+) -> (Vec<Record>, Vec<Finding>) {
+    let Some(mirror) = image.mirrors().get(name).filter(|it| it.cluster_id == catalog.cluster_id) else {
+        return (Vec::new(), vec![Finding::new(Verdict::Unknown, "The mirror has changed meanwhile.")]);
+    };
+    let mut draft = Draft {
+        controller: Controller::new(image.clone()),
+        context,
+        name,
+        mirror,
+        options: image.mirrors().options(name),
+        copied: image.mirrors().rules_of(name).cloned().collect(),
+        copied_by_siblings: image
+            .mirrors()
+            .siblings(name)
+            .flat_map(|it| image.mirrors().rules_of(it))
+            .cloned()
+            .collect(),
+        only_adds: image.mirrors().only_adds(name),
+        records: Vec::new(),
+        findings: Vec::new(),
+    };
+    // The ACLs come before the topics that they protect, and their plan goes by the topics that were here before them.
     if let Some(acls) = &catalog.acls {
-        draft.follow_acls(acls, &copied, removes);
+        draft.follow_acls(acls, &catalog.excluded_acls);
     }
-    if let Some(quotas) = &catalog.quotas {
-        draft.follow_quotas(quotas, &copied, removes);
-    }
-    (draft.records, draft.notes)
-}
-
-/// Plans a note of the time at which compacted topics had everything. A new leader goes by it ([`crate::status::Stop::Outdated`]).
-pub fn renew_current(
-    image: &MetadataImage,
-    context: PlanContext<'_>,
-    name: &str,
-    reports: &Reports,
-) -> Vec<Record> {
-    let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
-    let mut records = Vec::new();
-    for (topic, copy) in members(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
-        let config = image.topic_config(context.node, context.fixed, topic.id);
-        let Some(limit_ms) = tombstone_ms(mirror, &config) else { continue };
-        let current_at =
-            |index| reports.get(&TopicPartition { topic_id: topic.id, partition: index })?.current_at;
-        // `None` is the least: one partition that was never current decides.
-        let Some(Some(all_at)) = topic.partitions.iter().map(|(index, _)| current_at(*index)).min() else {
-            continue;
-        };
-        if copy.current_at.is_none_or(|noted| all_at.ms_since(noted) > limit_ms / 4) {
-            records.push(topic_record(topic.id, MirrorTopic { current_at: Some(all_at), ..copy.clone() }));
+    draft.follow_values(catalog);
+    for source in &catalog.topics {
+        match image.topic(&source.name) {
+            _ if draft.is_full() => break,
+            Some(topic) => draft.follow_topic(source, topic),
+            None => draft.create(source, &mut ids, now),
         }
     }
-    records
+    draft.note_unread(catalog);
+    (draft.records, merged(draft.findings))
 }
 
 /// A batch while it is planned.
-struct Draft<'a> {
+pub(super) struct Draft<'a> {
     /// A copy that has the records so far, so that each step is checked against the steps before it.
-    controller: Controller,
-    context: PlanContext<'a>,
-    name: &'a str,
-    records: Vec<Record>,
-    notes: Vec<String>,
+    pub(super) controller: Controller,
+    pub(super) context: PlanContext<'a>,
+    pub(super) name: &'a str,
+    pub(super) mirror: &'a Mirror,
+    pub(super) options: Arc<MirrorOptions>,
+    /// What the mirror had brought before this batch.
+    pub(super) copied: SortedSet<CopiedRule>,
+    /// What other mirrors of the same source have brought. If such a rule is not here, somebody has removed it.
+    pub(super) copied_by_siblings: SortedSet<CopiedRule>,
+    /// Once applications work here, taking the old cluster apart must not take their rights away.
+    pub(super) only_adds: bool,
+    pub(super) records: Vec<Record>,
+    pub(super) findings: Vec<Finding>,
 }
 
 impl Draft<'_> {
-    fn image(&self) -> &MetadataImage {
+    pub(super) fn image(&self) -> &MetadataImage {
         self.controller.latest()
     }
 
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.records.len() >= RECORDS_MAX
     }
 
-    fn add(&mut self, records: Vec<Record>) {
+    pub(super) fn add(&mut self, records: Vec<Record>) {
+        assert!(!self.mirror.is_paused, "a paused mirror changes nothing");
         self.controller = Controller::new(self.image().replayed(&records));
         self.records.extend(records);
     }
 
-    /// Creates a topic with this cluster's usual number of replicas. Returns whether that worked.
-    fn create(&mut self, source: &SourceTopic, id: TopicId, now: Timestamp) -> bool {
+    pub(super) fn rule_record(&self, rule: CopiedRule, is_copied: bool) -> Record {
+        Record::Mirror(MirrorRecord::Rule(self.name.to_owned(), rule, is_copied))
+    }
+
+    /// What a pause keeps from being copied, with the way out.
+    pub(super) fn while_paused(&self, what: &str) -> String {
+        format!("{what}, and the copy is paused. `highwater mirror resume {}` goes on.", self.name)
+    }
+
+    fn say(&mut self, verdict: Verdict, topic: &str, text: impl Into<String>) {
+        self.findings.push(Finding::of_topic(verdict, topic, text));
+    }
+
+    fn how_to_exclude(&self) -> String {
+        format!("`highwater mirror create {} --exclude-topics TOPIC`", self.name)
+    }
+
+    /// Creates a topic with this cluster's usual number of replicas.
+    fn create(&mut self, source: &SourceTopic, ids: &mut &[TopicId], now: Timestamp) {
+        if self.mirror.is_paused {
+            return self.say(Verdict::Differs, &source.name, self.while_paused("only the source has it"));
+        }
         let topic = CreatableTopic {
             name: source.name.clone(),
             num_partitions: source.partitions,
@@ -124,12 +136,14 @@ impl Draft<'_> {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+        let Some((&id, other_ids)) = ids.split_first() else { return };
         let mut plan = self.controller.plan_create_topics(self.context, &request, &[id]);
         if plan.records.is_empty() {
             let why = plan.response.topics.pop().and_then(|topic| topic.error_message).unwrap_or_default();
-            self.notes.push(format!("{} cannot be created: {why}", source.name));
-            return false;
+            let text = format!("it cannot be created here: {why} {} leaves it out.", self.how_to_exclude());
+            return self.say(Verdict::Differs, &source.name, text);
         }
+        *ids = other_ids;
         let copy = MirrorTopic {
             mirror: self.name.to_owned(),
             source_id: source.id,
@@ -142,140 +156,135 @@ impl Draft<'_> {
         };
         plan.records.push(topic_record(id, copy));
         self.add(plan.records);
-        true
+        let topic = self.image().topic_by_id(id).expect("the draft has created it").clone();
+        self.follow_settings(source, &topic, None, false);
     }
 
-    fn follow_topic(&mut self, source: &SourceTopic) {
-        let Some(topic) = self.image().topic(&source.name).cloned() else { return };
-        let copy = self.image().mirrors().topic(topic.id).filter(|copy| copy.mirror == self.name);
-        let Some(copy) = copy.cloned() else {
-            self.notes.push(format!("{} is not copied: this cluster has a topic of that name.", source.name));
-            return;
+    fn follow_topic(&mut self, source: &SourceTopic, topic: &Topic) {
+        let copy = self.image().mirrors().topic(topic.id).cloned();
+        let Some(copy) = copy.clone().filter(|copy| copy.mirror == self.name) else {
+            return self.note_other_topic(&source.name, copy.as_deref());
         };
-        let is_same_topic = copy.source_id == source.id || copy.source_id == TopicId::ZERO;
-        let is_copied =
-            matches!(copy.phase, MirrorPhase::Copying | MirrorPhase::Promoting) && !copy.is_paused;
-        if !is_same_topic || !is_copied {
+        if copy.phase.is_own() || copy.phase == MirrorPhase::FailingOver {
             return;
         }
-        if source.partitions > topic.partition_count() {
+        if copy.source_id != source.id && copy.source_id != TopicId::ZERO {
+            let way_out = if super::pausing::is_tiered(self.image(), topic) {
+                "After `highwater topic delete` the mirror".to_owned()
+            } else {
+                format!("`highwater mirror resume {} --truncate`", self.name)
+            };
+            let text = format!("deleted and created again at the source. {way_out} copies the new topic.");
+            return self.say(Verdict::Differs, &source.name, text);
+        }
+        let is_paused = self.mirror.is_paused || copy.is_paused;
+        if source.partitions > topic.partition_count() && is_paused {
+            self.say(Verdict::Differs, &source.name, self.while_paused("the source has more partitions"));
+        } else if source.partitions > topic.partition_count() {
             match self.controller.plan_mirror_partitions(&source.name, source.partitions) {
                 Ok(records) => self.add(records),
-                Err(why) => self.notes.push(format!("{} cannot get its new partitions: {why}", source.name)),
+                Err(why) => self.say(
+                    Verdict::Differs,
+                    &source.name,
+                    format!("it cannot get its new partitions: {why}"),
+                ),
             }
         }
-        let replicas = topic.partitions.values().map(|state| state.replicas.len()).min().unwrap_or(1);
-        self.follow_settings(source, topic.id, replicas);
+        let present = self.image().config(&ConfigResource::Topic(topic.id)).clone();
+        self.follow_settings(source, topic, Some(&present), is_paused);
     }
 
-    fn follow_settings(&mut self, source: &SourceTopic, id: TopicId, replicas: usize) {
-        let present = self.image().config(&ConfigResource::Topic(id));
-        let translated =
-            source.translate(&self.image().layers(self.context.node, self.context.fixed), present, replicas);
-        let is_unchanged = translated.settings == *present;
-        self.notes.extend(translated.notes);
-        if is_unchanged {
-            return;
+    /// A topic of the source has a name that is taken here.
+    fn note_other_topic(&mut self, name: &str, copy: Option<&MirrorTopic>) {
+        let mirror = copy.and_then(|copy| Some((&copy.mirror, self.image().mirrors().get(&copy.mirror)?)));
+        if let Some((other, _)) = mirror.filter(|(_, other)| other.cluster_id == self.mirror.cluster_id) {
+            return self.say(Verdict::Excluded, name, format!("the mirror {other} has it."));
         }
-        let configs =
-            translated.settings.into_iter().map(|(name, value)| AlterableConfig { name, value: Some(value) });
-        let resource = AlterConfigsResource {
-            resource_type: resource_type::TOPIC,
-            resource_name: source.name.clone(),
-            configs: configs.collect(),
-        };
-        let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let plan = self.controller.plan_alter_configs(self.context, &request);
-        let refusals = plan.response.responses.into_iter().filter_map(|answer| answer.error_message);
-        self.notes
-            .extend(refusals.map(|why| format!("{}: its settings cannot be copied: {why}", source.name)));
-        self.add(plan.records);
+        let text = format!(
+            "not copied, because a topic of that name exists here already. Delete it here, or leave it out with {}.",
+            self.how_to_exclude()
+        );
+        self.say(Verdict::Differs, name, text);
     }
 
-    fn note_rule(&mut self, rule: CopiedRule, is_copied: bool) {
-        self.records.push(Record::Mirror(MirrorRecord::Rule(self.name.to_owned(), rule, is_copied)));
-    }
-
-    /// A rule that was made here stays ours, and one that was deleted here does not come back.
-    fn follow_acls(&mut self, acls: &SortedSet<Acl>, copied: &SortedSet<CopiedRule>, removes: bool) {
-        let image = self.image().clone();
-        let is_fence = |acl: &Acl| {
-            let copy = image.topic(&acl.name).and_then(|topic| image.mirrors().topic(topic.id));
-            copy.is_some_and(|copy| copy.is_fenced || copy.phase != MirrorPhase::Copying)
-                && *acl == fence(&acl.name)
-        };
-        // A denial comes before what it narrows.
-        let mut new =
-            Vec::from_iter(acls.iter().filter(|acl| !image.security().acls.contains(acl) && !is_fence(acl)));
-        new.sort_by_key(|acl| acl.permission as i8);
-        for acl in new {
-            let rule = CopiedRule::Acl(acl.clone());
-            if !self.is_full() && !copied.contains(&rule) {
-                self.records.push(Record::Security(SecurityRecord::Acl(acl.clone(), true)));
-                self.note_rule(rule, true);
-            }
-        }
-        for rule in copied.iter().filter(|_| removes) {
-            if let CopiedRule::Acl(acl) = rule
-                && !acls.contains(acl)
-                && !self.is_full()
-            {
-                self.records.push(Record::Security(SecurityRecord::Acl(acl.clone(), false)));
-                self.note_rule(rule.clone(), false);
-            }
-        }
-    }
-
-    fn follow_quotas(
+    fn follow_settings(
         &mut self,
-        quotas: &SortedMap<(QuotaEntity, String), f64>,
-        copied: &SortedSet<CopiedRule>,
-        removes: bool,
+        source: &SourceTopic,
+        topic: &Topic,
+        present: Option<&ConfigMap>,
+        is_paused: bool,
     ) {
-        for ((entity, key), value) in quotas {
-            let rule = CopiedRule::Quota(entity.clone(), key.clone());
-            let present = self.image().quota(entity).and_then(|values| values.get(key)).copied();
-            let is_new = present.is_none() && !copied.contains(&rule);
-            let has_changed = removes && copied.contains(&rule) && present.is_some_and(|it| it != *value);
-            if self.is_full() || !(is_new || has_changed) {
-                continue;
-            }
-            let is_taken = self.set_quota(entity, key, *value);
-            if is_taken && is_new {
-                self.note_rule(rule, true);
-            }
+        let copy = TopicCopy {
+            layers: &self.image().layers(self.context.node, self.context.fixed),
+            present,
+            replicas: topic.partitions.values().map(|state| state.replicas.len()).min().unwrap_or(1),
+            keeps_longer: self.mirror.keeps_longer,
+            options: &self.options,
+        };
+        let translated = copy.translate(source);
+        self.findings.extend(translated.findings);
+        let mut settings = translated.settings;
+        if present != Some(&settings) && is_paused {
+            return self.say(
+                Verdict::Differs,
+                &source.name,
+                self.while_paused("the source has other settings"),
+            );
         }
-        for rule in copied.iter().filter(|_| removes) {
-            if let CopiedRule::Quota(entity, key) = rule
-                && !quotas.contains_key(&(entity.clone(), key.clone()))
-                && !self.is_full()
-            {
-                self.records.push(Record::ClientQuota {
-                    entity: entity.clone(),
-                    key: key.clone(),
-                    value: None,
-                });
-                self.note_rule(rule.clone(), false);
+        let is_copied =
+            present == Some(&settings) || self.set(source, &settings, "its settings cannot be copied");
+        // Compaction needs all records on the disk.
+        let is_to_be_tiered = self.options.tiers && !source.is_compacted() && !settings.contains_key(TIERING);
+        if is_copied && is_to_be_tiered && !is_paused {
+            settings.insert(TIERING.to_owned(), "true".to_owned());
+            self.set(source, &settings, "it cannot be tiered");
+        }
+    }
+
+    /// Returns whether the controller takes these settings.
+    fn set(&mut self, source: &SourceTopic, settings: &ConfigMap, failure: &str) -> bool {
+        let resource = (resource_type::TOPIC, source.name.clone());
+        match self.controller.plan_mirrored_settings(self.context, resource, settings) {
+            Ok(records) => {
+                self.add(records);
+                true
+            }
+            Err(why) => {
+                self.say(
+                    Verdict::Differs,
+                    &source.name,
+                    format!("{failure}: {why} --exclude-settings leaves a setting out."),
+                );
+                false
             }
         }
     }
 
-    /// Returns whether the controller takes it.
-    fn set_quota(&mut self, entity: &QuotaEntity, key: &str, value: f64) -> bool {
-        let part = |(kind, name): &(String, Option<String>)| EntityData {
-            entity_type: kind.clone(),
-            entity_name: name.clone(),
-        };
-        let entry = AlterClientQuotasRequestEntryData {
-            entity: entity.0.iter().map(part).collect(),
-            ops: vec![OpData { key: key.to_owned(), value, remove: false }],
-        };
-        let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
-        let plan = self.controller.plan_alter_client_quotas(&request);
-        let refusals = plan.response.entries.into_iter().filter_map(|answer| answer.error_message);
-        self.notes.extend(refusals.map(|why| format!("A quota cannot be copied: {why}")));
-        let is_taken = !plan.records.is_empty();
-        self.records.extend(plan.records);
-        is_taken
+    /// Adds what the reader of the catalog has found, and the copies that the catalog lacks for no reason that it names.
+    fn note_unread(&mut self, catalog: &Catalog) {
+        let image = self.image().clone();
+        let copy_of = |name: &str| image.topic(name).and_then(|topic| image.mirrors().topic(topic.id));
+        let is_promoted = |name: &str| copy_of(name).is_some_and(|copy| copy.phase.is_own());
+        let unread = catalog.missing_rights.iter().chain(&catalog.findings);
+        let unread = Vec::from_iter(unread.filter_map(|finding| finding.within(|name| !is_promoted(name))));
+        let explained = unread.iter().filter(|finding| finding.verdict.holds_up());
+        let explained =
+            SortedSet::from_iter(explained.flat_map(|finding| finding.topics.iter().map(String::as_str)));
+        for (topic, copy) in members(&image, self.name) {
+            if !copy.phase.is_own()
+                && catalog.topic(&topic.name).is_none()
+                && !explained.contains(&*topic.name)
+            {
+                let text = "the source no longer has it. `highwater mirror failover` keeps the copy as an ordinary \
+                            topic, and `highwater topic delete` drops it.";
+                self.say(Verdict::Differs, &topic.name, text);
+            }
+        }
+        if self.mirror.schemas_url.is_none() && catalog.topic(REGISTRY_TOPIC).is_some() {
+            let text =
+                "the registry of this cluster does not read this topic. --schemas URL copies the schemas.";
+            self.say(Verdict::Note, REGISTRY_TOPIC, text);
+        }
+        self.findings.extend(unread);
     }
 }

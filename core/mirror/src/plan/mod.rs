@@ -1,19 +1,23 @@
 //! The metadata records for the operator's commands, and for news from the source.
 
+mod acls;
 mod definition;
 mod follow;
 mod opening;
 mod pausing;
+mod progress;
+mod values;
 
-pub use definition::{check_definition, create, delete};
-pub use follow::{NEW_TOPICS_MAX, follow, renew_current};
-pub use opening::{begin_failover, begin_promotion, fail_over, lapse, promote};
+pub use definition::{check_definition, create, delete, set_options};
+pub use follow::{NEW_TOPICS_MAX, follow};
+pub use opening::{begin_failover, begin_promotion, fail_over, lapse, promote, promotion_scope};
 pub use pausing::{Truncation, pause, resume};
+pub use progress::{accept_missed, missed, note_progress, recall_stops};
 
 use crate::message::{Refusal, Scope};
 use highwater_core::ids::{LeaderEpoch, PartitionEpoch, TopicId};
 use highwater_core::metadata::{
-    MetadataImage, Mirror, MirrorRecord, MirrorTopic, PartitionState, Record, Topic,
+    FORMAT_FEATURE, MetadataImage, Mirror, MirrorRecord, MirrorTopic, PartitionState, Record, Topic,
 };
 
 const NAME_BYTES_MAX: usize = 64;
@@ -42,6 +46,17 @@ fn mirror_record(name: &str, mirror: Mirror) -> Record {
 
 fn topic_record(id: TopicId, topic: MirrorTopic) -> Record {
     Record::Mirror(MirrorRecord::Topic(id, Some(Box::new(topic))))
+}
+
+/// Refuses `what` in a cluster whose nodes may not all know it.
+pub fn check_takes_options(image: &MetadataImage, what: &str) -> Result<(), Refusal> {
+    if image.takes_mirror_options() {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!(
+        "{what} needs level 7 of {FORMAT_FEATURE}. Once all nodes run this release, raise it with `highwater cluster \
+         features upgrade`."
+    )))
 }
 
 /// The mirror of this name.

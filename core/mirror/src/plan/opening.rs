@@ -1,12 +1,36 @@
 //! `promote` and `failover`, which open mirror topics to producers.
 
-use super::{Planned, in_next_epoch, in_scope, mirror_of, topic_record};
+use super::{Member, Planned, in_next_epoch, in_scope, mirror_of, topic_record};
 use crate::message::{Refusal, Scope};
 use crate::promotion::{SourceEnds, hindrances, is_current};
+use crate::selection::{Selection, is_of_mirror_maker};
 use crate::status::{CopyState, Reports};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
+
+/// The topics that `promote` is about. A vendor's topic never stands still, so it counts only if the operator has named it.
+pub fn promotion_scope(
+    image: &MetadataImage,
+    scope: &Scope,
+    selection: &Selection,
+) -> Result<Scope, Refusal> {
+    let topics = in_scope(image, scope)?;
+    let has_mirror_maker = topics.iter().any(|(topic, _)| is_of_mirror_maker(&topic.name));
+    let is_meant = |(topic, copy): &&Member<'_>| {
+        copy.phase.is_own() || selection.unnamed_vendor(&topic.name, has_mirror_maker).is_none()
+    };
+    let names = Vec::from_iter(topics.iter().filter(is_meant).map(|(topic, _)| topic.name.to_string()));
+    if !scope.topics.is_empty() || names.len() == topics.len() {
+        return Ok(scope.clone());
+    }
+    if names.is_empty() {
+        return Err(Refusal::invalid(
+            "The mirror has only topics of the source's vendor. Name those that are to be promoted.",
+        ));
+    }
+    Ok(Scope { mirror: scope.mirror.clone(), topics: names })
+}
 
 /// Plans the first step of `promote`: producers are told to try again.
 pub fn begin_promotion(image: &MetadataImage, scope: &Scope, fences: bool) -> Planned {

@@ -3,10 +3,12 @@
 use super::{Planned, in_next_epoch, in_scope, mirror_of, mirror_record, topic_record};
 use crate::catalog::Catalog;
 use crate::message::{Refusal, Scope};
-use crate::promotion::is_current;
-use crate::status::{CopyState, PartitionReport, Reports, Stop};
+use crate::promotion::stopped_partitions;
+use crate::status::{PartitionReport, Reports, Stop};
 use highwater_core::ids::{Offset, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, Mirror, MirrorCut, MirrorTopic, Record, Topic};
+use highwater_core::metadata::{
+    ConfigResource, MetadataImage, Mirror, MirrorCut, MirrorRecord, MirrorTopic, Record, Topic,
+};
 use highwater_core::time::Timestamp;
 
 /// Plans a pause.
@@ -57,14 +59,24 @@ pub fn resume(
     for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
         let mut next =
             MirrorTopic { is_paused: false, attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
-        let stops = stops(topic, reports);
+        let stops = stopped_partitions(topic, reports);
         match cut {
-            Some(cut) => truncate(topic, &stops, cut, &mut next, (&mut records, &mut notes)),
+            Some(cut) => {
+                truncate(topic, &stops, cut, &mut next, (&mut records, &mut notes));
+                check_cuts(image, topic, copy, &next)?;
+                if next.source_id != copy.source_id && !image.mirrors().missed(topic.id).is_empty() {
+                    records.push(Record::Mirror(MirrorRecord::Missed(topic.id, Vec::new())));
+                }
+            }
             None if stops.iter().any(|(_, stop)| matches!(stop, Stop::Outdated(_))) => {
                 notes.push(format!("{} goes on, and may keep keys that the source has deleted.", topic.name));
                 next.current_at = None;
             }
             None => {}
+        }
+        // Only a cut removes the cause. Otherwise the leader says whether the stop is over.
+        if next.cuts != copy.cuts && !image.mirrors().stopped(topic.id).is_empty() {
+            records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, Vec::new())));
         }
         if copy.is_paused || !stops.is_empty() || next.source_id != copy.source_id {
             records.push(topic_record(topic.id, next));
@@ -76,18 +88,30 @@ pub fn resume(
     Ok((records, notes))
 }
 
-/// The partitions of a topic whose present leaders have stopped.
-fn stops<'a>(topic: &Topic, reports: &'a Reports) -> Vec<(&'a PartitionReport, &'a Stop)> {
-    let mut stops = Vec::new();
-    for (index, state) in topic.partitions.iter() {
-        if let Some(report) = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })
-            && let CopyState::Stopped(stop) = &report.state
-            && is_current(report, state)
-        {
-            stops.push((report, stop));
-        }
+pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
+    let setting = image.config(&ConfigResource::Topic(topic.id)).get("remote.storage.enable");
+    let is_in_store = |partition| {
+        image.pointer(TopicPartition { topic_id: topic.id, partition }).is_some_and(|it| it.is_tiered())
+    };
+    setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        || topic.partitions.iter().any(|(index, _)| is_in_store(*index))
+}
+
+/// Refuses new cuts of a tiered topic: replicas rely on what the object store has, and a leader may be uploading more.
+fn check_cuts(
+    image: &MetadataImage,
+    topic: &Topic,
+    before: &MirrorTopic,
+    after: &MirrorTopic,
+) -> Result<(), Refusal> {
+    if before.cuts == after.cuts || !is_tiered(image, topic) {
+        return Ok(());
     }
-    stops
+    Err(Refusal::invalid(format!(
+        "Nothing is dropped, because {0} is tiered, and its records in the object store cannot be cut. After `highwater \
+         topic delete {0}` the mirror copies it anew. To resume only other topics, name them.",
+        topic.name
+    )))
 }
 
 fn truncate(
@@ -97,7 +121,7 @@ fn truncate(
     next: &mut MirrorTopic,
     (records, notes): (&mut Vec<Record>, &mut Vec<String>),
 ) {
-    let source = catalog.topics.iter().find(|source| *source.name == *topic.name);
+    let source = catalog.topic(&topic.name);
     let mut cuts = Vec::new();
     if let Some(source) = source.filter(|it| it.id != next.source_id && next.source_id != TopicId::ZERO) {
         (next.source_id, next.current_at) = (source.id, Some(now));

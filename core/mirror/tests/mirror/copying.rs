@@ -287,7 +287,7 @@ pub(crate) fn a_compacted_topic_stops_only_if_it_was_behind_for_long_and_the_sou
         let mut world = copied(compacted(2));
         world.run(8000);
         let reports = world.reports();
-        world.commit(Ok((plan::renew_current(&world.image, CONTEXT, NAME, &reports), Vec::new())));
+        world.commit(Ok((plan::note_progress(&world.image, CONTEXT, NAME, &reports), Vec::new())));
         world.source.is_away = true;
         world.elect(0);
         world.run(away_ms);

@@ -5,21 +5,24 @@ use crate::source::TOPIC;
 use crate::world::{CONTEXT, HERE, NAME, World, all, mirror};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::{ConfigResource, Controller, FORMAT_FEATURE, Mirror, QuotaEntity, Record};
+use highwater_core::metadata::{
+    ConfigResource, Controller, FORMAT_FEATURE, Mirror, MirrorOptions, QuotaEntity, Record,
+};
 use highwater_core::security::{Acl, Permission, SecurityRecord};
-use highwater_mirror::catalog::{Catalog, Selection, SourceTopic, fence};
+use highwater_mirror::catalog::{Catalog, SourceTopic, fence};
 use highwater_mirror::message::Scope;
 use highwater_mirror::plan;
+use highwater_mirror::selection::{Choice, Selection};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatableTopic, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest,
 };
 
-fn map(settings: &[(&str, &str)]) -> ConfigMap {
+pub(crate) fn map(settings: &[(&str, &str)]) -> ConfigMap {
     settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn add(world: &mut World, records: Vec<Record>) {
+pub(crate) fn add(world: &mut World, records: Vec<Record>) {
     world.commit(Ok((records, Vec::new())));
 }
 
@@ -42,11 +45,12 @@ fn settings_follow_but_for_those_of_one_cluster() {
         ("confluent.placement.constraints", "{}"),
     ]);
     let notes = world.follow(&world.source.catalog());
-    assert_eq!(notes[0], "riders: min.insync.replicas is 1 instead of 2.");
-    assert!(
-        notes.len() == 2 && notes[1].contains("confluent.placement.constraints stays behind"),
-        "{notes:?}"
-    );
+    assert_eq!(notes[0], "Note riders: min.insync.replicas is 1 instead of 2.");
+    for (note, name) in notes[1..].iter().zip(["confluent.placement", "leader.replication", "remote.storage"])
+    {
+        assert!(note.contains(name) && note.contains("stays behind"), "{notes:?}");
+    }
+    assert_eq!(notes.len(), 4);
     let expected = [
         ("highwater.acks.durable", "true"),
         ("min.insync.replicas", "1"),
@@ -78,8 +82,11 @@ fn many_topics_come_in_several_batches_and_one_that_exists_is_left_alone() {
         .records;
     add(&mut world, records);
     let topic = |number| SourceTopic { name: format!("t{number}"), partitions: 2, ..SourceTopic::default() };
-    let catalog = Catalog { topics: (0..250).map(topic).collect(), ..world.source.catalog() };
-    assert_eq!(world.follow(&catalog), ["t7 is not copied: this cluster has a topic of that name."]);
+    let mut catalog = world.source.catalog();
+    catalog.topics.extend((0..250).map(topic));
+    catalog.topics.sort_by(|a, b| a.name.cmp(&b.name));
+    let found = world.follow(&catalog);
+    assert!(found.len() == 1 && found[0].starts_with("Differs t7: not copied, because a topic"), "{found:?}");
     assert_eq!(
         (plan::members(&world.image, NAME).len(), world.image.topic("t7").unwrap().partition_count()),
         (250, 1)
@@ -164,11 +171,23 @@ fn deleting_a_mirror_deletes_no_topic_unasked() {
 
 #[test]
 fn patterns_match_whole_names_and_no_internal_topic() {
-    let selection = Selection::of(&Mirror { topics: r"a\.b|c.*|__.*".to_owned(), ..mirror() }).unwrap();
+    let options = MirrorOptions { excluded_topics: "cold.*".to_owned(), ..MirrorOptions::default() };
+    let select =
+        |topics: &str| Selection::of(&Mirror { topics: topics.to_owned(), ..mirror() }, &options).unwrap();
+    let selection = select(r"a\.b|c.*|__.*");
     assert_eq!(selection.named_topics, ["a.b"]);
-    let names = ["a.b", "xa.b", "cab", "__own", "__consumer_offsets", "__remote_log_metadata"];
-    assert_eq!(names.map(|name| selection.has_topic(name)), [true, false, true, true, false, false]);
-    assert!(Selection::of(&Mirror { groups: "(".to_owned(), ..mirror() }).unwrap_err().contains("groups"));
+    let names = ["a.b", "xa.b", "cab", "colder", "__own", "__consumer_offsets", "__remote_log_metadata"];
+    let (yes, no, internal) = (Choice::Copied, Choice::Excluded, Choice::Internal);
+    assert_eq!(names.map(|name| selection.choice(name, false)), [yes, no, yes, no, yes, internal, internal]);
+    let wrong = Selection::of(&Mirror { groups: "(".to_owned(), ..mirror() }, &options);
+    assert!(wrong.unwrap_err().message.contains("groups"));
+
+    let names = ["__amazon_msk_canary", "_confluent-ksql-q", "mm2-status.a.internal", "heartbeats"];
+    let is_copied =
+        |topics, has_mirror_maker| names.map(|name| select(topics).choice(name, has_mirror_maker) == yes);
+    assert_eq!(is_copied(".*", false), [false, false, false, true]);
+    assert_eq!(is_copied(".*", true), [false; 4]);
+    assert_eq!(is_copied(".*|_confluent-ksql.*|heartbeats", true), [false, true, false, true]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use highwater_core::metadata::MirrorPhase;
 use highwater_core::replica::{
     EpochEnd, Input, Leadership, PROMOTED_EPOCH_MIN, Producers, Replicated, ReplicatedOutcome,
 };
-use highwater_mirror::offsets::{SourceGroup, SourceOffset, to_copy};
+use highwater_mirror::offsets::{Here, SourceGroup, SourceOffset};
 use highwater_mirror::plan;
 use highwater_mirror::promotion::SourceEnds;
 use highwater_mirror::status::Reports;
@@ -193,9 +193,9 @@ pub(crate) fn offsets_are_held_back_to_what_both_clusters_have() {
     let group = SourceGroup { id: "dispatch".to_owned(), offsets, ..SourceGroup::default() };
     let copied_offsets = |world: &mut World| {
         let reports = world.reports();
-        Vec::from_iter(
-            to_copy(&world.image, NAME, &reports, &group).offsets.iter().map(|(_, offset, _)| offset.0),
-        )
+        let here = Here { image: &world.image, mirror: NAME, reports: &reports, held: &Default::default() };
+        let changes = here.compare(std::slice::from_ref(&group), &mut Default::default()).changes;
+        Vec::from_iter(changes.iter().flat_map(|it| &it.offsets).map(|(_, offset, _)| offset.0))
     };
     let mut world = World::new(source(2, 2));
     assert_eq!(copied_offsets(&mut world), [0; 0], "nothing is compared yet");

@@ -5,6 +5,7 @@ use highwater_core::batch::{BatchHeader, Builder, Codec, Marker, TransactionNumb
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
 use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{Catalog, SourceTopic};
+use highwater_mirror::error::SourceError;
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
@@ -124,8 +125,8 @@ impl Source {
         SourceEnds { id: self.topic.id, partitions: self.logs.iter().map(end).collect() }
     }
 
-    pub(crate) fn reached(&self) -> Result<(), String> {
-        if self.is_away { Err("the source is away".to_owned()) } else { Ok(()) }
+    pub(crate) fn reached(&self) -> Result<(), SourceError> {
+        if self.is_away { Err(SourceError::Unavailable("the source is away".to_owned())) } else { Ok(()) }
     }
 
     pub(crate) fn metadata(&self) -> MetadataResponse {

@@ -167,7 +167,7 @@ impl World {
         };
         let image = MetadataImage::default().replayed(&[
             Record::Cluster { id: "ours".to_owned() },
-            Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_MIRRORS },
+            Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_NEWEST },
             Record::RegisterBroker { id: HERE, registration },
         ]);
         let (replicas, copier) = (Replicas::default(), Copier::new(mirror));
@@ -225,9 +225,9 @@ impl World {
             let (records, notes) =
                 plan::follow(&self.image, CONTEXT, NAME, catalog, (&ids, at(self.ms).wall));
             if records.is_empty() {
-                return notes;
+                return notes.iter().map(|finding| format!("{:?} {finding}", finding.verdict)).collect();
             }
-            self.commit(Ok((records, notes)));
+            self.commit(Ok((records, Vec::new())));
         }
         panic!("the same catalog asks for changes without end");
     }

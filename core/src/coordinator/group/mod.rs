@@ -35,7 +35,7 @@ use groups::{Group, Groups};
 use share::ShareGroup;
 
 pub use config::GroupConfig;
-pub use offsets::copied::OffsetsCopied;
+pub use offsets::copied::{HeldGroup, HeldTopic, OffsetsCopied, REMOVED_OFFSET};
 pub use offsets::pending::PendingOffsets;
 pub use questions::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
@@ -388,6 +388,8 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ShareMembers(group_id) => planner.count_share_members(groups, token, &group_id),
             GroupRequest::ShareCreate(group_id) => planner.create_share_group(groups, token, &group_id),
             GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
+            GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
+            GroupRequest::MirroredOffsets(topics) => planner.tell_mirrored_offsets(groups, token, &topics),
             GroupRequest::Skip(time) => planner.skip(token, time),
             GroupRequest::Expire(group_id, member_id) => planner.expire(groups, token, &group_id, &member_id),
         }

@@ -16,10 +16,12 @@ use highwater_protocol::messages::{
 
 use super::assigned::{ConsumerAnswer, HeartbeatContext, StreamsAnswer};
 use super::share::ShareContext;
-use super::{DeletedTopic, GroupCoordinator, JoinContext, OffsetsCopied};
+use super::{DeletedTopic, GroupCoordinator, HeldGroup, JoinContext, OffsetsCopied};
 use crate::coordinator::Producer;
 use crate::coordinator::question::questions;
+use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
+use crate::sorted::SortedMap;
 
 /// Groups by their ids, or why each cannot be described.
 pub type Described<G> = Vec<(String, Result<G, ErrorCode>)>;
@@ -75,4 +77,8 @@ questions! {
     Expire(group_id: String, member_id: String) -> bool;
     /// A mirror brings the offsets that a group has at its source. Each topic has name and id.
     CopyOffsets(request: OffsetCommitRequest) -> Result<OffsetsCopied, ErrorCode>;
+    /// As [`CopyOffsets`], on the operator's order: they also replace the offsets that the group has committed here.
+    AttachOffsets(request: OffsetCommitRequest) -> Result<OffsetsCopied, ErrorCode>;
+    /// A mirror asks what the groups have in its topics, by name and id. That keeps its copies from expiring.
+    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<HeldGroup>, ErrorCode>;
 }

@@ -22,6 +22,8 @@ impl GroupReply {
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }),
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
             Self::CopyOffsets(_) => Self::CopyOffsets(Err(error_code)),
+            Self::AttachOffsets(_) => Self::AttachOffsets(Err(error_code)),
+            Self::MirroredOffsets(_) => Self::MirroredOffsets(Err(error_code)),
             Self::OffsetCommit(answer) => Self::OffsetCommit(failed_commit(answer, error_code)),
             Self::TxnOffsetCommit(answer) => Self::TxnOffsetCommit(failed_commit(answer, error_code)),
             Self::OffsetFetch(answer) => Self::OffsetFetch(fetch_refusal(answer.group_id, error_code)),
@@ -75,6 +77,8 @@ pub(super) fn refusal(request: GroupRequest, error_code: ErrorCode) -> GroupRepl
             GroupReply::LeaveGroup(LeaveGroupResponse::default()).failed(error_code)
         }
         GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
+        GroupRequest::AttachOffsets(_) => GroupReply::AttachOffsets(Err(error_code)),
+        GroupRequest::MirroredOffsets(_) => GroupReply::MirroredOffsets(Err(error_code)),
         GroupRequest::OffsetCommit(_, request) => {
             GroupReply::OffsetCommit(commit_refusal(&request, error_code))
         }

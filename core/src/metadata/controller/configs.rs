@@ -9,6 +9,7 @@ use crate::config::{
 };
 use crate::ids::BrokerId;
 use crate::metadata::records::{ConfigResource, Record};
+use crate::metadata::{MirrorRole, SettingRule, keeps_less};
 use crate::planted;
 use crate::security::sasl::Mechanism;
 use crate::security::{is_for_listeners, jaas};
@@ -47,7 +48,7 @@ impl Controller {
             request.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
         let (records, responses) =
             self.plan_resources(context, &names, request.validate_only, |at, before| {
-                replaced(&request.resources[at], before)
+                self.unless_mirrored(before, replaced(&request.resources[at], before)?)
             });
         Plan { records, response: AlterConfigsResponse { throttle_time_ms: 0, responses } }
     }
@@ -62,9 +63,50 @@ impl Controller {
             request.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
         let (records, responses) =
             self.plan_resources(context, &names, request.validate_only, |at, before| {
-                incremented(&request.resources[at], before)
+                self.unless_mirrored(before, incremented(&request.resources[at], before)?)
             });
         Plan { records, response: IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses } }
+    }
+
+    /// Plans all settings of a topic or a group, as a mirror wants them. An error is a sentence for the operator.
+    pub fn plan_mirrored_settings(
+        &self,
+        context: PlanContext<'_>,
+        resource: (i8, String),
+        settings: &ConfigMap,
+    ) -> Result<Vec<Record>, String> {
+        let planned = self.plan_resource(context, &resource, |_| Ok(settings.clone()));
+        let mut records = planned.map_err(|refusal| refusal.message)?;
+        records.extend(self.consequences(context, &records));
+        Ok(records)
+    }
+
+    /// Refuses a change that a mirror would take back within seconds.
+    fn unless_mirrored(&self, before: &Before<'_>, after: ConfigMap) -> Result<ConfigMap, ApiError> {
+        let ConfigResource::Topic(id) = before.resource else { return Ok(after) };
+        let Some(MirrorRole { name: mirror, keeps_longer, .. }) = self.latest.mirrors().role_of(*id) else {
+            return Ok(after);
+        };
+        let options = self.latest.mirrors().options(&mirror);
+        for name in
+            before.set.keys().chain(after.keys()).filter(|name| before.set.get(*name) != after.get(*name))
+        {
+            let Some(definition) = before.definition(name) else { continue };
+            let value = |set| before.layers.topic(set, definition).text.unwrap_or_default().into_owned();
+            let rule = match SettingRule::of(name, keeps_longer, &options) {
+                SettingRule::Follows => "follows its source. Change it there",
+                SettingRule::OnlyRises if keeps_less(&value(&after), &value(before.set)) => {
+                    "only rises, because of --keep-longer. Give it a higher value"
+                }
+                _ => continue,
+            };
+            let message = format!(
+                "The topic belongs to the mirror {mirror}, and its {name} {rule}, or run `highwater mirror create \
+                 {mirror} --exclude-settings {name}` first."
+            );
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+        Ok(after)
     }
 
     fn plan_resources(

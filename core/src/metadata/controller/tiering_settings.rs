@@ -52,9 +52,14 @@ impl Controller {
         if topic.is_internal() {
             check_internal(&topic.name, after)?;
         }
-        if self.latest.mirrors().role_of(id).is_some() && is_enabled(after) {
-            let name = &topic.name;
-            return Err(invalid(format!("The mirror topic {name} can be tiered once it is promoted.")));
+        // A leader of an earlier release could not compare a copy whose last batch has left its disk.
+        let is_mirror = self.latest.mirrors().role_of(id).is_some();
+        if is_mirror && is_enabled(after) && !self.latest.takes_mirror_options() {
+            return Err(invalid(format!(
+                "The mirror topic {} can be tiered once it is promoted, or from level 7 of {FORMAT_FEATURE} on. \
+                 `highwater cluster features upgrade` raises that.",
+                topic.name
+            )));
         }
         let before = self.latest.config(&ConfigResource::Topic(id));
         validate_topic_tiering(layers, before, after).map_err(|error| invalid(error.to_string()))?;

@@ -191,6 +191,11 @@ pub(crate) fn request(command: &str, words: &Words<'_>, uuid: u8) -> Option<Grou
         }
         "commit" => GroupRequest::OffsetCommit(words.number("v", 9), commit(words, group_id)),
         "copy-offsets" => GroupRequest::CopyOffsets(commit(words, group_id)),
+        "attach-offsets" => GroupRequest::AttachOffsets(commit(words, group_id)),
+        "mirrored-offsets" => {
+            let topic = |name: &&str| (topic_name(name), highwater_core::ids::TopicId(topic_id(name).0));
+            GroupRequest::MirroredOffsets(std::sync::Arc::new(words.bare.iter().map(topic).collect()))
+        }
         "fetch" => GroupRequest::OffsetFetch(fetch(words, group_id)),
         "offset-delete" => GroupRequest::OffsetDelete(offset_delete(words, group_id)),
         "describe" => {
@@ -327,7 +332,19 @@ pub(crate) fn reply(reply: &GroupReply) -> String {
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {
             format!("{members} members")
         }
-        GroupReply::CopyOffsets(outcome) => format!("{outcome:?}"),
+        GroupReply::CopyOffsets(outcome) | GroupReply::AttachOffsets(outcome) => format!("{outcome:?}"),
+        GroupReply::MirroredOffsets(Err(code)) => code.to_string(),
+        GroupReply::MirroredOffsets(Ok(groups)) => {
+            let mut words = Vec::new();
+            for group in groups {
+                for topic in group.topics.values() {
+                    let offsets = Vec::from_iter(topic.offsets.values().map(|(offset, _)| offset.0));
+                    let state = if topic.works_here { "works here" } else { "follows" };
+                    words.push(format!("{} {state} at {offsets:?}", group.id));
+                }
+            }
+            words.join(", ")
+        }
         GroupReply::ShareMembers(Err(error)) | GroupReply::ShareCreate(Err(error)) => error.name().to_owned(),
     }
 }

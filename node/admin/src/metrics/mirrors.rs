@@ -3,7 +3,7 @@
 use super::{OTHERS, Page, as_gauge, highest};
 use crate::label::LabelValue;
 use highwater_broker::node::Node;
-use highwater_report::mirrors::{MirrorView, State, TopicView};
+use highwater_report::mirrors::{MirrorView, State, TopicView, Verdict};
 use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ impl Page<'_> {
         self.mirror_lag_seconds(&mirrors)?;
         let help = "Offsets of the source that the copy lacks; absent while that is unknown";
         self.by_mirror_topic("highwater_mirror_lag_records", help, &mirrors, |topic| topic.lag.records)?;
-        let help = "Offsets that the source deleted before the present leaders could copy them";
+        let help = "Offsets that the source deleted before they were copied";
         self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
-        let help = "Offsets that a promoted topic has gained at the source since, which are not copied";
+        let help = "Offsets at the source behind those at which a topic was promoted or failed over";
         self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
             Some(topic.source_grown)
         })
@@ -43,6 +43,7 @@ impl Page<'_> {
     fn mirror_states(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
         let mut partitions = Vec::new();
         let mut groups = Vec::new();
+        let mut findings = Vec::new();
         for mirror in mirrors {
             let name = mirror.name.as_str();
             for state in State::ALL {
@@ -52,14 +53,22 @@ impl Page<'_> {
             }
             groups.push((name, "copied".into(), as_gauge(mirror.copied_groups.len())));
             groups.push((name, "moved".into(), as_gauge(mirror.moved_groups.len())));
+            for (verdict, word) in
+                [(Verdict::Differs, "differs"), (Verdict::Pending, "pending"), (Verdict::Unknown, "unknown")]
+            {
+                let count = mirror.findings.iter().filter(|finding| finding.verdict == verdict).count();
+                findings.push((name, word.into(), as_gauge(count)));
+            }
         }
         self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;
+        let help = "Findings of the last comparison with the source that would hold a promotion up";
+        self.by_mirror("highwater_mirror_findings", help, "verdict", findings)?;
         let help = "Groups whose offsets follow the source, and groups that have moved here";
         self.by_mirror("highwater_mirror_groups", help, "state", groups)
     }
 
     fn mirror_lag_seconds(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
-        let help = "Time since the copy last had everything; absent until a leader has caught up once";
+        let help = "Time since the copy last had everything, or since it began";
         let name = "highwater_mirror_lag_seconds";
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for mirror in mirrors {

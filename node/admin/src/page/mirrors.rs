@@ -50,6 +50,8 @@ fn shown(mut mirror: MirrorView) -> Shown {
     let topic_count = mirror.topics.len();
     let copied_group_count = mirror.copied_groups.len();
     let moved_group_count = mirror.moved_groups.len();
+    // The notes have their sentences.
+    mirror.findings.clear();
     mirror.copied_groups.truncate(NAMED_MAX);
     mirror.moved_groups.truncate(NAMED_MAX);
     mirror.topics.sort_by_key(|topic| Reverse((topic.source_grown > 0 || topic.missed > 0, topic.state)));

@@ -8,7 +8,7 @@ pub use highwater_mirror_link::schemas::{
 pub use highwater_mirror_link::{Mirrors, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;
-use crate::partition::Partition;
+use crate::partition::{Partition, Shell};
 use crate::peers::{FrameHandler, Peers};
 use crate::requests::left::batch_from;
 use crate::runtime::clock::Clock;
@@ -16,17 +16,19 @@ use crate::schemas::Schemas;
 use crate::share::Shares;
 use crate::start::features::SHARE_VERSION;
 use crate::storage::log::DataDir;
+use crate::tiering::ColdReader;
 use crate::view::View;
 use bytes::Bytes;
 use highwater_core::batch::BatchHeader;
 use highwater_core::config::ConfigMap;
-use highwater_core::coordinator::group::OffsetsCopied;
-use highwater_core::coordinator::group::questions::CopyOffsets;
+use highwater_core::coordinator::group::questions::{AttachOffsets, CopyOffsets, MirroredOffsets};
+use highwater_core::coordinator::group::{HeldGroup, OffsetsCopied};
 use highwater_core::coordinator::registry::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Committed, MetadataImage, Plan, Record};
 use highwater_core::random::{self, SplitMix64};
 use highwater_core::replica::{Copied, CopyPosition};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Now;
 use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
@@ -37,6 +39,7 @@ use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_protocol::{ErrorCode, Uuid};
+use highwater_tier::cold::{Found, Goal};
 use share::ShareOffsets;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -63,6 +66,7 @@ pub(crate) struct Parts {
     data_dir: Weak<DataDir>,
     shares: Weak<Shares>,
     schemas: Weak<Schemas>,
+    cold: Weak<ColdReader>,
     open_registry: Option<OpenRegistry>,
     random: Mutex<SplitMix64>,
 }
@@ -94,7 +98,7 @@ impl Parts {
     pub(crate) fn new(
         view: &Arc<View>,
         controller: &Arc<ControllerCell>,
-        peers: &Arc<Peers>,
+        shell: &Shell,
         data_dir: &Arc<DataDir>,
         shares: &Arc<Shares>,
         (schemas, open_registry): (&Arc<Schemas>, Option<OpenRegistry>),
@@ -106,7 +110,8 @@ impl Parts {
             clock: view.clock().clone(),
             view: Arc::downgrade(view),
             controller: Arc::downgrade(controller),
-            peers: Arc::downgrade(peers),
+            peers: Arc::downgrade(&shell.peers),
+            cold: Arc::downgrade(&shell.cold),
             data_dir: Arc::downgrade(data_dir),
             shares: Arc::downgrade(shares),
             schemas: Arc::downgrade(schemas),
@@ -155,6 +160,14 @@ impl Logs for Parts {
 
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
         batch_from(&*self.partition(id)?, offset)
+    }
+
+    fn cold_batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
+        let log = self.partition(id)?.cold_log().ok()??;
+        match self.cold.upgrade()?.with(|reads, now| reads.find(now, &log, Goal::Offset(offset))) {
+            Ok(Found::Batch(bytes)) => BatchHeader::parse(&bytes).ok(),
+            _ => None,
+        }
     }
 
     fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)> {
@@ -229,7 +242,7 @@ impl Host for Parts {
         self.peers.upgrade().is_some_and(|peers| peers.send(to, Class::Bulk, frame).is_ok())
     }
 
-    fn copy_offsets(&self, offsets: GroupOffsets, done: oneshot::Sender<GroupOutcome>) {
+    fn copy_offsets(&self, offsets: GroupOffsets, attaches: bool, done: oneshot::Sender<GroupOutcome>) {
         let image = self.image();
         let Some(partition) = OFFSETS.partition_of(&image, &offsets.group).and_then(|id| self.partition(id))
         else {
@@ -247,9 +260,33 @@ impl Host for Parts {
             });
         };
         match commit_request(&image, offsets) {
+            Ok(request) if attaches => partition.ask(AttachOffsets(request), tell),
             Ok(request) => partition.ask(CopyOffsets(request), tell),
             Err(code) => tell(Err(code)),
         }
+    }
+
+    fn held_offsets(
+        &self,
+        coordinator: TopicPartition,
+        topics: Arc<SortedMap<String, TopicId>>,
+    ) -> oneshot::Receiver<Result<Vec<HeldGroup>, ErrorCode>> {
+        let (done, held) = oneshot::channel();
+        let Some(partition) = self.partition(coordinator) else { return held };
+        let (tell, told) = oneshot::channel();
+        partition.ask(MirroredOffsets(topics.clone()), |groups| drop(tell.send(groups)));
+        let shares = ShareOffsets {
+            coordinator: Arc::downgrade(&partition),
+            shares: self.shares.clone(),
+            image: self.image(),
+        };
+        tokio::spawn(async move {
+            let groups =
+                async { shares.fill_in(told.await.map_err(|_| ErrorCode::NotCoordinator)??, &topics).await };
+            // The controller may have given up.
+            let _ = done.send(groups.await);
+        });
+        held
     }
 
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String> {

@@ -7,12 +7,14 @@ use crate::partition::Partition;
 use crate::share::Shares;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::questions::{ShareCreate, ShareGroupDescribe};
+use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
+use highwater_core::coordinator::registry::SHARE_STATE;
 use highwater_core::coordinator::share_state::peer::ShareQuestion;
-use highwater_core::coordinator::share_state::questions::{ReadGroup, Reset};
+use highwater_core::coordinator::share_state::questions::{Delete, ReadGroup, Reset};
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
-use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::message::{GroupOffsets, GroupOutcome};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ShareGroupDescribeRequest;
@@ -34,15 +36,28 @@ impl ShareOffsets {
     /// Sets the start offsets that differ. A group that does not exist is created.
     pub(super) async fn copy(self, wanted: GroupOffsets) -> Result<GroupOutcome, ErrorCode> {
         let group_id = &wanted.group;
-        let kept = answer(self.ask_state(ReadGroup(group_id.clone()))).await??;
-        let starts: SortedMap<TopicPartition, Offset> =
-            kept.iter().filter_map(|(key, kept)| Some((key.partition, kept.at?.1))).collect();
+        let mut starts = self.starts(group_id).await?;
         // This comes last, so that a first member has as little time as possible to slip in before the change.
         if self.works_here(group_id).await? {
             return Ok(GroupOutcome::WorksHere);
         }
+        let (removed, kept): (Vec<_>, Vec<_>) =
+            wanted.offsets.into_iter().partition(|(_, start, _)| *start == REMOVED_OFFSET);
+        if !removed.is_empty() {
+            // Only whole topics can be forgotten. Their other partitions are set again below.
+            let topics = SortedSet::from_iter(removed.iter().map(|(at, ..)| at.topic_id));
+            answer(self.ask_state(Delete(group_id.clone(), Some(topics.iter().copied().collect()))))
+                .await??;
+            starts.retain(|at, _| !topics.contains(&at.topic_id));
+            self.tell_leaders(
+                removed
+                    .iter()
+                    .map(|(at, ..)| ShareKey { group_id: group_id.clone(), partition: *at })
+                    .collect(),
+            );
+        }
         let mut resets = Vec::new();
-        for (partition, start, _) in wanted.offsets {
+        for (partition, start, _) in kept {
             if starts.get(&partition) != Some(&start) {
                 let key = ShareKey { group_id: group_id.clone(), partition };
                 resets.push((key.clone(), self.ask_state(Reset(key, start))));
@@ -60,6 +75,36 @@ impl ShareOffsets {
         outcome
     }
 
+    /// Gives the share groups among these their start offsets in the mirror's `topics`, and drops those that have none.
+    pub(super) async fn fill_in(
+        &self,
+        mut groups: Vec<HeldGroup>,
+        topics: &SortedMap<String, TopicId>,
+    ) -> Result<Vec<HeldGroup>, ErrorCode> {
+        let ids = SortedSet::from_iter(topics.values());
+        for group in groups.iter_mut().filter(|group| group.is_share) {
+            let (has_had_member, has_members) = self.use_of(&group.id).await?;
+            group.has_members = has_members;
+            for (at, start) in
+                self.starts(&group.id).await?.into_iter().filter(|(at, _)| ids.contains(&at.topic_id))
+            {
+                let topic = group.topics.entry(at.topic_id).or_default();
+                topic.works_here = has_had_member;
+                topic.offsets.insert(at.partition, (start, String::new()));
+            }
+        }
+        groups.retain(|group| !group.topics.is_empty());
+        Ok(groups)
+    }
+
+    async fn starts(&self, group_id: &str) -> Result<SortedMap<TopicPartition, Offset>, ErrorCode> {
+        if self.image.topic(SHARE_STATE.name).is_none() {
+            return Ok(SortedMap::new());
+        }
+        let kept = answer(self.ask_state(ReadGroup(group_id.to_owned()))).await??;
+        Ok(kept.iter().filter_map(|(key, kept)| Some((key.partition, kept.at?.1))).collect())
+    }
+
     /// Whether the group has had a member here, or the name belongs to a group of another kind.
     async fn works_here(&self, group_id: &str) -> Result<bool, ErrorCode> {
         match answer(self.ask_group(ShareCreate(group_id.to_owned()))).await? {
@@ -67,6 +112,11 @@ impl ShareOffsets {
             Ok(_) | Err(ErrorCode::GroupIdNotFound) => return Ok(true),
             Err(code) => return Err(code),
         }
+        Ok(self.use_of(group_id).await?.0)
+    }
+
+    /// Whether a share group has ever had a member here, and whether it has one now.
+    async fn use_of(&self, group_id: &str) -> Result<(bool, bool), ErrorCode> {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], ..Default::default() };
         let described = answer(self.ask_group(ShareGroupDescribe(request))).await?;
@@ -74,7 +124,8 @@ impl ShareOffsets {
         if group.error_code.is_error() {
             return Err(group.error_code);
         }
-        Ok(group.group_epoch > FIRST_EPOCH || !group.members.is_empty())
+        let has_members = !group.members.is_empty();
+        Ok((group.group_epoch > FIRST_EPOCH || has_members, has_members))
     }
 
     /// Has the leaders of these partitions read the state again. One that does not hear of it is refused when it writes.

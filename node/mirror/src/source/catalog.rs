@@ -1,155 +1,250 @@
-//! Reads a source's topics, settings, ACLs and quotas.
+//! Reads a source's topics, the settings of topics and groups, and its quotas.
 
-use super::Source;
+use super::{Source, refused};
+use futures_util::future::{join, join_all};
 use highwater_client::ClientError;
 use highwater_core::config::ConfigSource;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{QuotaEntity, resource_type};
-use highwater_core::security::{Acl, Operation, ResourceType};
+use highwater_core::security::Operation;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::catalog::{Catalog, Selection, SourceTopic, is_carried_default};
+use highwater_mirror::catalog::{Catalog, SourceTopic};
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::selection::{Choice, Selection, is_of_mirror_maker};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    AclCreation, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResult, MetadataResponseTopic,
+    DescribeClientQuotasRequest, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
+    ListConfigResourcesRequest, MetadataResponseTopic,
 };
 
-/// So many topics are described by one request.
+/// So many resources are described by one request, and so many such requests are under way.
 const DESCRIBED_MAX: usize = 500;
-/// In a filter of ACLs, this stands for any value.
-const ANY: i8 = 1;
+const REQUESTS_AT_ONCE: usize = 4;
 
-fn lacks(right: &str, topic: &str) -> String {
-    format!("The mirror's user lacks the right {right} on the topic {topic} at the source.")
+/// From this version ListConfigResources can list groups (KIP-1142, Kafka 4.1).
+const GROUPS_LISTED_SINCE: i16 = 1;
+
+fn lacks(right: &str, topic: &str) -> Finding {
+    let sentence = format!(
+        "The mirror's user lacks the right {right} on the topic {topic} at the source; --exclude-topics leaves a topic out."
+    );
+    Finding::new(Verdict::Differs, sentence).about([topic])
 }
 
-fn lacks_on_cluster(right: &str, what: &str) -> String {
-    format!(
+pub(super) fn lacks_on_cluster(right: &str, what: &str) -> Finding {
+    let sentence = format!(
         "The mirror's user lacks the right {right} on the source cluster, to read its {what}. With --no-acls, ACLs and \
          quotas stay behind."
-    )
+    );
+    Finding::new(Verdict::Unknown, sentence)
 }
 
 impl Source {
-    /// Reads the selected topics with their settings, and with `copies_rules` all ACLs and quotas.
-    pub async fn catalog(&self, selection: &Selection, copies_rules: bool) -> Result<Catalog, String> {
+    /// Reads all that is selected. The topics in `copies` are read even if they are not.
+    pub async fn catalog(
+        &self,
+        selection: &Selection,
+        copies: &SortedSet<String>,
+    ) -> Result<Catalog, SourceError> {
+        self.catalog_after(selection, copies, &Catalog::default(), &SortedSet::new()).await
+    }
+
+    /// The same, but a topic of the `last` catalog keeps its settings, unless it is in `reread`. Settings are most of the bytes.
+    pub async fn catalog_after(
+        &self,
+        selection: &Selection,
+        copies: &SortedSet<String>,
+        last: &Catalog,
+        reread: &SortedSet<String>,
+    ) -> Result<Catalog, SourceError> {
+        let topics = async {
+            let mut catalog = self.topics(selection, copies).await?;
+            self.add_settings(&mut catalog, last, reread).await.map(|()| catalog)
+        };
+        let rules = async {
+            let mut rules = Catalog::default();
+            if selection.copies_rules {
+                self.add_acls(selection, &mut rules).await?;
+                self.add_quotas(&mut rules).await?;
+            } else {
+                self.note_hidden_groups(&mut rules).await?;
+            }
+            self.add_group_settings(selection, &mut rules).await.map(|()| rules)
+        };
+        let (topics, rules) = join(topics, rules).await;
+        let (mut catalog, rules) = (topics?, rules?);
+        catalog.missing_rights.extend(rules.missing_rights);
+        catalog.findings.extend(rules.findings);
+        catalog.listed_items += rules.listed_items;
+        Ok(Catalog {
+            acls: rules.acls,
+            excluded_acls: rules.excluded_acls,
+            quotas: rules.quotas,
+            group_settings: rules.group_settings,
+            ..catalog
+        })
+    }
+
+    /// A catalog with nothing but the topics, without their settings.
+    pub async fn topics(
+        &self,
+        selection: &Selection,
+        copies: &SortedSet<String>,
+    ) -> Result<Catalog, SourceError> {
         let metadata = self.metadata(None, true).await?;
         let mut catalog =
             Catalog { cluster_id: metadata.cluster_id.unwrap_or_default(), ..Catalog::default() };
-        let mut shown = metadata.topics;
-        let is_shown = |name: &String| shown.iter().any(|topic| topic.name.as_ref() == Some(name));
-        let hidden = Vec::from_iter(selection.named_topics.iter().filter(|name| !is_shown(name)).cloned());
+        let by_name = |topic: MetadataResponseTopic| Some((topic.name.clone()?, topic));
+        let mut shown = SortedMap::from_iter(metadata.topics.into_iter().filter_map(by_name));
+        let has_mirror_maker = shown.keys().any(|name| is_of_mirror_maker(name));
+        let choice = |name: &String| {
+            if copies.contains(name) { Choice::Copied } else { selection.choice(name, has_mirror_maker) }
+        };
+        let named = SortedSet::from_iter(selection.named_topics.iter().chain(copies));
+        let hidden = Vec::from_iter(
+            named.into_iter().filter(|it| !shown.contains_key(*it) && choice(it) == Choice::Copied).cloned(),
+        );
         if !hidden.is_empty() {
-            shown.extend(self.metadata(Some(&hidden), true).await?.topics);
+            shown.extend(self.metadata(Some(&hidden), true).await?.topics.into_iter().filter_map(by_name));
         }
-        shown.sort_by(|a, b| a.name.cmp(&b.name));
-        shown.dedup_by(|a, b| a.name == b.name);
-        let topics =
-            Vec::from_iter(shown.into_iter().filter_map(|topic| selected(selection, topic, &mut catalog)));
-        for topics in topics.chunks(DESCRIBED_MAX) {
-            self.add_topics(topics, &mut catalog).await?;
-        }
-        if copies_rules {
-            self.add_acls(&mut catalog).await?;
-            self.add_quotas(&mut catalog).await?;
+        for (name, topic) in shown.into_iter().filter(|(_, topic)| !topic.is_internal) {
+            catalog.listed_items += topic.partitions.len();
+            match choice(&name) {
+                Choice::Copied => add_topic(&mut catalog, name, &topic),
+                other => catalog.findings.extend(other.finding(&name)),
+            }
         }
         Ok(catalog)
     }
 
-    async fn add_topics(&self, topics: &[SourceTopic], catalog: &mut Catalog) -> Result<(), String> {
-        let resource = |topic: &SourceTopic| DescribeConfigsResource {
-            resource_type: resource_type::TOPIC,
-            resource_name: topic.name.clone(),
-            configuration_keys: None,
+    /// A topic whose settings cannot be read leaves the catalog.
+    async fn add_settings(
+        &self,
+        catalog: &mut Catalog,
+        last: &Catalog,
+        reread: &SortedSet<String>,
+    ) -> Result<(), SourceError> {
+        let known = |topic: &SourceTopic| {
+            last.topic(&topic.name).filter(|it| it.id == topic.id && !reread.contains(&it.name))
         };
-        let request =
-            DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-        let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
-        let mut results =
-            SortedMap::from_iter(answer.results.into_iter().map(|it| (it.resource_name.clone(), it)));
-        for topic in topics {
-            let Some(result) = results.remove(&topic.name) else { continue };
-            match result.error_code {
-                ErrorCode::None => catalog.topics.push(with_settings(topic.clone(), result)),
-                ErrorCode::TopicAuthorizationFailed => {
+        let unknown =
+            Vec::from_iter(catalog.topics.iter().filter(|it| known(it).is_none()).map(|it| it.name.clone()));
+        let mut described = self.describe(resource_type::TOPIC, &unknown).await?;
+        for topic in std::mem::take(&mut catalog.topics) {
+            if let Some(known) = known(&topic) {
+                catalog.topics.push(SourceTopic {
+                    settings: known.settings.clone(),
+                    defaults: known.defaults.clone(),
+                    ..topic
+                });
+                continue;
+            }
+            let (verdict, code) = match described.remove(&topic.name) {
+                Some(result) if !result.error_code.is_error() => {
+                    catalog.topics.push(with_settings(topic, result));
+                    continue;
+                }
+                Some(result) if result.error_code == ErrorCode::TopicAuthorizationFailed => {
                     catalog.missing_rights.push(lacks("describe-configs", &topic.name));
+                    continue;
                 }
                 // It was deleted a moment ago, or this broker has not heard of it yet.
-                ErrorCode::UnknownTopicOrPartition => {}
-                code => catalog.notes.push(format!("The settings of {} cannot be read: {code}.", topic.name)),
-            }
+                Some(result) if result.error_code == ErrorCode::UnknownTopicOrPartition => {
+                    (Verdict::Pending, result.error_code)
+                }
+                result => {
+                    (Verdict::Unknown, result.map_or(ErrorCode::UnknownServerError, |it| it.error_code))
+                }
+            };
+            catalog.findings.push(Finding::of_topic(
+                verdict,
+                &topic.name,
+                format!("the settings cannot be read: {code}."),
+            ));
         }
         Ok(())
     }
 
-    async fn add_acls(&self, catalog: &mut Catalog) -> Result<(), String> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
+    /// The settings of resources of one type, by their names.
+    async fn describe(
+        &self,
+        kind: i8,
+        names: &[String],
+    ) -> Result<SortedMap<String, DescribeConfigsResult>, SourceError> {
+        let resource = |name: &String| DescribeConfigsResource {
+            resource_type: kind,
+            resource_name: name.clone(),
+            configuration_keys: None,
         };
-        let answer = match self.cluster.send(&request).await {
-            Err(ClientError::UnsupportedApi(_)) => return Ok(()),
-            answer => answer.map_err(|error| self.explain(&error))?,
+        let request = |names: &[String]| DescribeConfigsRequest {
+            resources: names.iter().map(resource).collect(),
+            ..Default::default()
         };
-        match answer.error_code {
+        let mut described = SortedMap::new();
+        for names in names.chunks(DESCRIBED_MAX * REQUESTS_AT_ONCE) {
+            let requests = Vec::from_iter(names.chunks(DESCRIBED_MAX).map(request));
+            for answer in join_all(requests.iter().map(|request| self.send(request))).await {
+                let results = answer.map_err(|error| self.explain(&error))?.results;
+                described.extend(results.into_iter().map(|it| (it.resource_name.clone(), it)));
+            }
+        }
+        Ok(described)
+    }
+
+    async fn add_group_settings(
+        &self,
+        selection: &Selection,
+        catalog: &mut Catalog,
+    ) -> Result<(), SourceError> {
+        let connection = self.cluster.any().await.map_err(|error| self.explain(&error))?;
+        if !connection
+            .version::<ListConfigResourcesRequest>()
+            .is_ok_and(|version| version >= GROUPS_LISTED_SINCE)
+        {
+            return Ok(());
+        }
+        let request = ListConfigResourcesRequest { resource_types: vec![resource_type::GROUP] };
+        let listed = self.send(&request).await.map_err(|error| self.explain(&error))?;
+        match listed.error_code {
             ErrorCode::None => {}
-            ErrorCode::SecurityDisabled => return Ok(()),
             ErrorCode::ClusterAuthorizationFailed => {
-                catalog.missing_rights.push(lacks_on_cluster("describe", "ACLs"));
+                let sentence = "Settings of groups stay behind, if there are any: the mirror's user lacks the right \
+                                describe-configs on the source cluster.";
+                catalog.findings.push(Finding::new(Verdict::Note, sentence));
                 return Ok(());
             }
-            code => return Err(format!("the source's ACLs cannot be read: {code}")),
+            code => return Err(refused("settings of groups", code)),
         }
-        let mut acls = SortedSet::new();
-        for resource in answer.resources {
-            for acl in resource.acls {
-                let creation = AclCreation {
-                    resource_type: resource.resource_type,
-                    resource_name: resource.resource_name.clone(),
-                    resource_pattern_type: resource.pattern_type,
-                    principal: acl.principal,
-                    host: acl.host,
-                    operation: acl.operation,
-                    permission_type: acl.permission_type,
-                };
-                match Acl::of(creation) {
-                    Ok(acl) => drop(acls.insert(acl)),
-                    Err(why) => catalog
-                        .notes
-                        .push(format!("An ACL on {} stays behind: {why}", resource.resource_name)),
-                }
+        let ids = Vec::from_iter(
+            listed
+                .config_resources
+                .into_iter()
+                .map(|it| it.resource_name)
+                .filter(|id| selection.has_group(id)),
+        );
+        catalog.listed_items += ids.len();
+        let mut settings = SortedMap::new();
+        for (id, result) in self.describe(resource_type::GROUP, &ids).await? {
+            if result.error_code.is_error() {
+                let sentence = format!(
+                    "The settings of the group {id} cannot be read: {}. The mirror's user needs the right describe-configs on \
+                     it at the source; --exclude-groups leaves a group out.",
+                    result.error_code
+                );
+                catalog.findings.push(Finding::new(Verdict::Unknown, sentence));
+                return Ok(());
             }
+            let own =
+                result.configs.into_iter().filter(|config| config.config_source == ConfigSource::Group as i8);
+            settings.extend(own.filter_map(|config| Some(((id.clone(), config.name), config.value?))));
         }
-        catalog.acls = Some(acls);
+        catalog.group_settings = Some(settings);
         Ok(())
     }
 
-    /// Checks that each topic has an ACL. A topic without one is either open to everybody, which its first ACL would end for readers
-    /// and for the mirror, or only super users write to it, whom no ACL stops.
-    pub(super) async fn check_protected(&self, topics: &[String]) -> Result<(), String> {
-        let mut catalog = Catalog::default();
-        self.add_acls(&mut catalog).await?;
-        // Without an authorizer or the right to see ACLs, the source refuses the new ones and says why.
-        let Some(acls) = catalog.acls else { return Ok(()) };
-        let is_protected = |topic: &&String| {
-            acls.iter().any(|acl| acl.resource_type == ResourceType::Topic && acl.covers_name(topic))
-        };
-        match topics.iter().find(|topic| !is_protected(topic)) {
-            None => Ok(()),
-            Some(topic) => Err(format!(
-                "{topic} has no ACL there. With allow.everyone.if.no.acl.found, its first one would lock out its readers and \
-                 the mirror. Allow them to read it first, or stop the writers and leave --fence out."
-            )),
-        }
-    }
-
-    async fn add_quotas(&self, catalog: &mut Catalog) -> Result<(), String> {
-        let answer = match self.cluster.send(&DescribeClientQuotasRequest::default()).await {
+    async fn add_quotas(&self, catalog: &mut Catalog) -> Result<(), SourceError> {
+        let answer = match self.send(&DescribeClientQuotasRequest::default()).await {
             Err(ClientError::UnsupportedApi(_)) => return Ok(()),
             answer => answer.map_err(|error| self.explain(&error))?,
         };
@@ -159,7 +254,7 @@ impl Source {
                 catalog.missing_rights.push(lacks_on_cluster("describe-configs", "quotas"));
                 return Ok(());
             }
-            code => return Err(format!("the source's quotas cannot be read: {code}")),
+            code => return Err(refused("quotas", code)),
         }
         let mut quotas = SortedMap::new();
         for entry in answer.entries.into_iter().flatten() {
@@ -174,38 +269,35 @@ impl Source {
     }
 }
 
-/// The topic without its settings, if the mirror copies it and may.
-fn selected(
-    selection: &Selection,
-    topic: MetadataResponseTopic,
-    catalog: &mut Catalog,
-) -> Option<SourceTopic> {
-    let name = topic.name.filter(|name| !topic.is_internal && selection.has_topic(name))?;
+/// Adds a topic that the mirror copies, or says why it cannot.
+fn add_topic(catalog: &mut Catalog, name: String, topic: &MetadataResponseTopic) {
     // The field is negative if the source does not say.
     let rights = topic.topic_authorized_operations;
     let may_read = rights < 0 || rights & (1 << Operation::Read as i8) != 0;
     match topic.error_code {
         ErrorCode::TopicAuthorizationFailed => catalog.missing_rights.push(lacks("describe", &name)),
-        ErrorCode::UnknownTopicOrPartition => catalog.notes.push(format!("The source has no topic {name}.")),
-        ErrorCode::None if !may_read => catalog.missing_rights.push(lacks("read", &name)),
-        ErrorCode::None if !topic.partitions.is_empty() => {
-            let (id, partitions) = (TopicId(topic.topic_id.0), i32::try_from(topic.partitions.len()).ok()?);
-            return Some(SourceTopic { name, id, partitions, ..SourceTopic::default() });
+        ErrorCode::UnknownTopicOrPartition => {
+            catalog
+                .findings
+                .push(Finding::new(Verdict::Note, format!("The source has no topic {name}.")).about([name]));
         }
-        // It is being created.
-        _ => {}
+        ErrorCode::None if !may_read => catalog.missing_rights.push(lacks("read", &name)),
+        ErrorCode::None if !topic.partitions.is_empty() => catalog.topics.push(SourceTopic {
+            name,
+            id: TopicId(topic.topic_id.0),
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            replicas: topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or_default(),
+            ..SourceTopic::default()
+        }),
+        _ => catalog.findings.push(Finding::of_topic(Verdict::Pending, &name, "the source is creating it.")),
     }
-    None
 }
 
 fn with_settings(mut topic: SourceTopic, described: DescribeConfigsResult) -> SourceTopic {
     for config in described.configs {
-        let Some(value) = config.value else { continue };
-        if config.config_source == ConfigSource::Topic as i8 {
-            topic.settings.insert(config.name, value);
-        } else if is_carried_default(&config.name) {
-            topic.defaults.insert(config.name, value);
-        }
+        let is_own = config.config_source == ConfigSource::Topic as i8;
+        let settings = if is_own { &mut topic.settings } else { &mut topic.defaults };
+        settings.extend(config.value.map(|value| (config.name, value)));
     }
     topic
 }

@@ -1,13 +1,17 @@
 //! Reads the committed offsets of a source's groups.
 
 use super::{Source, TopicEnds};
+use futures_util::future::join_all;
 use highwater_client::{ClientError, Connection};
 use highwater_core::coordinator::registry::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
-use highwater_core::sorted::SortedSet;
-use highwater_mirror::catalog::Selection;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::offsets::{SourceGroup, SourceOffset};
+use highwater_mirror::plan::listed;
 use highwater_mirror::promotion::SourceEnds;
+use highwater_mirror::selection::Selection;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
@@ -20,66 +24,138 @@ const BATCHED_SINCE: i16 = 8;
 const BY_NAME_UNTIL: i16 = 9;
 const GROUPS_AT_ONCE_MAX: usize = 100;
 
-/// The groups that were read, and sentences about those that were not.
+/// The groups of a source.
+#[derive(Clone, Debug, Default)]
+pub struct SourceGroups {
+    /// The selected groups that were read, by id.
+    pub groups: Vec<SourceGroup>,
+    /// Those that could not be read, and those that are left out.
+    pub findings: Vec<Finding>,
+}
+
+/// What one broker has told.
 #[derive(Default)]
 struct Found {
     groups: Vec<SourceGroup>,
-    failures: Vec<String>,
+    /// The groups whose offsets it has refused.
+    refused: Vec<(String, ErrorCode)>,
+    excluded: Vec<String>,
 }
 
 /// One offset in an answer: topic, partition, offset, metadata, error.
 type Answered = (String, i32, i64, Option<String>, ErrorCode);
 
 impl Source {
-    /// The offsets of the selected groups, and sentences about groups that could not be read now. With `are_stable`, an offset
-    /// that an open transaction may replace is left out, and its topic is named.
+    /// The offsets of the selected groups. With `are_stable`, an offset that an open transaction may replace is left out, and its
+    /// topic is named.
+    ///
+    /// A list hides groups for many reasons. So the `known` ones, each with whether it is a share group, are asked for by name if no
+    /// broker lists them: only their coordinators can say that they are gone.
     pub async fn groups(
         &self,
         selection: &Selection,
+        known: &[(String, bool)],
         are_stable: bool,
-    ) -> Result<(Vec<SourceGroup>, Vec<String>), String> {
-        let mut found = Found::default();
+    ) -> Result<SourceGroups, SourceError> {
         let metadata = self.metadata(Some(&[OFFSETS.name.to_owned()]), false).await?;
+        let brokers = Vec::from_iter(metadata.brokers.iter().map(|broker| BrokerId(broker.node_id)));
+        let mut findings = Vec::new();
         // No broker lists the groups of such a partition, and none says so.
         if metadata.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
         {
-            found.failures.push("Some groups have no coordinator at the source.".to_owned());
+            findings.push(Finding::new(Verdict::Unknown, "Some groups have no coordinator at the source."));
         }
-        for broker in metadata.brokers.iter().map(|broker| BrokerId(broker.node_id)) {
-            let read = async {
-                read_groups(self, &self.cluster.broker(broker).await?, selection, are_stable, &mut found)
-                    .await
-            };
-            if let Err(error) = read.await {
-                found
-                    .failures
-                    .push(format!("Some groups cannot be read: {}.", self.explain_at(broker, &error)));
+        let mut all = Found::default();
+        let list = |broker: &BrokerId| self.listed_groups(*broker, selection, are_stable);
+        for (broker, found) in brokers.iter().zip(join_all(brokers.iter().map(list)).await) {
+            match found {
+                Ok(found) => all.append(found),
+                Err(error) => {
+                    let sentence =
+                        format!("Some groups cannot be read: {}.", self.explain_at(*broker, &error));
+                    findings.push(Finding::new(Verdict::Unknown, sentence));
+                }
             }
         }
-        found.groups.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok((found.groups, found.failures))
+        let told = SortedSet::from_iter(
+            all.groups.iter().map(|it| &it.id).chain(all.refused.iter().map(|(id, _)| id)),
+        );
+        let unlisted = Vec::from_iter(
+            known.iter().filter(|(id, _)| selection.has_group(id) && !told.contains(id)).cloned(),
+        );
+        if findings.is_empty() && !unlisted.is_empty() {
+            all.append(self.unlisted_groups(&brokers, &unlisted, are_stable).await);
+        }
+        all.groups.sort_by(|a, b| a.id.cmp(&b.id));
+        all.groups.dedup_by(|a, b| a.id == b.id);
+        findings.extend(all.findings());
+        Ok(SourceGroups { groups: all.groups, findings })
+    }
+
+    async fn listed_groups(
+        &self,
+        broker: BrokerId,
+        selection: &Selection,
+        are_stable: bool,
+    ) -> Result<Found, ClientError> {
+        let connection = self.cluster.broker(broker).await?;
+        let listed = connection.send(&ListGroupsRequest::default()).await?;
+        if listed.error_code.is_error() {
+            return Err(ClientError::kafka(listed.error_code));
+        }
+        let (selected, excluded): (Vec<_>, Vec<_>) =
+            listed.groups.into_iter().partition(|group| selection.has_group(&group.group_id));
+        let kinds = Vec::from_iter(
+            selected.iter().map(|it| (it.group_id.clone(), it.group_type.eq_ignore_ascii_case("share"))),
+        );
+        let mut found = read_groups(self, &connection, &kinds, are_stable).await?;
+        let is_idle = |state: &str| ["", "Empty", "Dead"].iter().any(|idle| idle.eq_ignore_ascii_case(state));
+        let active = SortedSet::from_iter(
+            selected.iter().filter(|it| !is_idle(&it.group_state)).map(|it| &it.group_id),
+        );
+        found.groups.iter_mut().for_each(|group| group.has_members = active.contains(&group.id));
+        found.excluded = excluded.into_iter().map(|group| group.group_id).collect();
+        Ok(found)
+    }
+
+    /// Asks every broker. All but one answer that they are not the coordinator.
+    async fn unlisted_groups(
+        &self,
+        brokers: &[BrokerId],
+        groups: &[(String, bool)],
+        are_stable: bool,
+    ) -> Found {
+        let ask = |broker: &BrokerId| {
+            let broker = *broker;
+            async move { read_groups(self, &self.cluster.broker(broker).await?, groups, are_stable).await }
+        };
+        let mut all = Found::default();
+        join_all(brokers.iter().map(ask)).await.into_iter().flatten().for_each(|found| all.append(found));
+        all.refused.retain(|(_, code)| *code != ErrorCode::NotCoordinator);
+        let told = SortedSet::from_iter(
+            all.groups.iter().map(|it| &it.id).chain(all.refused.iter().map(|(id, _)| id)),
+        );
+        let untold = Vec::from_iter(groups.iter().map(|(id, _)| id.clone()).filter(|id| !told.contains(id)));
+        all.refused.extend(untold.into_iter().map(|id| (id, ErrorCode::CoordinatorNotAvailable)));
+        all
     }
 }
 
 async fn read_groups(
     source: &Source,
     connection: &Connection,
-    selection: &Selection,
+    groups: &[(String, bool)],
     require_stable: bool,
-    found: &mut Found,
-) -> Result<(), ClientError> {
-    let listed = connection.send(&ListGroupsRequest::default()).await?;
-    if listed.error_code.is_error() {
-        return Err(ClientError::kafka(listed.error_code));
-    }
-    let (mut shares, mut others) = (Vec::new(), Vec::new());
-    for group in listed.groups.into_iter().filter(|group| selection.has_group(&group.group_id)) {
-        let ids = if group.group_type.eq_ignore_ascii_case("share") { &mut shares } else { &mut others };
-        ids.push(group.group_id);
-    }
+) -> Result<Found, ClientError> {
+    let ids = |are_shares| {
+        Vec::from_iter(
+            groups.iter().filter(|(_, is_share)| *is_share == are_shares).map(|(id, _)| id.clone()),
+        )
+    };
+    let (shares, others) = (ids(true), ids(false));
     let version = connection.version::<OffsetFetchRequest>()?.min(BY_NAME_UNTIL);
     let at_once = if version >= BATCHED_SINCE { GROUPS_AT_ONCE_MAX } else { 1 };
-    let mut pending = Vec::new();
+    let (mut pending, mut found) = (Vec::new(), Found::default());
     for ids in others.chunks(at_once) {
         let group = |id: &String| OffsetFetchRequestGroup {
             group_id: id.clone(),
@@ -98,9 +174,9 @@ async fn read_groups(
         found.take_offsets(version, first, pending.answer().await?);
     }
     for ids in shares.chunks(GROUPS_AT_ONCE_MAX) {
-        read_share_groups(source, connection, ids, found).await?;
+        read_share_groups(source, connection, ids, &mut found).await?;
     }
-    Ok(())
+    Ok(found)
 }
 
 async fn read_share_groups(
@@ -117,27 +193,28 @@ async fn read_share_groups(
     let request = DescribeShareGroupOffsetsRequest { groups: ids.iter().map(group).collect() };
     let mut answer = connection.send(&request).await?;
     let topics = answer.groups.iter().flat_map(|group| &group.topics);
-    let drained = topics.filter(|topic| topic.partitions.iter().any(|it| it.lag == 0));
-    let drained = Vec::from_iter(SortedSet::from_iter(drained.map(|topic| topic.topic_name.clone())));
+    let topics = Vec::from_iter(SortedSet::from_iter(topics.map(|topic| topic.topic_name.clone())));
     let mut ends = TopicEnds::new();
     // The ends have to be older than the lags. Without ends the start offsets count, which skip no record either.
-    if !drained.is_empty()
-        && let Ok(known) = source.ends(&drained).await
+    if !topics.is_empty()
+        && let Ok(known) = source.ends(&topics).await
     {
         ends = known;
         answer = connection.send(&request).await?;
     }
     for group in answer.groups {
-        let mut offsets = Vec::new();
+        let (mut offsets, mut acknowledged) = (Vec::new(), SortedMap::new());
         for topic in group.topics {
             let name = &topic.topic_name;
             let ends = ends.get(name).and_then(|ends| ends.as_ref().ok());
             for it in &topic.partitions {
                 offsets.push((name.clone(), it.partition_index, share_start(it, ends), None, it.error_code));
             }
+            let counts = topic.partitions.iter().map(|it| share_acknowledged(it, ends));
+            acknowledged.insert(name.clone(), counts.fold(0, i64::saturating_add));
         }
         found.take(
-            SourceGroup { id: group.group_id, is_share: true, ..SourceGroup::default() },
+            SourceGroup { id: group.group_id, is_share: true, acknowledged, ..SourceGroup::default() },
             group.error_code,
             offsets,
         );
@@ -157,7 +234,54 @@ fn share_start(described: &DescribeShareGroupOffsetsResponsePartition, ends: Opt
     }
 }
 
+/// How many offsets behind [`share_start`] a share group may have acknowledged: all that are not in its lag.
+fn share_acknowledged(
+    described: &DescribeShareGroupOffsetsResponsePartition,
+    ends: Option<&SourceEnds>,
+) -> i64 {
+    let index = usize::try_from(described.partition_index).ok();
+    match ends.zip(index).and_then(|(ends, index)| ends.partitions.get(index)) {
+        Some(end) if described.lag != 0 && described.start_offset >= 0 => {
+            (end.end.0 - described.start_offset).saturating_sub(described.lag.max(0)).max(0)
+        }
+        _ => 0,
+    }
+}
+
 impl Found {
+    fn append(&mut self, other: Self) {
+        self.groups.extend(other.groups);
+        self.refused.extend(other.refused);
+        self.excluded.extend(other.excluded);
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let mut by_code: SortedMap<i16, (ErrorCode, SortedSet<&String>)> = SortedMap::new();
+        for (id, code) in &self.refused {
+            by_code.entry(code.code()).or_insert_with(|| (*code, SortedSet::new())).1.insert(id);
+        }
+        let refusal = |(code, ids): (ErrorCode, SortedSet<&String>)| {
+            let ids = listed(&Vec::from_iter(ids));
+            let sentence = if code == ErrorCode::GroupAuthorizationFailed {
+                format!(
+                    "The mirror's user lacks the right describe on the group {ids} at the source; --exclude-groups leaves a group out."
+                )
+            } else {
+                format!("The offsets of the group {ids} cannot be read: {code}.")
+            };
+            Finding::new(Verdict::Unknown, sentence)
+        };
+        let mut findings = Vec::from_iter(by_code.into_values().map(refusal));
+        if !self.excluded.is_empty() {
+            let ids = listed(&Vec::from_iter(SortedSet::from_iter(&self.excluded)));
+            findings.push(Finding::new(
+                Verdict::Excluded,
+                format!("--groups or --exclude-groups leaves these groups out: {ids}."),
+            ));
+        }
+        findings
+    }
+
     /// Takes an answer. Before [`BATCHED_SINCE`] it is for the group `first`.
     fn take_offsets(&mut self, version: i16, first: &str, answer: OffsetFetchResponse) {
         if version < BATCHED_SINCE {
@@ -216,14 +340,9 @@ impl Found {
             }
         }
         match error {
-            ErrorCode::None => self.groups.push(group),
-            // It was deleted a moment ago.
-            ErrorCode::GroupIdNotFound => {}
-            ErrorCode::GroupAuthorizationFailed => self.failures.push(format!(
-                "The mirror's user lacks the right describe on the group {} at the source; --groups can leave it out.",
-                group.id
-            )),
-            code => self.failures.push(format!("The offsets of the group {} cannot be read: {code}.", group.id)),
+            // A group that was deleted has no offsets.
+            ErrorCode::None | ErrorCode::GroupIdNotFound => self.groups.push(group),
+            code => self.refused.push((group.id, code)),
         }
     }
 }
@@ -238,12 +357,13 @@ mod tests {
     fn only_a_share_group_without_lag_goes_on_at_the_end() {
         let end = SourceEnd { leader_epoch: LeaderEpoch(0), end: Offset(120), stable: Offset(110) };
         let ends = SourceEnds { id: TopicId::ZERO, partitions: vec![end] };
-        for (start_offset, lag, expected) in
-            [(100, 0, 110), (115, 0, 115), (100, 1, 100), (100, -1, 100), (-1, 0, -1)]
+        for (start_offset, lag, expected, twice) in
+            [(100, 0, 110, 0), (115, 0, 115, 0), (100, 1, 100, 19), (100, -1, 100, 20), (-1, 0, -1, 0)]
         {
             let described =
                 DescribeShareGroupOffsetsResponsePartition { start_offset, lag, ..Default::default() };
             assert_eq!(share_start(&described, Some(&ends)), expected);
+            assert_eq!(share_acknowledged(&described, Some(&ends)), twice);
             assert_eq!(share_start(&described, None), start_offset);
         }
     }

@@ -1,24 +1,41 @@
 //! A client of a mirror's source. Nodes use it, and so do `mirror check` and `mirror verify`.
 //!
-//! Each call tries once, or for a few seconds. An error is a sentence for the operator.
+//! Each request has `request.timeout.ms` for its answer, and brokers are asked side by side. A request that fails is repeated only
+//! for a moment.
 
+mod acls;
 mod catalog;
 mod groups;
 
+pub use acls::DefaultAccess;
+pub use groups::SourceGroups;
+
 use crate::SourceDial;
+use futures_util::future::join_all;
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions, Connection};
+use highwater_core::config::ConfigMap;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::catalog::fence;
 use highwater_mirror::copy::BATCH_BYTES_MAX;
+use highwater_mirror::error::SourceError;
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
-use highwater_protocol::ErrorCode;
+use highwater_mirror::status::Stop;
 use highwater_protocol::messages::{
-    CreateAclsRequest, FetchRequest, FetchResponse, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    FetchRequest, FetchResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
+use highwater_protocol::{ErrorCode, Request};
 use std::io;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The setting of a client that says how long a request may take.
+pub const REQUEST_TIMEOUT: &str = "request.timeout.ms";
+
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+/// For how long a request is repeated whose connection has failed. Whoever has typed a wrong address waits for that.
+const RETRY_TIME: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The last version of Fetch that names topics by their names.
 const FETCH_BY_NAME: i16 = 12;
@@ -35,18 +52,34 @@ pub struct Source {
 }
 
 impl Source {
-    /// A client that connects when it is first used. `bootstrap` has `host:port`, separated by commas.
-    pub fn new(dial: SourceDial, bootstrap: &str) -> Result<Self, String> {
+    /// A client that connects when it is first used. `bootstrap` has `host:port`, separated by commas. Of the client's `settings`
+    /// it takes [`REQUEST_TIMEOUT`].
+    pub fn new(dial: SourceDial, bootstrap: &str, settings: &ConfigMap) -> Result<Self, SourceError> {
+        let request_max = request_timeout(settings)?;
         let client = ClientOptions {
             client_id: "highwater-mirror".into(),
-            connect_max: Duration::from_secs(5),
+            connect_max: CONNECT_TIME.max(request_max / 6),
+            request_max,
             // A batch that is too large for us has to arrive, or it would end the connection of all partitions.
             response_bytes_max: 5 * BATCH_BYTES_MAX,
             ..ClientOptions::default()
         };
-        let options =
-            ClusterOptions { client, call_max: Duration::from_secs(1), ..ClusterOptions::default() };
-        Ok(Self { cluster: Cluster::new(dial, bootstrap, options).map_err(|error| error.to_string())? })
+        let options = ClusterOptions { client, call_max: request_max, ..ClusterOptions::default() };
+        let cluster = Cluster::new(dial, bootstrap, options);
+        Ok(Self { cluster: cluster.map_err(|error| SourceError::Unusable(error.to_string()))? })
+    }
+
+    /// Sends a request to any broker.
+    pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
+        let begun = Instant::now();
+        loop {
+            match self.cluster.send_once(request).await {
+                Err(error) if error.is_retriable() && begun.elapsed() < RETRY_TIME => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                answer => return answer,
+            }
+        }
     }
 
     /// The client itself, for other requests.
@@ -54,21 +87,21 @@ impl Source {
         &self.cluster
     }
 
-    /// An error of a request to any broker, as a sentence.
-    pub fn explain(&self, error: &ClientError) -> String {
+    /// An error of a request to any broker.
+    pub fn explain(&self, error: &ClientError) -> SourceError {
         let addresses = Vec::from_iter(self.cluster.bootstrap().iter().map(ToString::to_string));
         explain(&addresses.join(","), error)
     }
 
-    /// An error of a request to one broker, as a sentence.
-    pub fn explain_at(&self, broker: BrokerId, error: &ClientError) -> String {
+    /// An error of a request to one broker.
+    pub fn explain_at(&self, broker: BrokerId, error: &ClientError) -> SourceError {
         match self.cluster.brokers().get(&broker) {
             Some(address) => explain(&format!("broker {broker} at {address}"), error),
             None => explain(&format!("broker {broker}"), error),
         }
     }
 
-    async fn broker(&self, broker: BrokerId) -> Result<Connection, String> {
+    async fn broker(&self, broker: BrokerId) -> Result<Connection, SourceError> {
         self.cluster.broker(broker).await.map_err(|error| self.explain_at(broker, &error))
     }
 
@@ -77,7 +110,7 @@ impl Source {
         &self,
         topics: Option<&[String]>,
         with_rights: bool,
-    ) -> Result<MetadataResponse, String> {
+    ) -> Result<MetadataResponse, SourceError> {
         // This teaches the client where the brokers are.
         self.cluster.refresh(Some(&[])).await.map_err(|error| self.explain(&error))?;
         let named = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
@@ -87,9 +120,11 @@ impl Source {
             include_topic_authorized_operations: with_rights,
             ..MetadataRequest::default()
         };
-        let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
+        let answer = self.send(&request).await.map_err(|error| self.explain(&error))?;
         if answer.error_code.is_error() || answer.brokers.is_empty() {
-            return Err("the source is starting, and names no brokers yet".to_owned());
+            return Err(SourceError::Unavailable(
+                "the source is starting, and names no brokers yet".to_owned(),
+            ));
         }
         Ok(answer)
     }
@@ -99,7 +134,7 @@ impl Source {
         &self,
         broker: BrokerId,
         [first, second]: &[ListOffsetsRequest; 2],
-    ) -> Result<[ListOffsetsResponse; 2], String> {
+    ) -> Result<[ListOffsetsResponse; 2], SourceError> {
         let connection = self.broker(broker).await?;
         let answers = async { Ok([connection.send(first).await?, connection.send(second).await?]) };
         answers.await.map_err(|error| self.explain_at(broker, &error))
@@ -111,7 +146,7 @@ impl Source {
         broker: BrokerId,
         request: &FetchRequest,
         has_ids: bool,
-    ) -> Result<FetchResponse, String> {
+    ) -> Result<FetchResponse, SourceError> {
         let connection = self.broker(broker).await?;
         let answer = async {
             let newest = connection.version::<FetchRequest>()?;
@@ -122,11 +157,14 @@ impl Source {
     }
 
     /// The high watermarks and last stable offsets of these topics, from their leaders.
-    pub async fn ends(&self, topics: &[String]) -> Result<TopicEnds, String> {
+    pub async fn ends(&self, topics: &[String]) -> Result<TopicEnds, SourceError> {
         let (mut ends, by_leader) = leaders(self.metadata(Some(topics), false).await?);
-        for (leader, request) in by_leader {
+        let ask = |(leader, request): (BrokerId, ListOffsetsRequest)| async move {
             let requests = [ListOffsetsRequest { isolation_level: 1, ..request.clone() }, request];
-            let [stable, latest] = self.list_offsets(leader, &requests).await?;
+            self.list_offsets(leader, &requests).await
+        };
+        for answers in join_all(by_leader.into_iter().map(ask)).await {
+            let [stable, latest] = answers?;
             take_offsets(&mut ends, stable, |end| &mut end.stable);
             take_offsets(&mut ends, latest, |end| &mut end.end);
         }
@@ -140,30 +178,22 @@ impl Source {
         }
         Ok(ends)
     }
-
-    /// Denies everybody to write to these topics. Super users still can.
-    pub async fn fence(&self, topics: &[String]) -> Result<(), String> {
-        self.check_protected(topics).await?;
-        let request =
-            CreateAclsRequest { creations: topics.iter().map(|topic| fence(topic).creation()).collect() };
-        let answer = self.cluster.send(&request).await.map_err(|error| self.explain(&error))?;
-        match answer.results.into_iter().find(|result| result.error_code.is_error()) {
-            None => Ok(()),
-            Some(result) => Err(match result.error_code {
-                ErrorCode::SecurityDisabled => "the source has no authorizer".to_owned(),
-                ErrorCode::ClusterAuthorizationFailed => {
-                    "the mirror's user lacks the right alter on that cluster".to_owned()
-                }
-                code => ClientError::Kafka(code, result.error_message).to_string(),
-            }),
-        }
-    }
 }
 
-fn explain(whom: &str, error: &ClientError) -> String {
-    match error {
+/// The time that a client's settings give each request.
+pub fn request_timeout(settings: &ConfigMap) -> Result<Duration, SourceError> {
+    let Some(text) = settings.get(REQUEST_TIMEOUT) else { return Ok(ClientOptions::default().request_max) };
+    let ms = text.trim().parse().ok().filter(|ms| (1000..=600_000).contains(ms));
+    let wrong = || SourceError::Unusable(format!("{REQUEST_TIMEOUT} is a number from 1000 to 600000"));
+    ms.map(Duration::from_millis).ok_or_else(wrong)
+}
+
+fn explain(whom: &str, error: &ClientError) -> SourceError {
+    let why = match error {
         ClientError::Io(io::ErrorKind::ConnectionRefused) => format!("{whom} refuses the connection"),
-        ClientError::TimedOut => format!("{whom} does not answer in time"),
+        ClientError::TimedOut => {
+            format!("{whom} does not answer in time; if it is only slow, raise {REQUEST_TIMEOUT}")
+        }
         ClientError::Closed
         | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
             format!("{whom} has closed the connection; if it runs, check security.protocol")
@@ -172,7 +202,19 @@ fn explain(whom: &str, error: &ClientError) -> String {
             format!("{whom} is no Kafka broker, or needs another security.protocol")
         }
         error => format!("{whom}: {error}"),
+    };
+    match error {
+        ClientError::Security(_) => SourceError::Denied(why),
+        // The brokers that it names may just have stopped.
+        ClientError::WrongAddress { .. } => SourceError::Unavailable(why),
+        error if error.is_retriable() => SourceError::Unavailable(why),
+        _ => SourceError::Unusable(why),
     }
+}
+
+/// An error code in an answer about `what`.
+fn refused(what: &str, code: ErrorCode) -> SourceError {
+    explain(&format!("the source's {what} cannot be read"), &ClientError::kafka(code))
 }
 
 /// The topics with unknown ends, and for each leader the request for those.
@@ -181,7 +223,11 @@ fn leaders(metadata: MetadataResponse) -> (TopicEnds, SortedMap<BrokerId, ListOf
     for mut topic in metadata.topics {
         let name = topic.name.unwrap_or_default();
         if topic.error_code.is_error() {
-            ends.insert(name, Err(format!("the source answers {}", topic.error_code)));
+            let why = match topic.error_code {
+                ErrorCode::UnknownTopicOrPartition => Stop::Deleted.to_string(),
+                code => format!("the source answers {code}"),
+            };
+            ends.insert(name, Err(why));
             continue;
         }
         topic.partitions.sort_by_key(|partition| partition.partition_index);

@@ -2,15 +2,17 @@
 
 mod state;
 
+pub use highwater_mirror::finding::Verdict;
 pub use state::State;
 
 use crate::client::Client;
 use highwater_client::ClientError;
-use highwater_core::metadata::MirrorPhase;
+use highwater_core::metadata::{MirrorOptions, MirrorPhase};
 use highwater_core::time::Timestamp;
+use highwater_mirror::finding::Finding;
 use highwater_mirror::message::{Answer, Command};
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionStatus, Stop, TopicStatus, Trouble};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 /// A mirror, with sums over its topics.
 #[derive(Clone, Debug, Serialize)]
@@ -35,6 +37,9 @@ pub struct MirrorView {
     pub interval_ms: u32,
     /// The source's schema registry, if it is copied.
     pub schemas_url: Option<String>,
+    /// What it leaves out, and whether it tiers its topics.
+    #[serde(flatten)]
+    pub options: MirrorOptions,
     /// The state that needs the most attention among its topics.
     pub state: State,
     /// How far the topics are behind that are still copied.
@@ -46,8 +51,11 @@ pub struct MirrorView {
     pub synced_at_ms: Option<i64>,
     /// Why the controller cannot read the source.
     pub trouble: Option<TroubleView>,
-    /// What cannot come along.
+    /// What differs from the source or could not be compared, in sentences.
     pub notes: Vec<String>,
+    /// The same with verdicts, and with what the operator has left out.
+    #[serde(serialize_with = "serialize_findings")]
+    pub findings: Vec<Finding>,
     /// The groups whose offsets follow the source.
     pub copied_groups: Vec<String>,
     /// The groups that have worked here.
@@ -66,7 +74,7 @@ pub struct TopicView {
     /// How far it is behind.
     #[serde(flatten)]
     pub lag: Lag,
-    /// How many offsets the source deleted before the present leaders could copy them.
+    /// How many offsets the source deleted before they were copied.
     pub missed: i64,
     /// How many offsets the source has gained since the promotion.
     pub source_grown: i64,
@@ -96,7 +104,7 @@ pub struct PartitionView {
     pub lag: Lag,
     /// The copy has all that the source had at this time.
     pub current_at_ms: Option<i64>,
-    /// How many offsets the source deleted before this leader could copy them.
+    /// How many offsets the source deleted before they were copied.
     pub missed: i64,
     /// The first and the last of the latest such offsets.
     pub last_missed: Option<[i64; 2]>,
@@ -114,7 +122,7 @@ pub struct Lag {
     /// In offsets. It is unknown while the source is not asked, or does not answer.
     #[serde(rename = "lag_records")]
     pub records: Option<i64>,
-    /// The time since the copy last had everything. It is unknown during the first copy.
+    /// The time since the copy last had everything. During the first copy it counts from the start of that.
     #[serde(rename = "lag_ms")]
     pub ms: Option<i64>,
 }
@@ -147,6 +155,20 @@ pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
     }
 }
 
+fn serialize_findings<S: Serializer>(findings: &[Finding], serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Shown<'a> {
+        verdict: Verdict,
+        topics: &'a [String],
+        message: String,
+    }
+    serializer.collect_seq(findings.iter().map(|it| Shown {
+        verdict: it.verdict,
+        topics: &it.topics,
+        message: it.to_string(),
+    }))
+}
+
 impl Lag {
     const NONE: Self = Self { records: Some(0), ms: Some(0) };
 
@@ -163,7 +185,7 @@ impl MirrorView {
     /// The view of all topics in `status`.
     pub fn of(status: &MirrorStatus) -> Self {
         let mirror = &status.mirror;
-        let topics = Vec::from_iter(status.topics.iter().map(|topic| TopicView::of(topic, status.now)));
+        let topics = Vec::from_iter(status.topics.iter().map(|topic| TopicView::of(topic, status)));
         let mut state = topics.iter().map(|topic| topic.state).max().unwrap_or(State::Copying);
         // A source is expected to go away once all topics are promoted.
         if mirror.is_paused && !state.takes_writes() {
@@ -190,6 +212,8 @@ impl MirrorView {
             synced_at_ms: status.synced_at.map(|at| at.0),
             trouble: status.trouble.as_ref().map(TroubleView::of),
             notes: status.notes.clone(),
+            findings: status.details.findings.clone().unwrap_or_default(),
+            options: status.details.options.clone(),
             copied_groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
             topics,
@@ -198,8 +222,16 @@ impl MirrorView {
 }
 
 impl TopicView {
-    fn of(topic: &TopicStatus, now: Timestamp) -> Self {
-        let view = |(place, partition)| PartitionView::of(topic, place, partition, now);
+    fn of(topic: &TopicStatus, status: &MirrorStatus) -> Self {
+        let view = |(place, partition)| {
+            let mut view = PartitionView::of(topic, place, partition, status.now);
+            // A leader that has not caught up yet knows no such time. One that starts will know it in a moment.
+            if !view.state.takes_writes() && !matches!(view.state, State::Starting | State::Unknown) {
+                let noted = status.details.current_at.get(&topic.name);
+                view.lag.ms = view.lag.ms.or(noted.map(|at| status.now.ms_since(*at).max(0)));
+            }
+            view
+        };
         let partitions = Vec::from_iter(topic.partitions.iter().enumerate().map(view));
         Self {
             name: topic.name.clone(),

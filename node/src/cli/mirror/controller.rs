@@ -3,28 +3,37 @@
 use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::{Rarely, listed};
 use highwater_client::ClientError;
-use highwater_mirror::message::{Answer, Command, Scope};
+use highwater_mirror::message::{Answer, Command, STILL_READING, Scope};
 use highwater_mirror::status::MirrorStatus;
 use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::error::{advice, error_text};
+use highwater_report::random::random;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how long a command is sent again. An election and a slow source both fit in.
+/// For how long a command is sent again. An election fits in.
 const PATIENCE: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends a command until a controller answers it. Every command can be repeated without harm.
 pub(super) async fn ask(client: &Client, command: &Command) -> Result<Answer, CliError> {
     let begun = Instant::now();
-    let mut rarely = Rarely::new();
+    let (mut heard_at, mut rarely) = (begun, Rarely::new());
     loop {
         let attempt = async { highwater_mirror_link::ask(&client.any().await?, command).await };
         match attempt.await {
             Ok(answer) => return Ok(answer),
-            Err(error) if error.is_retriable() && begun.elapsed() < PATIENCE => {
+            // The controller is at work, and each of its requests to the source has a time limit.
+            Err(ClientError::Kafka(STILL_READING, Some(why))) => {
+                heard_at = Instant::now();
+                if rarely.is_due(begun.elapsed()) {
+                    note(format!("waiting for the controller: {why}"));
+                }
+                sleep(PAUSE).await;
+            }
+            Err(error) if error.is_retriable() && heard_at.elapsed() < PATIENCE => {
                 if rarely.is_due(begun.elapsed()) {
                     note(format!("waiting for the controller: {}", error_text(&error)));
                 }
@@ -121,9 +130,23 @@ pub(super) async fn all(client: &Client) -> Result<Vec<MirrorStatus>, CliError> 
 /// One mirror, with only the topics of `scope`.
 pub(super) async fn status(client: &Client, verb: &str, scope: &Scope) -> Result<MirrorStatus, CliError> {
     let command = Command::Status { name: Some(scope.mirror.clone()) };
-    let Answer::Status(mut found) = ask_about(client, verb, scope, &command).await? else {
-        return Err(unexpected());
+    of_scope(ask_about(client, verb, scope, &command).await?, scope)
+}
+
+/// The same after the controller has compared both clusters once more.
+pub(super) async fn compared(client: &Client, verb: &str, scope: &Scope) -> Result<MirrorStatus, CliError> {
+    let command = Command::Compare { name: scope.mirror.clone(), number: u64::from_le_bytes(random()?) };
+    let error = match ask(client, &command).await {
+        Ok(answer) => return of_scope(answer, scope),
+        Err(error) => error,
     };
+    // A controller of an earlier release has no findings, and the status then says that nothing is compared.
+    let status = status(client, verb, scope).await?;
+    if status.details.findings.is_none() { Ok(status) } else { Err(error) }
+}
+
+fn of_scope(answer: Answer, scope: &Scope) -> Result<MirrorStatus, CliError> {
+    let Answer::Status(mut found) = answer else { return Err(unexpected()) };
     let deleted = || CliError::new(format!("the mirror {} was deleted a moment ago", scope.mirror));
     let mut status = found.pop().ok_or_else(deleted)?;
     let is_unknown = |name: &&String| status.topics.iter().all(|topic| topic.name != **name);

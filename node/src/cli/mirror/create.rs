@@ -8,7 +8,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
-use highwater_core::metadata::Mirror;
+use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_mirror::message::{Command, Scope, seal_client};
 use highwater_mirror::plan::listed;
 use highwater_registry_client::Remote;
@@ -24,7 +24,7 @@ use std::time::Duration;
   highwater mirror create old --source-config kafka.properties --topics 'orders*,payments' --rate 50MB
 
 The nodes connect to the source, so they must reach its brokers.
-For a mirror that exists, the command changes the options that it names. --source-config must be given again.")]
+For a mirror that exists, the command changes the options that it names. Its topics go on whatever --topics says.")]
 pub(in crate::cli) struct CreateArgs {
     /// Name for the mirror
     name: String,
@@ -82,8 +82,8 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 impl CreateArgs {
     /// Changes in `mirror` what the flags name.
-    fn apply(&self, mirror: &mut Mirror) -> Result<(), CliError> {
-        self.selection.apply(mirror)?;
+    fn apply(&self, mirror: &mut Mirror, options: &mut MirrorOptions) -> Result<(), CliError> {
+        self.selection.apply(mirror, options)?;
         mirror.keeps_longer |= self.keep_longer;
         if let Some(rate) = self.rate {
             mirror.bytes_per_second_max = (rate > 0).then_some(rate);
@@ -110,11 +110,13 @@ impl CreateArgs {
 pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     let access = args.source.load()?;
     // Wrong flags are named before any cluster is asked.
-    args.apply(&mut default_mirror())?;
+    args.apply(&mut default_mirror(), &mut MirrorOptions::default())?;
     args.connect.run(|client| async move {
         let known = controller::all(&client).await?.into_iter().find(|known| known.name == args.name);
-        let mut mirror = known.map_or_else(default_mirror, |known| known.mirror);
-        args.apply(&mut mirror)?;
+        let known_options = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
+        let (mut mirror, mut options) =
+            (known.map_or_else(default_mirror, |known| known.mirror), known_options.clone());
+        args.apply(&mut mirror, &mut options)?;
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
@@ -122,7 +124,13 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         }
         mirror.client = seal_client(&settings);
 
-        let command = Command::Create { name: args.name.clone(), mirror: Box::new(mirror) };
+        let (name, mirror) = (args.name.clone(), Box::new(mirror));
+        // Controllers of earlier releases know the first command, too.
+        let command = if options == known_options {
+            Command::Create { name, mirror }
+        } else {
+            Command::Define { name, mirror, options: Box::new(options) }
+        };
         let notes = controller::notes(controller::ask(&client, &command).await?)?;
         let scope = Scope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
@@ -130,7 +138,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
         if args.wait {
             wait::until_current(&client, &scope).await?;
-            note("the copy has caught up with the source");
+            note("the copied topics have caught up with the source");
         }
         Ok(())
     })

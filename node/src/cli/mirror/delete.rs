@@ -1,10 +1,12 @@
 //! `highwater mirror delete`
 
 use super::controller;
+use super::findings::Found;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
+use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::message::{Command, Scope};
 use highwater_mirror::plan::listed;
 use highwater_report::CliError;
@@ -28,6 +30,9 @@ pub(in crate::cli) struct DeleteArgs {
     /// Delete them; without it --delete-topics shows which they are
     #[arg(long, requires = "delete_topics")]
     execute: bool,
+    /// Delete the mirror although groups still work at the source, whose offsets then no longer follow
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -40,6 +45,9 @@ struct Deleted {
     dry_run: bool,
     deleted_topics: Vec<String>,
     kept_topics: Vec<String>,
+    /// What a last comparison has found.
+    #[serde(flatten)]
+    found: Found,
 }
 
 /// Deletes a mirror. One that does not exist is no error, so that the command can be repeated.
@@ -59,12 +67,32 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         };
         let deleted_topics = names(false);
         let dry_run = args.delete_topics && !args.execute && !deleted_topics.is_empty();
+        let kept_topics = names(true);
+        let is_refused = !deleted_topics.is_empty() && !args.delete_topics;
+        let mut found = Found::default();
+        if !kept_topics.is_empty() && !is_refused {
+            // This also copies the last offsets of groups.
+            let status = controller::compared(&client, "delete", &scope).await?;
+            let active = &status.details.active_groups;
+            // Only a failover says that a source which does not answer is gone, with its groups.
+            let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
+            let is_source_gone = has_failed_over && status.trouble.is_some();
+            if !active.is_empty() && !is_source_gone && !args.force && !args.delete_topics {
+                return Err(CliError::new(format!(
+                    "nothing is deleted, because these groups worked at the source when it last answered, and their offsets would no longer \
+                     follow: {}\n  move them first; --force deletes the mirror all the same",
+                    listed(active)
+                )));
+            }
+            let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
+            found = Found::of(&Vec::from_iter(status.findings().iter().filter_map(|finding| finding.within(is_kept))));
+        }
         if known.is_some() && !dry_run {
             let command = Command::Delete { name: args.name.clone(), deletes_topics: args.execute };
             controller::ask(&client, &command).await?;
         }
         let existed = known.is_some();
-        Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics: names(true) })
+        Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics, found })
     })?;
     output.print(&deleted, human)?;
     if deleted.dry_run {
@@ -85,5 +113,5 @@ fn human(deleted: &Deleted) -> String {
     if !deleted.kept_topics.is_empty() {
         text += &format!("topics that stay: {}\n", listed(&deleted.kept_topics));
     }
-    text
+    text + &deleted.found.human()
 }

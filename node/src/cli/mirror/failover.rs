@@ -1,5 +1,6 @@
 //! `highwater mirror failover`
 
+use super::findings::{self, Found};
 use super::values::moment;
 use super::{ScopeArgs, controller, or_unknown};
 use clap::Args;
@@ -37,6 +38,9 @@ struct FailedOver {
     /// The topics that were promoted before, with nothing missing.
     promoted: Vec<String>,
     partitions: Vec<Loss>,
+    /// As of the last comparison with the source.
+    #[serde(flatten)]
+    found: Found,
 }
 
 /// What one partition lacks. `None` is unknown.
@@ -67,15 +71,17 @@ struct Aborted {
 pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     let command = &Command::Failover(scope.clone());
-    let answer = args
-        .connect
-        .run(|client| async move { controller::ask_about(&client, "failover", scope, command).await })?;
+    let (before, answer) = args.connect.run(|client| async move {
+        let before = controller::status(&client, "failover", scope).await?;
+        Ok((before, controller::ask_about(&client, "failover", scope, command).await?))
+    })?;
     let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
-    output.print(&FailedOver::of(&status), human)
+    let found = Found::of(&findings::within(&before.findings(), &scope.topics));
+    output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
 }
 
 impl FailedOver {
-    fn of(status: &MirrorStatus) -> Self {
+    fn of(status: &MirrorStatus, found: Found) -> Self {
         let (promoted, failed): (Vec<_>, Vec<_>) =
             status.topics.iter().partition(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
         let mut partitions = Vec::new();
@@ -90,6 +96,7 @@ impl FailedOver {
             failed_over: names(&failed),
             promoted: names(&promoted),
             partitions,
+            found,
         }
     }
 }
@@ -126,7 +133,7 @@ impl Loss {
 fn human(done: &FailedOver) -> String {
     let mut text = String::new();
     if !done.promoted.is_empty() {
-        text += &format!("promoted before, with nothing missing: {}\n", listed(&done.promoted));
+        text += &format!("promoted before: {}\n", listed(&done.promoted));
     }
     if done.failed_over.is_empty() {
         return text + &format!("mirror {} has no topic to fail over\n", done.mirror);

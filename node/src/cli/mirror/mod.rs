@@ -1,10 +1,12 @@
 //! `highwater mirror`: a live copy of another cluster, with the same offsets.
 
+mod attach;
 mod check;
 mod controller;
 mod create;
 mod delete;
 mod failover;
+mod findings;
 mod pause;
 mod promote;
 mod reading;
@@ -39,7 +41,9 @@ pub(super) enum MirrorCommand {
     Pause(pause::PauseArgs),
     /// Go on after a pause, or where partitions have stopped
     Resume(pause::ResumeArgs),
-    /// Compare the copy with its source, batch by batch
+    /// Let groups that were tried here follow the source again
+    Attach(attach::AttachArgs),
+    /// Compare both clusters: topics, records, offsets, settings, ACLs and schemas
     Verify(verify::VerifyArgs),
     /// Wait until nothing is missing, then let producers write here
     Promote(promote::PromoteArgs),
@@ -58,6 +62,7 @@ pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliErro
         MirrorCommand::Status(args) => status::run(args, output),
         MirrorCommand::Pause(args) => pause::pause(args, output),
         MirrorCommand::Resume(args) => pause::resume(args, output),
+        MirrorCommand::Attach(args) => attach::run(args, output),
         MirrorCommand::Verify(args) => verify::run(args, output),
         MirrorCommand::Promote(args) => promote::run(args, output),
         MirrorCommand::Failover(args) => failover::run(args, output),

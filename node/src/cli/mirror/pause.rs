@@ -40,6 +40,9 @@ pub(in crate::cli) struct ResumeArgs {
     /// Drop them; without it --truncate shows what would be dropped
     #[arg(long, requires = "truncate")]
     execute: bool,
+    /// Only accept the offsets that the source deleted before they were copied, which ends their alert
+    #[arg(long, conflicts_with = "truncate")]
+    accept_missed: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -77,6 +80,20 @@ pub(super) fn pause(args: &PauseArgs, output: Output) -> Result<(), CliError> {
 /// Resumes a mirror or some of its topics, or shows what `--truncate` would drop.
 pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
+    if args.accept_missed {
+        let command = &Command::AcceptMissed(scope.clone());
+        let answer = args
+            .connect
+            .run(|client| async move { controller::ask_about(&client, "resume", scope, command).await })?;
+        let changed = Changed {
+            mirror: scope.mirror.clone(),
+            topics: scope.topics.clone(),
+            notes: controller::notes(answer)?,
+        };
+        return output.print(&changed, |Changed { notes, .. }| {
+            if notes.is_empty() { "no missed offsets count".to_owned() } else { lines(notes) }
+        });
+    }
     if args.truncate && !args.execute {
         let status =
             args.connect.run(|client| async move { controller::status(&client, "resume", scope).await })?;

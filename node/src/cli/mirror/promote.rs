@@ -1,5 +1,6 @@
 //! `highwater mirror promote`
 
+use super::findings::{self, Found};
 use super::values::{parse_time, span};
 use super::{ScopeArgs, controller};
 use clap::Args;
@@ -7,9 +8,12 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::Rarely;
+use highwater_core::metadata::MirrorPhase;
+use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::message::{Answer, Command, Scope};
 use highwater_mirror::plan::listed;
 use highwater_mirror::promotion::LAPSE;
+use highwater_mirror::status::PartitionStatus;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use serde::Serialize;
@@ -26,7 +30,8 @@ const WAITS_MAX: usize = 5;
   highwater mirror promote old
   highwater mirror promote old orders payments --fence --timeout 5m
 
-Stop the producers at the source first. The topics are promoted together, or none of them is.")]
+Stop the producers at the source first. The topics are promoted together, or none of them is. The command refuses
+while the clusters differ in a way that only you can mend. With TOPIC, only what concerns those topics counts.")]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     scope: ScopeArgs,
@@ -44,18 +49,75 @@ pub(in crate::cli) struct PromoteArgs {
 struct Promoted {
     mirror: String,
     promoted: Vec<String>,
+    #[serde(flatten)]
+    found: Found,
 }
 
 /// Promotes topics, once nothing is missing.
 pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
-    let promoted = args.connect.run(|client| async move { attempts(&client, args, scope).await })?;
-    output.print(&Promoted { mirror: scope.mirror.clone(), promoted }, |Promoted { mirror, promoted }| {
-        if promoted.is_empty() {
-            return format!("mirror {mirror} has no topic to promote");
+    let (promoted, is_repeated, with_gaps, findings) = args.connect.run(|client| async move {
+        let before = controller::status(&client, "promote", scope).await?;
+        let promoted = attempts(&client, args, scope).await?;
+        let promoted_before =
+            before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
+        let is_repeated = promoted_before.count() == promoted.len();
+        // An attempt that promotes has just compared both clusters.
+        let after = if is_repeated {
+            controller::compared(&client, "promote", scope).await
+        } else {
+            controller::status(&client, "promote", scope).await
+        };
+        let findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
+            vec![Finding::new(
+                Verdict::Unknown,
+                format!("What the controller has found cannot be shown: {error}"),
+            )]
+        });
+        let keeps_longer = before.mirror.keeps_longer;
+        let has_gap = |it: &PartitionStatus| {
+            it.report
+                .as_ref()
+                .is_some_and(|report| report.missed > 0 || (keeps_longer && report.starts_later()))
+        };
+        let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
+        let with_gaps = Vec::from_iter(with_gaps.map(|topic| topic.name));
+        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics)))
+    })?;
+    let differs = |topic: &str| {
+        findings.iter().any(|it| it.verdict == Verdict::Differs && it.within(|name| name == topic).is_some())
+    };
+    let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: Found::of(&findings) };
+    output.print(&promoted, |Promoted { mirror, promoted, found }| {
+        let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
+        let (with_gaps, whole): (Vec<_>, Vec<_>) =
+            whole.into_iter().partition(|topic| with_gaps.contains(topic));
+        let mut text = String::new();
+        if !whole.is_empty() {
+            let how =
+                if is_repeated && !found.not_compared.is_empty() { "before" } else { "with nothing missing" };
+            text += &format!("promoted {how}: {}\n", listed(&whole));
         }
-        format!("promoted with nothing missing: {}\nproducers can write here now", listed(promoted))
-    })
+        if !with_gaps.is_empty() {
+            text += &format!(
+                "promoted without old records that one of the clusters has deleted: {}\n",
+                listed(&with_gaps)
+            );
+        }
+        if !with_differences.is_empty() {
+            text += &format!("promoted, and no longer like the source: {}\n", listed(&with_differences));
+        }
+        text += &if promoted.is_empty() {
+            format!("mirror {mirror} has no topic to promote\n")
+        } else {
+            "producers can write here now\n".to_owned()
+        };
+        text + &found.human()
+    })?;
+    if is_repeated && findings.iter().any(|finding| finding.verdict == Verdict::Differs) {
+        return Err(CliError::new("nothing new is promoted, and the clusters differ"));
+    }
+    Ok(())
 }
 
 async fn attempts(client: &Client, args: &PromoteArgs, scope: &Scope) -> Result<Vec<String>, CliError> {

@@ -1,19 +1,21 @@
-//! What `check` and `verify` read of a cluster. An error is a sentence for the operator.
+//! What `check` and `verify` read of a cluster.
 
 use bytes::Bytes;
+use highwater_cli_common::connect::ConnectArgs;
 use highwater_client::ClientError;
 use highwater_client::offsets::{self, EARLIEST, LATEST};
 use highwater_core::client::producer::Lane;
+use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_mirror::catalog::SourceTopic;
+use highwater_mirror::error::SourceError;
 use highwater_mirror_link::SourceDial;
 use highwater_mirror_link::source::Source;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_report::CliError;
-use highwater_security::SecureDial;
+use highwater_report::client::Client;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -26,9 +28,10 @@ const FETCH_WAIT_MS: i32 = 500;
 /// From the log start to the high watermark of each partition.
 pub(super) type Logs = SortedMap<Lane, Range<Offset>>;
 
-/// A client that reads a cluster as a mirror does. It connects when it is first used.
-pub(super) fn reader(dial: SecureDial, bootstrap: &str) -> Result<Source, CliError> {
-    Source::new(SourceDial::new(dial), bootstrap).map_err(CliError::usage)
+/// A client that reads our own cluster as a mirror reads its source.
+pub(super) fn own_reader(connect: &ConnectArgs, client: &Client) -> Result<Source, CliError> {
+    let bootstrap = Vec::from_iter(client.bootstrap().iter().map(ToString::to_string)).join(",");
+    Source::new(SourceDial::new(connect.dial()?), &bootstrap, &ConfigMap::new()).map_err(CliError::usage)
 }
 
 /// The first `count` partitions of a topic.
@@ -42,7 +45,7 @@ pub(super) fn place(lane: &Lane) -> String {
 }
 
 /// Where these logs start and end. A partition whose leader does not tell is left out.
-pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, String> {
+pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, SourceError> {
     let mut topics = Vec::from_iter(lanes.iter().map(|lane| &*lane.topic));
     topics.dedup();
     cluster.cluster().refresh(Some(&topics)).await.map_err(|error| cluster.explain(&error))?;
@@ -52,7 +55,21 @@ pub(super) async fn logs(cluster: &Source, lanes: &[Lane]) -> Result<Logs, Strin
     Ok(starts.into_iter().filter_map(log).collect())
 }
 
-async fn list(cluster: &Source, lanes: &[Lane], which: Timestamp) -> Result<SortedMap<Lane, Offset>, String> {
+/// The first offset whose record is of this time or newer. `None` if there is none.
+pub(super) async fn first_since(
+    cluster: &Source,
+    lane: &Lane,
+    time: Timestamp,
+) -> Result<Option<Offset>, SourceError> {
+    let found = list(cluster, std::slice::from_ref(lane), time).await?;
+    Ok(found.get(lane).copied().filter(|offset| *offset >= Offset::ZERO))
+}
+
+async fn list(
+    cluster: &Source,
+    lanes: &[Lane],
+    which: Timestamp,
+) -> Result<SortedMap<Lane, Offset>, SourceError> {
     let deadline = Instant::now() + PATIENCE / 5;
     loop {
         let found = offsets::list_all(cluster.cluster(), lanes, which).await;
@@ -71,7 +88,7 @@ pub(super) async fn fetch(
     lane: &Lane,
     offset: Offset,
     bytes_max: i32,
-) -> Result<Option<Bytes>, String> {
+) -> Result<Option<Bytes>, SourceError> {
     let partition = FetchPartition {
         partition: lane.partition.0,
         fetch_offset: offset.0,
@@ -86,18 +103,23 @@ pub(super) async fn fetch(
         topics: vec![topic],
         ..FetchRequest::default()
     };
-    let deadline = Instant::now() + PATIENCE;
+    // A quota holds a reader back for as long as a slow answer would.
+    let deadline = Instant::now() + PATIENCE.max(cluster.cluster().options().client.request_max);
     loop {
         let why = match fetch_once(cluster, lane, &request).await {
             Ok((ErrorCode::None, bytes)) if !bytes.is_empty() => return Ok(Some(bytes)),
             // A quota holds it back, or it has to come from an object store.
-            Ok((ErrorCode::None, _)) => format!("the leader sends nothing from offset {offset} on"),
+            Ok((ErrorCode::None, _)) => {
+                SourceError::Unavailable(format!("the leader sends nothing from offset {offset} on"))
+            }
             Ok((ErrorCode::OffsetOutOfRange, _)) => return Ok(None),
-            Ok((code, _)) if !code.is_retriable() => return Err(format!("the leader answers {code}")),
-            Ok((code, _)) => format!("the leader answers {code}"),
+            Ok((code, _)) if !code.is_retriable() => {
+                return Err(SourceError::Unusable(format!("the leader answers {code}")));
+            }
+            Ok((code, _)) => SourceError::Unavailable(format!("the leader answers {code}")),
             Err(why) => why,
         };
-        if Instant::now() >= deadline {
+        if Instant::now() >= deadline || !why.is_transient() {
             return Err(why);
         }
         cluster.cluster().forget(&lane.topic);
@@ -109,7 +131,7 @@ async fn fetch_once(
     cluster: &Source,
     lane: &Lane,
     request: &FetchRequest,
-) -> Result<(ErrorCode, Bytes), String> {
+) -> Result<(ErrorCode, Bytes), SourceError> {
     let explain = |error: ClientError| cluster.explain(&error);
     let (leader, _) = cluster.cluster().leader(&lane.topic, lane.partition).await.map_err(explain)?;
     let answer = cluster.fetch(leader, request, false).await?;
@@ -117,14 +139,4 @@ async fn fetch_once(
         Some(data) => (data.error_code, data.records.unwrap_or_default()),
         None => (answer.error_code, Bytes::new()),
     })
-}
-
-/// Whether a cleaner removes records from this topic.
-pub(super) fn is_compacted(topic: &SourceTopic) -> bool {
-    setting(topic, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
-}
-
-/// A setting of a topic, or its brokers' default.
-pub(super) fn setting<'a>(topic: &'a SourceTopic, name: &str) -> Option<&'a str> {
-    topic.settings.get(name).or_else(|| topic.defaults.get(name)).map(|value| value.trim())
 }

@@ -1,8 +1,9 @@
 //! Which topics and groups to copy: lists of names, wildcards and regular expressions all become one regular expression.
 
 use clap::Args;
-use highwater_core::metadata::Mirror;
-use highwater_mirror::catalog::Selection;
+use highwater_core::metadata::{Mirror, MirrorOptions};
+use highwater_core::sorted::SortedSet;
+use highwater_mirror::selection::Selection;
 use highwater_report::CliError;
 
 /// Flags of `check` and `create`.
@@ -14,6 +15,24 @@ pub(super) struct SelectionArgs {
     /// Copy only the offsets of these groups, written as for --topics [default: all]
     #[arg(long, alias = "group", value_name = "PATTERN")]
     groups: Vec<String>,
+    /// Leave these topics out, written as for --topics; adds to earlier exclusions
+    #[arg(long, alias = "exclude-topic", value_name = "PATTERN")]
+    exclude_topics: Vec<String>,
+    /// Leave these groups out, written as for --topics
+    #[arg(long, alias = "exclude-group", value_name = "PATTERN")]
+    exclude_groups: Vec<String>,
+    /// Leave the ACLs out whose user or resource has such a name, written as for --topics
+    #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
+    exclude_acls: Vec<String>,
+    /// Do not copy these settings of topics or groups, or these quotas, so that they can be set here
+    #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
+    exclude_settings: Vec<String>,
+    /// End all earlier exclusions
+    #[arg(long)]
+    no_exclusions: bool,
+    /// Tier the copied topics here, except compacted ones, so that old records need not fit on the disks
+    #[arg(long)]
+    tiered: bool,
     /// Leave ACLs and quotas behind
     #[arg(long)]
     no_acls: bool,
@@ -23,8 +42,12 @@ pub(super) struct SelectionArgs {
 }
 
 impl SelectionArgs {
-    /// Changes in `mirror` what the flags name, and compiles its patterns.
-    pub(super) fn apply(&self, mirror: &mut Mirror) -> Result<Selection, CliError> {
+    /// Changes in `mirror` and its `options` what the flags name, and compiles their patterns.
+    pub(super) fn apply(
+        &self,
+        mirror: &mut Mirror,
+        options: &mut MirrorOptions,
+    ) -> Result<Selection, CliError> {
         if !self.topics.is_empty() {
             // No topic has a blank in its name, but a group may.
             let listed = self.topics.join(",").replace(char::is_whitespace, ",");
@@ -39,7 +62,37 @@ impl SelectionArgs {
         if self.no_acls || self.acls {
             mirror.copies_rules = self.acls;
         }
-        Selection::of(mirror).map_err(CliError::usage)
+        self.exclude(options)?;
+        options.tiers |= self.tiered;
+        Selection::of(mirror, options).map_err(CliError::usage)
+    }
+
+    fn exclude(&self, options: &mut MirrorOptions) -> Result<(), CliError> {
+        if self.no_exclusions {
+            *options = MirrorOptions { tiers: options.tiers, ..MirrorOptions::default() };
+        }
+        let add = |pattern: &mut String, typed: &str| {
+            let known = Vec::from_iter(alternatives(pattern).into_iter().map(str::to_owned));
+            let new = alternatives(typed).into_iter().map(|it| alternative(it.trim()));
+            let all = SortedSet::from_iter(known.into_iter().chain(new).filter(|it| !it.is_empty()));
+            *pattern = Vec::from_iter(all).join("|");
+        };
+        add(&mut options.excluded_topics, &self.exclude_topics.join(",").replace(char::is_whitespace, ","));
+        add(&mut options.excluded_groups, &self.exclude_groups.join(","));
+        add(&mut options.excluded_acls, &self.exclude_acls.join(","));
+        for name in self.exclude_settings.iter().map(|name| name.trim()) {
+            if name.is_empty()
+                || !name.chars().all(|sign| sign.is_ascii_alphanumeric() || matches!(sign, '.' | '_'))
+            {
+                return Err(CliError::usage(format!(
+                    "--exclude-settings takes whole names, such as retention.ms, and not '{name}'"
+                )));
+            }
+            options.excluded_settings.push(name.to_owned());
+        }
+        options.excluded_settings.sort();
+        options.excluded_settings.dedup();
+        Ok(())
     }
 }
 

@@ -6,6 +6,8 @@ use highwater_cli_common::connect::addresses_for;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_core::security::{Secret, jaas};
+use highwater_mirror_link::SourceDial;
+use highwater_mirror_link::source::{REQUEST_TIMEOUT, Source, request_timeout};
 use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_report::CliError;
 use highwater_security::{SecureDial, inline_stores};
@@ -59,10 +61,11 @@ impl SourceArgs {
         let origin = self.source_config.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
         let wrong = |why| CliError::usage(format!("{origin}: {why}"));
         let mut settings = match &self.source_config {
-            Some(path) => client_settings::read(path).map_err(wrong)?,
+            Some(path) => client_settings::read_with(path, &[REQUEST_TIMEOUT]).map_err(wrong)?,
             None => ConfigMap::new(),
         };
         let dial = SecureDial::of(&settings).map_err(|why| wrong(why + &quote_hint(&settings)))?;
+        request_timeout(&settings).map_err(|why| wrong(why.to_string()))?;
         let of_file = settings.remove(BOOTSTRAP);
         let bootstrap = match (&self.from, of_file) {
             // The message about a wrong address would repeat the password.
@@ -70,6 +73,11 @@ impl SourceArgs {
                 return Err(CliError::usage(
                     "--from takes HOST:PORT; the login belongs into --source-config",
                 ));
+            }
+            (None, Some(servers)) if servers.contains('@') => {
+                return Err(wrong(format!(
+                    "{BOOTSTRAP} takes HOST:PORT; the password belongs into sasl.jaas.config"
+                )));
             }
             (Some(from), _) => Some(
                 addresses_for(dial.protocol(), from)
@@ -92,9 +100,9 @@ fn quote_hint(settings: &ConfigMap) -> String {
 }
 
 impl Access {
-    /// How this process connects to the source.
-    pub(super) fn dial(&self) -> SecureDial {
-        self.dial.clone()
+    /// A client by which this process reads the source. It connects when it is first used.
+    pub(super) fn reader(&self, bootstrap: &str) -> Result<Source, CliError> {
+        Source::new(SourceDial::new(self.dial.clone()), bootstrap, &self.settings).map_err(CliError::usage)
     }
 
     /// The brokers that the flags name, or else the `known` ones of a mirror.

@@ -1,5 +1,6 @@
 //! `highwater mirror status`
 
+use super::findings::Found;
 use super::values::{moment, span};
 use super::{controller, lines, or_unknown, wait};
 use clap::Args;
@@ -7,6 +8,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, count};
 use highwater_core::sorted::SortedMap;
+use highwater_mirror::finding::Finding;
 use highwater_mirror::message::Scope;
 use highwater_mirror::plan::listed;
 use highwater_report::CliError;
@@ -80,13 +82,16 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
     };
     let mut remarks = Vec::from_iter(mirror.topics.iter().flat_map(topic_remarks));
     remarks.extend(waits(mirror));
-    remarks.extend(mirror.notes.iter().cloned());
+    // A controller of an earlier release has only notes.
+    remarks.extend(mirror.notes.iter().filter(|_| mirror.findings.is_empty()).cloned());
     for part in [table, lines(&remarks), lines(&group_remarks(mirror))] {
         if !part.is_empty() {
             text += &format!("\n{part}");
         }
     }
-    text
+    let is_told =
+        |finding: &&Finding| mirror.trouble.as_ref().is_some_and(|it| it.why == finding.to_string());
+    text + &Found::of(&Vec::from_iter(mirror.findings.iter().filter(|it| !is_told(it)).cloned())).human()
 }
 
 /// The lag in records and in time. A promoted topic has none.
@@ -132,7 +137,7 @@ fn partition_table(mirror: &MirrorView) -> String {
     output::text(&table)
 }
 
-/// Stops, missed offsets, and a source that still gets records.
+/// Stops and missed offsets.
 fn topic_remarks(topic: &TopicView) -> Vec<String> {
     let name = &topic.name;
     let mut remarks = Vec::new();
@@ -153,12 +158,6 @@ fn topic_remarks(topic: &TopicView) -> Vec<String> {
     for (message, partitions) in stopped {
         let (noun, verb) = if partitions.len() == 1 { ("partition", "has") } else { ("partitions", "have") };
         remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", listed(&partitions)));
-    }
-    if topic.source_grown > 0 {
-        remarks.push(format!(
-            "{name} has {} at the source that came too late to be copied: check that no producer still writes there",
-            count(topic.source_grown.unsigned_abs(), "offset", "offsets")
-        ));
     }
     remarks
 }

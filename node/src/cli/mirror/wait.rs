@@ -21,7 +21,8 @@ pub(super) async fn until_current(client: &Client, scope: &Scope) -> Result<Mirr
     let begun = Instant::now();
     let mut rarely = Rarely::new();
     let bar = progress(None, BAR);
-    let mut view = MirrorView::of(&controller::status(client, "status", scope).await?);
+    // The source may have topics and partitions that the last round has not seen.
+    let mut view = MirrorView::of(&controller::compared(client, "status", scope).await?);
     let since_ms = view.now_ms;
     loop {
         let behind = behind(&view, since_ms);

@@ -43,7 +43,7 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
         );
         std::fs::write(file(name), settings).unwrap();
     }
-    let target = fresh();
+    let target = quick(Serve::at(&dir.path().join("ours"))).start();
     // This variable is for our own cluster, which has no login.
     let new = Operator::at(target.address()).with("HIGHWATER_SASL_PASSWORD", PASSWORD);
 
@@ -58,10 +58,23 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
     said += &new.says(&format!("mirror check {right}"), 0, "passwords cannot be copied: copier");
     said += &new.says(&format!("mirror create old {right} --wait"), 0, "has 1 topic");
     said += &new.says(&format!("mirror verify old {right}"), 0, "no difference");
+    // Options change without the file, and the nodes keep the password.
+    said += &new.says("mirror create old --no-acls", 0, "has the new options");
+    old.done("acl remove --user copier --cluster");
+    old.done("group reset-offsets hidden --topic orders --to-offset 4 --execute");
+    said += &new.says(&format!("mirror verify old {right}"), 0, "hides the groups");
+    let admin = format!("--source-config {}", file("admin.properties"));
+    said += &new.says(
+        &format!("mirror verify old --from {address} {admin}"),
+        1,
+        "does not see these groups: hidden",
+    );
     said += &new.says("mirror promote old --fence", 1, "lacks the right alter");
     assert_eq!(new.done("consume orders"), numbers(0..5));
 
     said += &[new.done("mirror status --json"), on_the_page(&target), target.page("/metrics").1].concat();
     said += &[target.stop_cleanly(), source.stop_cleanly()].concat();
+    said += &new.done(&format!("log dump {} --records", file("ours/__cluster_metadata-0")));
+    assert!(said.contains("[hidden]"), "the dump has the mirror's record");
     assert!(!said.contains(PASSWORD) && !said.contains(WRONG_PASSWORD), "{said}");
 }

@@ -4,3 +4,5 @@ mod access;
 mod harness;
 mod moving;
 mod stops;
+mod tiering;
+mod verdicts;

@@ -133,7 +133,13 @@ fn failover_says_what_is_missing_and_nothing_else_is() {
 
     let _source = serve.start();
     assert_eq!(old.done("consume orders --from 10"), numbers(10..17));
-    let verified = &new.json("mirror verify old")["topics"][0];
+    let verified = new.run("mirror verify old --json", "");
+    assert!(
+        verified.code == 1 && verified.out.contains("orders has 7 offsets at the source"),
+        "{}",
+        verified.said
+    );
+    let verified = &serde_json::from_str::<serde_json::Value>(&verified.out).unwrap()["topics"][0];
     assert_eq!((&verified["records"], &verified["not_copied"]), (&json!(10), &json!(7)));
 }
 

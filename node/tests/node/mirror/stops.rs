@@ -76,8 +76,12 @@ fn a_topic_that_exists_here_is_neither_overwritten_nor_deleted() {
     new.done("topic create orders");
     new.produce("orders", 7..9);
     let flags = format!("--from {} --topics orders*,payments", old.address);
-    new.says(&format!("mirror check {flags}"), 1, "orders exists here already");
-    new.says(&format!("mirror create old {flags}"), 0, "orders is not copied");
+    new.says(
+        &format!("mirror check {flags}"),
+        1,
+        "orders: not copied, because a topic of that name exists here already",
+    );
+    new.says(&format!("mirror create old {flags}"), 0, "orders: not copied");
     // Options that are not named again stay.
     assert_eq!(new.json("mirror create old --rate 1MB")["topics"], json!(["orders-eu", "payments"]));
 
@@ -106,4 +110,26 @@ fn verify_finds_a_group_whose_offset_is_not_copied() {
         1,
         "group billing in orders partition 0: its offset is 4 at the source, and 2 here",
     );
+}
+
+#[test]
+fn a_stop_refuses_a_promotion_and_outlives_both_the_source_and_its_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = lasting_address();
+    let serve = || quick(Serve::at(dir.path())).listen(&address).start();
+    let (source, target) = (fresh(), serve());
+    let (old, new) = (Operator::at(source.address()), Operator::at(&address));
+    old.done("topic create orders");
+    old.produce("orders", 0..5);
+    new.mirror(&old);
+    old.done("topic delete orders");
+    new.says("mirror promote old --timeout 1h", 1, "`highwater topic delete` drops it");
+    // A comparison begins with a note of what the leaders say.
+    new.says("mirror verify old", 1, "no longer has it");
+    source.kill();
+    target.stop_cleanly();
+
+    let _target = serve();
+    new.until("mirror status", "orders partition 0 has stopped");
+    new.says("mirror failover old", 0, "orders partition 0 had stopped (deleted)");
 }

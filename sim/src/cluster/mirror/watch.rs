@@ -272,6 +272,8 @@ mod tests {
     /// A leader whose batches all replicas have. The last one is of `batch_epoch`.
     fn lead(copy: &mut Replicated, epoch: i32, end: i64, batch_epoch: i32) -> Result<(), String> {
         let position = CopyPosition {
+            local_start: Offset::ZERO,
+            tiered_end: Offset::ZERO,
             leader_epoch: LeaderEpoch(epoch),
             start: Offset::ZERO,
             end: Offset(end),

@@ -13,6 +13,7 @@ use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicPartition};
 use highwater_core::metadata::PlanContext;
 use highwater_core::replica::{Copied, CopyPosition, Input};
 use highwater_mirror::copy::{Copier, Logs, Request, wanted};
+use highwater_mirror::error::SourceError;
 use highwater_mirror::status::Reports;
 use highwater_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataResponse};
 use std::cell::RefCell;
@@ -24,9 +25,9 @@ const REQUEST_TIME_MAX: Time = 2 * SECOND;
 /// The answer to a [`Request`], or why there is none.
 #[derive(Debug)]
 enum Answer {
-    Metadata(Result<MetadataResponse, String>),
-    Ends(BrokerId, Result<[ListOffsetsResponse; 2], String>),
-    Fetch(BrokerId, Result<FetchResponse, String>),
+    Metadata(Result<MetadataResponse, SourceError>),
+    Ends(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
+    Fetch(BrokerId, Result<FetchResponse, SourceError>),
 }
 
 /// Where a request is.
@@ -218,9 +219,12 @@ impl Link<'_> {
     }
 
     /// What comes back of an answer, and when.
-    fn carry<T>(&mut self, now: Time, answer: T) -> (Time, Result<T, String>) {
+    fn carry<T>(&mut self, now: Time, answer: T) -> (Time, Result<T, SourceError>) {
         if self.is_cut {
-            return (now + self.rng.below(REQUEST_TIME_MAX), Err("the source does not answer".to_owned()));
+            return (
+                now + self.rng.below(REQUEST_TIME_MAX),
+                Err(SourceError::Unavailable("the source does not answer".to_owned())),
+            );
         }
         (now + self.delay(), Ok(answer))
     }

@@ -99,7 +99,8 @@ impl Operator {
         };
         let copy = image.topic(COPIED).and_then(|topic| image.mirrors().topic(topic.id));
         let Some(copy) = copy.filter(|_| self.rng.happens(700)) else {
-            return ("follow", Ok(plan::follow(image, context, MIRROR, &look.catalog, (&[ID], now))));
+            let (records, findings) = plan::follow(image, context, MIRROR, &look.catalog, (&[ID], now));
+            return ("follow", Ok((records, findings.iter().map(ToString::to_string).collect())));
         };
         let all = Scope { mirror: MIRROR.to_owned(), topics: Vec::new() };
         let resume = |cut| plan::resume(image, &all, &look.reports, cut);

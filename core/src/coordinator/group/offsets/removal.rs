@@ -8,6 +8,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 use super::super::classic::{ClassicGroup, ClassicGroupState};
 use super::super::{DeletedTopic, Group, GroupEvent, GroupPlanner, GroupReply, GroupTimer, Groups, records};
+use super::copied::COPIED_EPOCH;
 use crate::ids::{PartitionIndex, Token};
 use crate::share::REDRIVES_GROUP;
 use crate::time::Timestamp;
@@ -165,6 +166,10 @@ impl GroupPlanner<'_> {
             return now.0 >= offset.expire_timestamp;
         }
         let from = match age_from {
+            // A mirror writes its copies again, also for a group that once had members here.
+            AgeFrom::Emptied(at) if offset.leader_epoch == COPIED_EPOCH => {
+                at.max(Timestamp(offset.commit_timestamp))
+            }
             AgeFrom::Emptied(at) if at != Timestamp::NONE => at,
             AgeFrom::AtLeast(at) => Timestamp(at.0.max(offset.commit_timestamp)),
             _ => Timestamp(offset.commit_timestamp),

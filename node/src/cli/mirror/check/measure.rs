@@ -1,6 +1,7 @@
 //! How much a source has, whether its first batches can be copied, and how fast it sends.
 
 use crate::cli::mirror::reading::{self, Logs, place};
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use highwater_cli_common::output::{note, progress};
 use highwater_core::batch;
@@ -9,6 +10,7 @@ use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::catalog::SourceTopic;
 use highwater_mirror::copy::BATCH_BYTES_MAX;
+use highwater_mirror::error::SourceError;
 use highwater_mirror_link::source::Source;
 use highwater_protocol::messages::DescribeLogDirsRequest;
 use serde::Serialize;
@@ -70,7 +72,7 @@ fn lanes_of(topic: &SourceTopic) -> impl Iterator<Item = Lane> {
     reading::partitions(&topic.name, usize::try_from(topic.partitions).unwrap_or_default())
 }
 
-pub(super) async fn measure(source: &Source, topics: &[SourceTopic]) -> Result<Measured, String> {
+pub(super) async fn measure(source: &Source, topics: &[SourceTopic]) -> Result<Measured, SourceError> {
     let lanes = Vec::from_iter(topics.iter().flat_map(lanes_of));
     let logs = reading::logs(source, &lanes).await?;
     let silent = lanes.iter().filter(|lane| !logs.contains_key(*lane));
@@ -84,7 +86,7 @@ pub(super) async fn measure(source: &Source, topics: &[SourceTopic]) -> Result<M
             lanes_of(topic).try_fold(0_u64, |sum, lane| Some(sum.saturating_add(*sizes.get(&lane)?)))
         };
         // The disks of a tiered topic have only its newest part.
-        let is_tiered = reading::setting(topic, "remote.storage.enable") == Some("true");
+        let is_tiered = topic.setting("remote.storage.enable") == Some("true");
         let exact = if is_tiered { None } else { bytes_in(&on_disk) };
         let offsets = |lane| logs.get(&lane).map(|log| log.end.0.saturating_sub(log.start.0));
         TopicSize {
@@ -106,7 +108,10 @@ async fn sample(
     from: Offset,
     bytes_max: i32,
 ) -> Result<Option<Sample>, String> {
-    let Some(bytes) = reading::fetch(source, lane, from, bytes_max).await? else { return Ok(None) };
+    let Some(bytes) = reading::fetch(source, lane, from, bytes_max).await.map_err(|why| why.to_string())?
+    else {
+        return Ok(None);
+    };
     let found = batch::foreign(&bytes, LeaderEpoch::NONE, BATCH_BYTES_MAX);
     let next = found.batches.last().map_or(from, |last| last.header.next_offset());
     if let Some(fault) = found.fault {
@@ -153,8 +158,10 @@ async fn estimate(source: &Source, lane: &Lane, log: &Range<Offset>) -> Result<O
 async fn sizes_on_disk(source: &Source) -> SortedMap<Lane, u64> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     let mut sizes = SortedMap::new();
-    for broker in source.cluster().brokers().into_keys() {
-        let Ok(answer) = source.cluster().send_to(broker, &request).await else { continue };
+    let brokers = source.cluster().brokers().into_keys();
+    for answer in
+        join_all(brokers.map(|broker| source.cluster().send_to(broker, &request))).await.into_iter().flatten()
+    {
         for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
             for partition in topic.partitions {
                 let lane = Lane {

@@ -1,27 +1,31 @@
 //! `highwater mirror check`: what a mirror would copy, and what cannot come along. It only reads.
 
 mod measure;
+mod target;
 
+use super::findings::section;
+use super::or_unknown;
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
 use super::values::span;
-use super::{controller, or_unknown, reading};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, bytes, count};
-use highwater_core::config::{ConfigMap, Layers};
+use highwater_cli_common::waiting::Rarely;
+use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::catalog::{Catalog, SourceTopic, stays_behind};
-use highwater_mirror::plan::listed;
-use highwater_mirror_link::source::Source;
+use highwater_mirror::catalog::Catalog;
+use highwater_mirror::finding::{Finding, Verdict, merged, sentences};
+use highwater_mirror::offsets::SourceGroup;
+use highwater_mirror_link::source::{DefaultAccess, Source};
 use highwater_protocol::messages::DescribeUserScramCredentialsRequest;
 use highwater_report::CliError;
 use measure::TopicSize;
 use serde::Serialize;
+use std::time::Duration;
+use target::Target;
 
-/// A topic gets so many replicas if the cluster has as many brokers, and its settings do not say otherwise.
-const USUAL_REPLICAS: usize = 3;
 /// The nodes may be slower than the measurement, and have to write, too.
 const TIME_MARGIN: i64 = 4;
 
@@ -58,19 +62,19 @@ struct Checked {
     /// What keeps a topic or a group from being copied.
     problems: Vec<String>,
     notes: Vec<String>,
-}
-
-/// What the cluster has that would get the copy.
-struct Ours {
-    brokers: usize,
-    /// The topics that no mirror of this source has created.
-    other_topics: SortedSet<String>,
-    users: Vec<String>,
+    /// What the flags leave out.
+    excluded: Vec<String>,
 }
 
 /// Checks a source.
 pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
-    let checked = highwater_cli_common::connect::block_on(check(args))?;
+    let checked = highwater_cli_common::connect::block_on(async {
+        tokio::select! {
+            biased;
+            checked = check(args) => checked,
+            () = tell_waiting() => unreachable!("it goes on for ever"),
+        }
+    })?;
     output.print(&checked, human)?;
     match checked.problems.len() {
         0 => Ok(()),
@@ -78,67 +82,76 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     }
 }
 
+async fn tell_waiting() {
+    let (begun, mut rarely) = (tokio::time::Instant::now(), Rarely::new());
+    loop {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        if rarely.is_due(begun.elapsed()) {
+            output::note("reading the source");
+        }
+    }
+}
+
 async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
     let access = args.source.load()?;
-    let mut mirror = default_mirror();
-    let selection = args.selection.apply(&mut mirror)?;
+    let (mut mirror, mut options) = (default_mirror(), MirrorOptions::default());
+    let selection = args.selection.apply(&mut mirror, &mut options)?;
     let bootstrap = access.bootstrap("")?;
-    let source = reading::reader(access.dial(), &bootstrap)?;
+    let source = access.reader(&bootstrap)?;
     let unreadable = |why| CliError::new(format!("the source cannot be read: {why}"));
-    let catalog = source.catalog(&selection, mirror.copies_rules).await.map_err(unreadable)?;
-    let (groups, unread_groups) = source.groups(&selection, false).await.map_err(unreadable)?;
-    let (measured, ours) = tokio::join!(biased; measure::measure(&source, &catalog.topics), ours(&args.connect, &catalog.cluster_id));
+    let catalog = source.catalog(&selection, &SortedSet::new()).await.map_err(unreadable)?;
+    let mut groups = source.groups(&selection, &[], false).await.map_err(unreadable)?;
+    groups.groups.retain(|group| group.offsets.iter().any(|it| catalog.topic(&it.topic).is_some()));
+    let their_access = source.default_access().await.map_err(unreadable)?;
+    let (measured, target) = tokio::join!(biased; measure::measure(&source, &catalog.topics), Target::reach(&args.connect, &catalog.cluster_id));
     let measured = measured.map_err(unreadable)?;
 
-    let copied = SortedSet::from_iter(catalog.topics.iter().map(|topic| &topic.name));
-    let groups = groups.into_iter().filter(|group| group.offsets.iter().any(|it| copied.contains(&it.topic)));
-    let mut checked = Checked {
+    let mut findings = [catalog.missing_rights.clone(), catalog.findings.clone(), groups.findings].concat();
+    findings.extend(groups.groups.iter().flat_map(SourceGroup::repeats));
+    findings.extend(measured.problems.iter().map(|problem| Finding::new(Verdict::Differs, problem)));
+    findings
+        .extend(measured.copy_ms().into_iter().flat_map(|copy_ms| short_lived_tombstones(&catalog, copy_ms)));
+    if catalog.topics.is_empty() && catalog.missing_rights.is_empty() {
+        let sentence = format!(
+            "No topic matches {}, or the mirror's user lacks the right describe on those that do.",
+            mirror.topics
+        );
+        findings.push(Finding::new(Verdict::Differs, sentence));
+    }
+    let (mut users_to_create, mut our_access) = (scram_users(&source).await, DefaultAccess::Unknown);
+    match &target {
+        Ok(target) => {
+            let is_tiered =
+                |name: &str| options.tiers && catalog.topic(name).is_some_and(|topic| !topic.is_compacted());
+            findings.extend(target.preview(&mirror, &options, &catalog).await);
+            findings.extend(target.room(&measured.topics, is_tiered).await);
+            our_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
+            let ours = scram_users(&target.reader).await.unwrap_or_default();
+            users_to_create.iter_mut().for_each(|users| users.retain(|user| !ours.contains(user)));
+        }
+        Err(why) => findings.extend(target::without_target(why, &catalog, &options)),
+    }
+    findings.extend(target::access_findings(their_access, our_access));
+    let findings = merged(findings);
+    Ok(Checked {
         source: bootstrap,
         source_cluster_id: catalog.cluster_id.clone(),
-        groups: groups.map(|group| group.id).collect(),
+        groups: groups.groups.into_iter().map(|group| group.id).collect(),
         acls: catalog.acls.as_ref().map(|acls| acls.len()),
         quotas: catalog.quotas.as_ref().map(|quotas| quotas.len()),
-        users_to_create: scram_users(&source).await,
+        users_to_create,
         bytes_per_second: measured.bytes_per_second,
         copy_ms: measured.copy_ms(),
         topics: measured.topics,
-        problems: [catalog.missing_rights.clone(), unread_groups, measured.problems].concat(),
-        notes: catalog.notes.clone(),
-    };
-    checked.hold_against(&catalog, ours);
-    if catalog.topics.is_empty() && catalog.missing_rights.is_empty() {
-        checked.problems.push(format!(
-            "No topic matches {}, or the mirror's user lacks the right describe on those that do.",
-            mirror.topics
-        ));
-    }
-    Ok(checked)
-}
-
-/// An error says why our cluster is left out.
-async fn ours(connect: &ConnectArgs, source_id: &str) -> Result<Ours, String> {
-    let first_line = |error: CliError| error.to_string().lines().next().unwrap_or_default().to_owned();
-    let client = connect.connect().await.map_err(first_line)?;
-    let bootstrap = Vec::from_iter(client.bootstrap().iter().map(ToString::to_string)).join(",");
-    if client.cluster_id().as_deref() == Some(source_id) {
-        return Err(format!("{bootstrap} is the source itself"));
-    }
-    let mirrors = controller::all(&client).await.map_err(first_line)?;
-    let reader = connect.dial().and_then(|dial| reading::reader(dial, &bootstrap)).map_err(first_line)?;
-    let metadata = reader.metadata(None, false).await?;
-    let mut other_topics = SortedSet::from_iter(metadata.topics.into_iter().filter_map(|topic| topic.name));
-    for mirror in mirrors.iter().filter(|status| status.mirror.cluster_id == source_id) {
-        for topic in &mirror.topics {
-            other_topics.remove(&topic.name);
-        }
-    }
-    let users = scram_users(&reader).await.unwrap_or_default();
-    Ok(Ours { brokers: metadata.brokers.len(), other_topics, users })
+        problems: sentences(&findings, |verdict| verdict >= Verdict::Unknown),
+        notes: sentences(&findings, |verdict| matches!(verdict, Verdict::Note | Verdict::Pending)),
+        excluded: sentences(&findings, |verdict| verdict == Verdict::Excluded),
+    })
 }
 
 /// `None` if the cluster does not tell.
 async fn scram_users(cluster: &Source) -> Option<Vec<String>> {
-    let answer = cluster.cluster().send(&DescribeUserScramCredentialsRequest { users: None }).await.ok()?;
+    let answer = cluster.send(&DescribeUserScramCredentialsRequest { users: None }).await.ok()?;
     if answer.error_code.is_error() {
         return None;
     }
@@ -147,54 +160,21 @@ async fn scram_users(cluster: &Source) -> Option<Vec<String>> {
     Some(users)
 }
 
-impl Checked {
-    /// Adds what follows from the source's settings, and from what our cluster has already.
-    fn hold_against(&mut self, catalog: &Catalog, ours: Result<Ours, String>) {
-        let replicas = ours.as_ref().map_or(USUAL_REPLICAS, |ours| ours.brokers.min(USUAL_REPLICAS));
-        for topic in &catalog.topics {
-            self.note_settings(topic, replicas);
-        }
-        let ours = match ours {
-            Ok(ours) => ours,
-            Err(why) => {
-                return self.notes.push(format!(
-                    "It is unknown which of these topics exist here already ({why}); -b HOST:PORT names your Highwater."
-                ));
-            }
-        };
-        for topic in catalog.topics.iter().filter(|topic| ours.other_topics.contains(&topic.name)) {
-            self.problems.push(format!(
-                "{} exists here already, and is not overwritten. Delete it here, or leave it out by --topics.",
-                topic.name
-            ));
-        }
-        if let Some(users) = &mut self.users_to_create {
-            users.retain(|user| !ours.users.contains(user));
-        }
-    }
-
-    fn note_settings(&mut self, topic: &SourceTopic, replicas: usize) {
-        let nothing = &ConfigMap::new();
-        let layers = Layers { dynamic: nothing, dynamic_default: nothing, fixed: nothing };
-        self.notes.extend(topic.translate(&layers, nothing, replicas).notes);
-        let left = Vec::from_iter(topic.settings.keys().filter(|name| stays_behind(name)));
-        if !left.is_empty() {
-            self.notes.push(format!("{}: these settings stay behind: {}.", topic.name, listed(&left)));
-        }
-        let tombstone_ms =
-            reading::setting(topic, "delete.retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-        if let (Some(tombstone_ms), Some(copy_ms)) = (tombstone_ms, self.copy_ms)
-            && reading::is_compacted(topic)
-            && tombstone_ms < copy_ms.saturating_mul(TIME_MARGIN)
-        {
-            self.notes.push(format!(
-                "{}: delete.retention.ms is {tombstone_ms}, which looks too short for a copy of {}. Raise it at the \
-                 source, or the copy may stop because it could miss tombstones.",
-                topic.name,
+/// The compacted topics whose tombstones may come and go while the first copy runs.
+fn short_lived_tombstones(catalog: &Catalog, copy_ms: i64) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for topic in catalog.topics.iter().filter(|topic| topic.is_compacted()) {
+        let tombstone_ms = topic.setting("delete.retention.ms").and_then(|ms| ms.parse::<i64>().ok());
+        if let Some(tombstone_ms) = tombstone_ms.filter(|ms| *ms < copy_ms.saturating_mul(TIME_MARGIN)) {
+            let text = format!(
+                "delete.retention.ms is {tombstone_ms}, which looks too short for a copy of {}. Raise it at the source, or \
+                 the copy may stop because it could miss tombstones.",
                 span(copy_ms)
-            ));
+            );
+            findings.push(Finding::of_topic(Verdict::Note, &topic.name, text));
         }
     }
+    findings
 }
 
 fn size(amount: Option<u64>, is_estimated: bool) -> String {
@@ -222,11 +202,10 @@ fn human(checked: &Checked) -> String {
         text += &format!("{}\n", output::text(&table));
     }
     text += &super::lines(&summary(checked));
-    for (title, sentences) in [("notes", &checked.notes), ("problems", &checked.problems)] {
-        if !sentences.is_empty() {
-            text += &format!("\n{title}:\n");
-            text.extend(sentences.iter().map(|sentence| format!("  {sentence}\n")));
-        }
+    for (title, sentences) in
+        [("left out", &checked.excluded), ("notes", &checked.notes), ("problems", &checked.problems)]
+    {
+        text += &section(title, sentences);
     }
     if checked.problems.is_empty() {
         text += "\nno problem found; `highwater mirror create NAME` with the same flags starts the copy\n";

@@ -1,6 +1,7 @@
 //! Compares one partition batch by batch. Only the leader epoch may differ, and what a cleaner has removed on one side.
 
 use super::Both;
+use super::keys::{Keys, Side, Unreadable};
 use crate::cli::mirror::reading;
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchHeader, HEADER_BYTES};
@@ -10,8 +11,8 @@ use highwater_core::replica::PROMOTED_EPOCH_MIN;
 use highwater_mirror_link::source::Source;
 use indicatif::ProgressBar;
 use serde::Serialize;
-use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::error::Error;
 
 const FETCH_BYTES: i32 = 2 << 20;
 
@@ -25,8 +26,8 @@ pub(super) struct Pair {
     pub(super) is_compacted: bool,
     /// Whether batches of our own producers may lie before `to`. The copy then ends at the first of them.
     pub(super) ends_at_promotion: bool,
-    /// Whether the offsets of groups follow the source here.
-    pub(super) has_group_offsets: bool,
+    /// Whether our own producers write to it.
+    pub(super) takes_writes: bool,
 }
 
 /// What was found alike.
@@ -44,7 +45,26 @@ pub(super) struct Outcome {
     /// Where the copy ends.
     pub(super) end: Offset,
     /// The first difference.
-    pub(super) difference: Option<String>,
+    pub(super) mismatch: Option<Mismatch>,
+}
+
+/// Why a partition is not known to be equal.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Mismatch {
+    Differs(String),
+    NotCompared(String),
+}
+
+impl From<Unreadable> for Mismatch {
+    fn from(why: Unreadable) -> Self {
+        Self::NotCompared(match why {
+            Unreadable::Damaged => "the records of a batch cannot be read".to_owned(),
+            Unreadable::TooMany => {
+                "too many keys are compacted on one side only; try again after the cleaners have run"
+                    .to_owned()
+            }
+        })
+    }
 }
 
 #[derive(Clone)]
@@ -86,7 +106,7 @@ impl Batch {
 
 impl Reader<'_> {
     /// The next batch that has an offset from `floor` on. Raises `floor` if retention has deleted it meanwhile.
-    async fn peek(&mut self, floor: &mut Offset) -> Result<Option<Batch>, String> {
+    async fn peek(&mut self, floor: &mut Offset) -> Result<Option<Batch>, Mismatch> {
         loop {
             self.fetched.retain(|batch| batch.header.next_offset() > *floor);
             self.next = self.next.max(*floor);
@@ -95,13 +115,16 @@ impl Reader<'_> {
             }
             let filled = self.fill(floor).await;
             filled.map_err(|why| {
-                format!("it cannot be compared from offset {} on: {}, {why}", self.next, self.side)
+                Mismatch::NotCompared(format!(
+                    "from offset {} on it cannot be read {}: {why}",
+                    self.next, self.side
+                ))
             })?;
         }
     }
 
     /// Each success moves `self.next` or `floor` on.
-    async fn fill(&mut self, floor: &mut Offset) -> Result<(), String> {
+    async fn fill(&mut self, floor: &mut Offset) -> Result<(), Box<dyn Error>> {
         let Some(bytes) = reading::fetch(self.cluster, self.lane, self.next, FETCH_BYTES).await? else {
             let logs = reading::logs(self.cluster, std::slice::from_ref(self.lane)).await?;
             let start = logs.get(self.lane).map(|log| log.start).filter(|start| *start > self.next);
@@ -116,12 +139,12 @@ impl Reader<'_> {
 }
 
 pub(super) async fn compare(both: &Both, pair: &Pair, bar: &ProgressBar) -> Outcome {
-    let mut outcome = Outcome { counts: Counts::default(), end: pair.to, difference: None };
-    outcome.difference = walk(both, pair, bar, &mut outcome).await.err();
+    let mut outcome = Outcome { counts: Counts::default(), end: pair.to, mismatch: None };
+    outcome.mismatch = walk(both, pair, bar, &mut outcome).await.err();
     outcome
 }
 
-async fn walk(both: &Both, pair: &Pair, bar: &ProgressBar, outcome: &mut Outcome) -> Result<(), String> {
+async fn walk(both: &Both, pair: &Pair, bar: &ProgressBar, outcome: &mut Outcome) -> Result<(), Mismatch> {
     let reader = |cluster, side, end: Offset| Reader {
         cluster,
         lane: &pair.lane,
@@ -134,24 +157,66 @@ async fn walk(both: &Both, pair: &Pair, bar: &ProgressBar, outcome: &mut Outcome
     let mut theirs = reader(&both.theirs, "at the source", pair.source_end);
     // Everything before this offset is compared, or deleted.
     let mut floor = pair.from;
+    let mut keys = pair.is_compacted.then(Keys::default);
     loop {
         let before = floor;
         let our = ours.peek(&mut floor).await?;
         let their = theirs.peek(&mut floor).await?;
         if floor > before {
+            // Retention has taken records on one side, which says nothing of their keys.
+            keys = keys.map(|_| Keys::default());
             continue;
         }
         if let Some(own) = our.as_ref().filter(|our| pair.ends_at_promotion && is_own(our)) {
             outcome.end = own.header.base_offset;
-            return Ok(());
+            break;
         }
-        let Some((next, counts)) = step(our.as_ref(), their.as_ref(), pair.is_compacted)? else { break };
+        let Some((next, counts)) = step(our.as_ref(), their.as_ref(), keys.as_mut())? else { break };
         outcome.counts.add(counts);
         bar.inc(next.0.abs_diff(floor.0));
         floor = next;
     }
-    if pair.source_end < pair.to {
-        return Err(format!("the copy ends at offset {}, and the source at {}", pair.to, pair.source_end));
+    if pair.source_end < outcome.end {
+        let why = format!("the copy ends at offset {}, and the source at {}", outcome.end, pair.source_end);
+        return Err(Mismatch::Differs(why));
+    }
+    let Some(mut keys) = keys else { return Ok(()) };
+    keys.keep_differences(pair.takes_writes);
+    forget_later_keys(both, pair, outcome.end, &mut keys).await?;
+    let way_out = if pair.takes_writes {
+        ""
+    } else {
+        "; after `highwater topic delete` the mirror copies the topic anew"
+    };
+    keys.difference().map_or(Ok(()), |why| Err(Mismatch::Differs(why + way_out)))
+}
+
+/// The source's cleaner removes a value for one that lies behind the end of the copy, too.
+async fn forget_later_keys(
+    both: &Both,
+    pair: &Pair,
+    mut floor: Offset,
+    keys: &mut Keys,
+) -> Result<(), Mismatch> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let logs = reading::logs(&both.theirs, std::slice::from_ref(&pair.lane)).await.ok();
+    let log = logs.and_then(|mut logs| logs.remove(&pair.lane));
+    let end = log.ok_or_else(|| Mismatch::NotCompared("no leader at the source answers".to_owned()))?.end;
+    let mut later = Reader {
+        cluster: &both.theirs,
+        lane: &pair.lane,
+        side: "at the source",
+        next: floor,
+        end,
+        fetched: VecDeque::new(),
+    };
+    while let Some(batch) = later.peek(&mut floor).await?.filter(|_| !keys.is_empty()) {
+        for record in batch::records(&batch.bytes).map_err(|_| Unreadable::Damaged)? {
+            keys.forget(&record.map_err(|_| Unreadable::Damaged)?.key.unwrap_or_default());
+        }
+        floor = batch.header.next_offset();
     }
     Ok(())
 }
@@ -161,80 +226,94 @@ fn is_own(batch: &Batch) -> bool {
 }
 
 /// Compares the next batch of each side. Returns the offset up to which the logs agree then; `None` at the end of both.
+///
+/// A compacted partition has `keys`, which take all its records.
 fn step(
     ours: Option<&Batch>,
     theirs: Option<&Batch>,
-    is_compacted: bool,
-) -> Result<Option<(Offset, Counts)>, String> {
+    keys: Option<&mut Keys>,
+) -> Result<Option<(Offset, Counts)>, Mismatch> {
     let (alone, side) = match (ours, theirs) {
         (None, None) => return Ok(None),
-        (Some(ours), None) => (ours, "the source lacks"),
-        (None, Some(theirs)) => (theirs, "the copy lacks"),
+        (Some(ours), None) => (ours, Side::Ours),
+        (None, Some(theirs)) => (theirs, Side::Theirs),
         (Some(ours), Some(theirs)) if ours.header.last_offset() < theirs.header.base_offset => {
-            (ours, "the source lacks")
+            (ours, Side::Ours)
         }
         (Some(ours), Some(theirs)) if theirs.header.last_offset() < ours.header.base_offset => {
-            (theirs, "the copy lacks")
+            (theirs, Side::Theirs)
         }
         (Some(ours), Some(theirs)) => {
             let at = ours.header.base_offset.min(theirs.header.base_offset);
-            let counts = alike(ours, theirs, is_compacted)
-                .ok_or_else(|| format!("the batches at offset {at} differ"))?;
-            return Ok(Some((ours.header.next_offset(), counts)));
+            let differ = || Mismatch::Differs(format!("the batches at offset {at} differ"));
+            return Ok(Some((ours.header.next_offset(), alike(ours, theirs, keys)?.ok_or_else(differ)?)));
         }
     };
-    if !is_compacted {
-        return Err(format!("{side} the batch at offset {}", alone.header.base_offset));
-    }
+    let Some(keys) = keys else {
+        let lacking = if side == Side::Ours { "source" } else { "copy" };
+        return Err(Mismatch::Differs(format!(
+            "the {lacking} lacks the batch at offset {}",
+            alone.header.base_offset
+        )));
+    };
+    keys.take_batch(&alone.header, &alone.bytes, side)?;
     Ok(Some((alone.header.next_offset(), Counts { compacted_away: alone.records(), ..Counts::default() })))
 }
 
 /// `None` if the two differ.
-fn alike(ours: &Batch, theirs: &Batch, is_compacted: bool) -> Option<Counts> {
+fn alike(ours: &Batch, theirs: &Batch, keys: Option<&mut Keys>) -> Result<Option<Counts>, Unreadable> {
     let header = |batch: &Batch| BatchHeader { leader_epoch: LeaderEpoch::NONE, ..batch.header };
     if header(ours) == header(theirs) && ours.bytes.get(HEADER_BYTES..) == theirs.bytes.get(HEADER_BYTES..) {
-        return Some(Counts { batches: 1, records: ours.records(), compacted_away: 0 });
+        keys.map(|keys| keys.take_batch(&ours.header, &ours.bytes, Side::Both)).transpose()?;
+        return Ok(Some(Counts { batches: 1, records: ours.records(), compacted_away: 0 }));
     }
     // A cleaner keeps these, whichever records it removes.
     let identity = |Batch { header, .. }: &Batch| {
         let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
         (header.base_offset, header.last_offset_delta, producer, header.attributes.is_control())
     };
-    if !is_compacted || identity(ours) != identity(theirs) {
-        return None;
+    let Some(keys) = keys.filter(|_| identity(ours) == identity(theirs)) else { return Ok(None) };
+    if !ours.header.attributes.is_control() {
+        return shared_records(ours, theirs, |record, side| keys.take(&ours.header, record, side));
     }
-    let counts = shared_records(ours, theirs)?;
-    Some(if ours.header.attributes.is_control() {
-        Counts { batches: 1, ..Counts::default() }
-    } else {
-        counts
-    })
+    // A cleaner may have emptied the marker on one side.
+    for marker in [ours, theirs] {
+        keys.take_batch(&marker.header, &marker.bytes, Side::Both)?;
+    }
+    Ok(shared_records(ours, theirs, |_, _| Ok(()))?.map(|_| Counts { batches: 1, ..Counts::default() }))
 }
 
-/// `None` unless the records are equal that both batches still have.
-fn shared_records(ours: &Batch, theirs: &Batch) -> Option<Counts> {
-    let mut ours = batch::records(&ours.bytes).ok()?;
-    let mut theirs = batch::records(&theirs.bytes).ok()?;
-    let mut our = ours.next().transpose().ok()?;
-    let mut their = theirs.next().transpose().ok()?;
+/// `None` unless the records are equal that both batches still have. Each record goes to `take`.
+fn shared_records(
+    ours: &Batch,
+    theirs: &Batch,
+    mut take: impl FnMut(&batch::Record, Side) -> Result<(), Unreadable>,
+) -> Result<Option<Counts>, Unreadable> {
+    let open = |it: &Batch| batch::records(&it.bytes).map_err(|_| Unreadable::Damaged);
+    let next = |records: &mut batch::Records| records.next().transpose().map_err(|_| Unreadable::Damaged);
+    let (mut ours, mut theirs) = (open(ours)?, open(theirs)?);
+    let (mut our, mut their) = (next(&mut ours)?, next(&mut theirs)?);
     let mut counts = Counts { batches: 1, ..Counts::default() };
     loop {
-        let order = match (&our, &their) {
-            (None, None) => return Some(counts),
-            (Some(our), Some(their)) => our.offset.cmp(&their.offset),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
+        let (record, side) = match (&our, &their) {
+            (None, None) => return Ok(Some(counts)),
+            (Some(our), Some(their)) if our == their => (our, Side::Both),
+            (Some(our), Some(their)) if our.offset == their.offset => return Ok(None),
+            (Some(our), Some(their)) if their.offset < our.offset => (their, Side::Theirs),
+            (Some(our), _) => (our, Side::Ours),
+            (None, Some(their)) => (their, Side::Theirs),
         };
-        match order {
-            Ordering::Equal if our != their => return None,
-            Ordering::Equal => counts.records += 1,
-            Ordering::Less | Ordering::Greater => counts.compacted_away += 1,
+        take(record, side)?;
+        if side == Side::Both {
+            counts.records += 1;
+        } else {
+            counts.compacted_away += 1;
         }
-        if order.is_le() {
-            our = ours.next().transpose().ok()?;
+        if side != Side::Theirs {
+            our = next(&mut ours)?;
         }
-        if order.is_ge() {
-            their = theirs.next().transpose().ok()?;
+        if side != Side::Ours {
+            their = next(&mut theirs)?;
         }
     }
 }
@@ -263,7 +342,12 @@ mod tests {
     #[test]
     fn only_the_leader_epoch_may_differ() {
         let ours = stored(4, 0, &["a", "b"]);
-        let against = |theirs: &Batch| step(Some(&ours), Some(theirs), false);
+        let against = |theirs: &Batch| {
+            step(Some(&ours), Some(theirs), None).map_err(|why| match why {
+                Mismatch::Differs(why) => why,
+                Mismatch::NotCompared(why) => panic!("{why}"),
+            })
+        };
         assert_eq!(against(&stored(4, 7, &["a", "b"])), Ok(Some((Offset(6), counts(1, 2, 0)))));
         assert_eq!(against(&stored(4, 0, &["a", "c"])).unwrap_err(), "the batches at offset 4 differ");
         assert_eq!(against(&stored(4, 0, &["a"])).unwrap_err(), "the batches at offset 4 differ");
@@ -278,7 +362,7 @@ mod tests {
     #[test]
     fn a_cleaner_may_remove_records_but_not_change_them() {
         let ours = stored(4, 0, &["a", "b"]);
-        let against = |theirs: &Batch| step(Some(&ours), Some(theirs), true);
+        let against = |theirs: &Batch| step(Some(&ours), Some(theirs), Some(&mut Keys::default()));
         assert_eq!(against(&stored(4, 0, &["a"])), Ok(Some((Offset(6), counts(1, 1, 1)))));
         assert_eq!(against(&stored(6, 0, &["c", "d"])), Ok(Some((Offset(6), counts(0, 0, 2)))));
         assert!(against(&stored(4, 0, &["x"])).is_err());

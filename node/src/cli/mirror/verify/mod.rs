@@ -1,12 +1,13 @@
-//! `highwater mirror verify`: compares a mirror with its source, as a client of both.
+//! `highwater mirror verify`: compares the records as a client of both clusters. The controller compares all the rest.
 
 mod batches;
-mod groups;
+mod keys;
 
+use super::findings::{self, Found};
 use super::reading::{self, Logs, place};
-use super::source::{SourceArgs, default_mirror};
+use super::source::SourceArgs;
 use super::{ScopeArgs, controller};
-use batches::{Counts, Pair};
+use batches::{Counts, Mismatch, Pair};
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use highwater_cli_common::Output;
@@ -16,12 +17,20 @@ use highwater_cli_common::waiting::Rarely;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
 use highwater_core::metadata::MirrorPhase;
-use highwater_core::sorted::SortedMap;
-use highwater_mirror::catalog::{Selection, SourceTopic};
+use highwater_core::sorted::SortedSet;
+use highwater_core::time::Timestamp;
+use highwater_mirror::catalog::{Catalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
-use highwater_mirror::status::{MirrorStatus, TopicStatus};
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict, merged};
+use highwater_mirror::message::Scope;
+use highwater_mirror::offsets::SourceGroup;
+use highwater_mirror::plan::listed;
+use highwater_mirror::selection::Selection;
+use highwater_mirror::status::{CopyState, MirrorStatus, TopicStatus};
 use highwater_mirror_link::source::Source;
 use highwater_report::CliError;
+use highwater_report::client::Client;
 use highwater_report::mirrors::promoted_end;
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -29,8 +38,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PARTITIONS_AT_ONCE: usize = 8;
-/// How many differences people are shown. JSON has all.
-const SHOWN_MAX: usize = 20;
+/// For how long a difference is waited out that passes by itself.
+const PATIENCE: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Flags of `highwater mirror verify`.
 #[derive(Debug, Args)]
@@ -38,8 +48,8 @@ const SHOWN_MAX: usize = 20;
   highwater mirror verify old
   highwater mirror verify old orders --source-config kafka.properties
 
-It reads all records of both clusters, up to the end of the copy. Records that are not copied yet are counted,
-and are no difference. The exit code is 1 if there is a difference.")]
+It reads all records of both clusters, up to the end of the copy. Records that are still being copied are counted,
+and are no difference. The exit code is 1 if something differs, or could not be compared.")]
 pub(in crate::cli) struct VerifyArgs {
     #[command(flatten)]
     scope: ScopeArgs,
@@ -55,20 +65,30 @@ struct Verified {
     topics: Vec<TopicCounts>,
     /// The groups whose offsets were compared.
     groups: Vec<String>,
-    /// The groups that work here, and were left out.
+    /// The groups that work here.
     moved_groups: Vec<String>,
-    /// What differs, or could not be compared.
-    differences: Vec<String>,
+    #[serde(flatten)]
+    found: Found,
 }
 
 #[derive(Serialize)]
 struct TopicCounts {
     name: String,
     is_equal: bool,
+    result: TopicResult,
     #[serde(flatten)]
     counts: Counts,
     /// The source's offsets behind the end of the copy.
     not_copied: i64,
+}
+
+/// The later ones weigh more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum TopicResult {
+    Equal,
+    NotCompared,
+    Differs,
 }
 
 /// The two clusters.
@@ -77,42 +97,111 @@ struct Both {
     theirs: Source,
 }
 
-/// Compares records and the offsets of groups.
+/// Compares both clusters.
 pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
     let access = args.source.load()?;
     let scope = &args.scope.scope();
     let verified = args.connect.run(|client| async move {
-        let status = controller::status(&client, "verify", scope).await?;
-        let ours = Vec::from_iter(client.bootstrap().iter().map(ToString::to_string)).join(",");
+        let known = controller::status(&client, "verify", scope).await?.mirror;
         let both = Both {
-            ours: reading::reader(args.connect.dial()?, &ours)?,
-            theirs: reading::reader(access.dial(), &access.bootstrap(&status.mirror.bootstrap)?)?,
+            ours: reading::own_reader(&args.connect, &client)?,
+            theirs: access.reader(&access.bootstrap(&known.bootstrap)?)?,
         };
-        let everything = Selection::of(&default_mirror()).map_err(CliError::new)?;
-        let catalog = both.theirs.catalog(&everything, false).await.map_err(|why| {
-            let hint =
-                "the nodes do not hand out a mirror's login: --source-config FILE gives it to this command";
-            CliError::new(format!("the source cannot be read: {why}\n  {hint}"))
-        })?;
-        check_cluster(&status.mirror.cluster_id, &catalog.cluster_id).map_err(CliError::new)?;
-
-        let mut verified = Verified {
-            mirror: status.name.clone(),
-            topics: Vec::new(),
-            groups: Vec::new(),
-            moved_groups: Vec::new(),
-            differences: Vec::new(),
-        };
-        let pairs = verified.pair_up(&both, &status, &catalog.topics).await?;
-        verified.compare(&both, &pairs).await;
-        groups::compare(&client, &both, scope, &pairs, &mut verified).await?;
+        let source_id = both.theirs.metadata(Some(&[]), false).await.map_err(unreadable)?.cluster_id;
+        check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
+        let (status, catalog, findings) = settled_comparison(&client, &both, scope).await?;
+        let mut verified = Verified::of(&status, &findings);
+        let pairs = verified.pair_up(&both, &status, &catalog).await?;
+        verified.compare(&both, &status, &pairs).await;
         Ok(verified)
     })?;
     output.print(&verified, human)?;
-    match verified.differences.len() {
-        0 => Ok(()),
-        found => Err(CliError::new(format!("{} found", count(found as u64, "difference", "differences")))),
+    match (verified.found.differences.len(), verified.found.not_compared.len()) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(CliError::new("not everything could be compared")),
+        (found, _) => {
+            Err(CliError::new(format!("{} found", count(found as u64, "difference", "differences"))))
+        }
     }
+}
+
+fn unreadable(why: SourceError) -> CliError {
+    let hint = "the nodes do not hand out a mirror's login: --source-config FILE gives it to this command";
+    CliError::new(format!("the source cannot be read: {why}\n  {hint}"))
+}
+
+/// Has the controller compare, until nothing is left that passes by itself. Returns the source's topics as this user sees them, too.
+async fn settled_comparison(
+    client: &Client,
+    both: &Both,
+    scope: &Scope,
+) -> Result<(MirrorStatus, Catalog, Vec<Finding>), CliError> {
+    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    let mut unseen_before = Vec::new();
+    loop {
+        let status = controller::compared(client, "verify", scope).await?;
+        let mut selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
+        selection.copies_rules = false;
+        let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
+        let catalog = both.theirs.catalog(&selection, &copies).await.map_err(unreadable)?;
+        let mut findings = findings::within(&status.findings(), &scope.topics);
+
+        // What was created a moment ago is known to the controller the next time.
+        let groups = both.theirs.groups(&selection, &[], false).await.map_err(unreadable)?.groups;
+        let unseen = unseen(&status, &findings, scope, &catalog, &groups);
+        let is_settled = (unseen.is_empty() || unseen == unseen_before)
+            && findings.iter().all(|finding| finding.verdict != Verdict::Pending);
+        if is_settled || begun.elapsed() >= PATIENCE {
+            findings.extend(unseen);
+            return Ok((status, catalog, findings));
+        }
+        if let Some(pending) =
+            findings.iter().find(|it| it.verdict == Verdict::Pending && rarely.is_due(begun.elapsed()))
+        {
+            note(format!("waiting up to {} s: {pending}", PATIENCE.as_secs()));
+        }
+        unseen_before = unseen;
+        sleep(PAUSE).await;
+    }
+}
+
+/// The topics and groups that this user sees at the source, and of which the controller says nothing. Its user may see less.
+fn unseen(
+    status: &MirrorStatus,
+    findings: &[Finding],
+    scope: &Scope,
+    catalog: &Catalog,
+    groups: &[SourceGroup],
+) -> Vec<Finding> {
+    // Then the controller has not read everything, and says so.
+    if findings.iter().any(|finding| finding.verdict == Verdict::Unknown && finding.topics.is_empty()) {
+        return Vec::new();
+    }
+    let copies = status.topics.iter().map(|topic| &topic.name);
+    let named = SortedSet::from_iter(findings.iter().flat_map(|finding| &finding.topics).chain(copies));
+    let topics =
+        catalog.topics.iter().filter(|topic| scope.topics.is_empty() && !named.contains(&topic.name));
+    let text = "not copied. The mirror's user may lack the right describe on it at the source.";
+    let mut unseen = merged(topics.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
+
+    let followed = status
+        .topics
+        .iter()
+        .filter(|topic| !matches!(topic.phase, MirrorPhase::FailingOver | MirrorPhase::FailedOver(_)));
+    let followed = SortedSet::from_iter(followed.map(|topic| &topic.name));
+    let known = SortedSet::from_iter(status.copied_groups.iter().chain(&status.moved_groups));
+    let is_unseen = |group: &&SourceGroup| {
+        !known.contains(&group.id) && group.offsets.iter().any(|it| followed.contains(&it.topic))
+    };
+    let ids = Vec::from_iter(groups.iter().filter(is_unseen).map(|group| &group.id));
+    if !ids.is_empty() {
+        let sentence = format!(
+            "The mirror does not see these groups: {}. Give its user the right describe on them, or use --exclude-groups.",
+            listed(&ids)
+        );
+        unseen.push(Finding::new(Verdict::Differs, sentence));
+    }
+    unseen
 }
 
 impl Verified {
@@ -121,9 +210,41 @@ impl Verified {
         &mut self.topics[place.expect("a status has its topics by name, and all are listed first")]
     }
 
-    fn differs(&mut self, topic: &str, sentence: String) {
-        self.topic(topic).is_equal = false;
-        self.differences.push(sentence);
+    fn of(status: &MirrorStatus, findings: &[Finding]) -> Self {
+        let counts = |topic: &TopicStatus| {
+            let verdicts = findings.iter().filter(|it| it.topics.contains(&topic.name)).map(|it| it.verdict);
+            let result = match verdicts.max() {
+                Some(Verdict::Differs | Verdict::Pending) => TopicResult::Differs,
+                Some(Verdict::Unknown) => TopicResult::NotCompared,
+                _ => TopicResult::Equal,
+            };
+            let is_equal = result == TopicResult::Equal;
+            TopicCounts {
+                name: topic.name.clone(),
+                is_equal,
+                result,
+                counts: Counts::default(),
+                not_copied: 0,
+            }
+        };
+        Self {
+            mirror: status.name.clone(),
+            topics: status.topics.iter().map(counts).collect(),
+            groups: status.copied_groups.clone(),
+            moved_groups: status.moved_groups.clone(),
+            found: Found::of(findings),
+        }
+    }
+
+    /// Notes what is wrong with a topic, or with the partition of it that `place` names.
+    fn note(&mut self, name: &str, place: &str, mismatch: Mismatch) {
+        let (result, sentences, why) = match mismatch {
+            Mismatch::Differs(why) => (TopicResult::Differs, &mut self.found.differences, why),
+            Mismatch::NotCompared(why) => (TopicResult::NotCompared, &mut self.found.not_compared, why),
+        };
+        sentences.push(format!("{place}: {why}"));
+        let topic = self.topic(name);
+        (topic.is_equal, topic.result) = (false, topic.result.max(result));
     }
 
     /// Finds the offsets that both clusters should have alike.
@@ -131,29 +252,29 @@ impl Verified {
         &mut self,
         both: &Both,
         status: &MirrorStatus,
-        at_source: &[SourceTopic],
+        catalog: &Catalog,
     ) -> Result<Vec<Pair>, CliError> {
-        let at_source = SortedMap::from_iter(at_source.iter().map(|topic| (&topic.name, topic)));
         let mut shared = Vec::new();
         for topic in &status.topics {
             let name = &topic.name;
-            self.topics.push(TopicCounts {
-                name: name.clone(),
-                is_equal: true,
-                counts: Counts::default(),
-                not_copied: 0,
-            });
-            let Some(&source) = at_source.get(name) else {
-                self.differs(
+            let Some(source) = catalog.topic(name) else {
+                self.note(
                     name,
-                    format!("{name}: the source has no such topic, or this user may not read it"),
+                    name,
+                    Mismatch::NotCompared(
+                        "the source has no such topic, or this user may not read it".to_owned(),
+                    ),
                 );
                 continue;
             };
             let ours = topic.partitions.len();
             let theirs = usize::try_from(source.partitions).unwrap_or_default();
             if ours != theirs && !topic.phase.is_own() {
-                self.differs(name, format!("{name} has {theirs} partitions at the source, and {ours} here"));
+                self.note(
+                    name,
+                    name,
+                    Mismatch::Differs(format!("it has {theirs} partitions at the source, and {ours} here")),
+                );
             }
             shared.extend(reading::partitions(name, ours.min(theirs)).map(|lane| (lane, topic, source)));
         }
@@ -167,14 +288,20 @@ impl Verified {
         let mut pairs = Vec::new();
         for (lane, topic, source) in shared {
             match pair(status, topic, source, &lane, [&ours, &theirs]) {
-                Ok(pair) => pairs.push(pair),
-                Err(why) => self.differs(&topic.name, format!("{}: {why}", place(&lane))),
+                Ok(pair) => {
+                    let starts_later = theirs.get(&lane).is_some_and(|log| log.start < pair.from);
+                    if starts_later && let Err(why) = check_start(both, status, source, &pair).await {
+                        self.note(&topic.name, &place(&lane), why);
+                    }
+                    pairs.push(pair);
+                }
+                Err(why) => self.note(&topic.name, &place(&lane), why),
             }
         }
         Ok(pairs)
     }
 
-    async fn compare(&mut self, both: &Both, pairs: &[Pair]) {
+    async fn compare(&mut self, both: &Both, status: &MirrorStatus, pairs: &[Pair]) {
         let all = pairs.iter().map(Pair::offsets).fold(0, u64::saturating_add);
         let bar = &progress(Some(all), "{wide_bar} {human_pos} of {human_len} records, {eta} left");
         let comparing =
@@ -190,11 +317,30 @@ impl Verified {
         for (pair, outcome) in outcomes {
             let topic = self.topic(&pair.lane.topic);
             topic.counts.add(outcome.counts);
-            topic.not_copied += pair.source_end.0.saturating_sub(outcome.end.max(pair.from).0).max(0);
-            if let Some(why) = outcome.difference {
-                self.differs(&pair.lane.topic, format!("{}: {why}", place(&pair.lane)));
+            let not_copied = pair.source_end.0.saturating_sub(outcome.end.max(pair.from).0).max(0);
+            topic.not_copied += not_copied;
+            // The controller names the late records of a topic that takes writes, unless it does not know where the copy ended.
+            let is_named = pair.takes_writes && !pair.ends_at_promotion;
+            let standstill = standstill(status, &pair.lane).filter(|_| not_copied > 0 && !is_named);
+            let left = standstill
+                .map(|why| Mismatch::Differs(format!("{not_copied} offsets are not copied, and {why}")));
+            if let Some(mismatch) = outcome.mismatch.or(left) {
+                self.note(&pair.lane.topic, &place(&pair.lane), mismatch);
             }
         }
+    }
+}
+
+/// Why a partition will not get the rest of the source's records by itself.
+fn standstill(status: &MirrorStatus, lane: &Lane) -> Option<String> {
+    let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
+    let report = topic.partitions.iter().find(|it| it.index == lane.partition)?.report.as_ref();
+    match report.map(|report| &report.state) {
+        _ if topic.phase.is_own() => Some("the topic takes writes here".to_owned()),
+        Some(CopyState::Stopped(stop)) => Some(format!("the copy has stopped: {stop}")),
+        _ if topic.is_paused => Some("the copy is paused; `highwater mirror resume` goes on".to_owned()),
+        Some(CopyState::Waiting(trouble)) => Some(format!("the copy waits: {}", trouble.why)),
+        _ => None,
     }
 }
 
@@ -216,13 +362,17 @@ fn pair(
     source: &SourceTopic,
     lane: &Lane,
     [ours, theirs]: [&Logs; 2],
-) -> Result<Pair, String> {
-    let ours = ours.get(lane).ok_or("it cannot be compared: no leader here answers")?;
-    let theirs = theirs.get(lane).ok_or("it cannot be compared: no leader at the source answers")?;
-    let is_compacted = reading::is_compacted(source);
+) -> Result<Pair, Mismatch> {
+    let silent = |whose: &str| Mismatch::NotCompared(format!("no leader {whose} answers"));
+    let ours = ours.get(lane).ok_or_else(|| silent("here"))?;
+    let theirs = theirs.get(lane).ok_or_else(|| silent("at the source"))?;
+    let is_compacted = source.is_compacted();
     let has_own_retention = topic.phase.is_own() || status.mirror.keeps_longer;
     if ours.start > theirs.start && !has_own_retention && !is_compacted {
-        return Err(format!("the copy starts at offset {}, and the source at {}", ours.start, theirs.start));
+        return Err(Mismatch::Differs(format!(
+            "the copy starts at offset {}, and the source at {}",
+            ours.start, theirs.start
+        )));
     }
     let place = usize::try_from(lane.partition.0).unwrap_or_default();
     let recorded = promoted_end(&topic.phase, place).map(Offset);
@@ -240,15 +390,46 @@ fn pair(
         source_end: theirs.end,
         is_compacted,
         ends_at_promotion: recorded.is_none(),
-        has_group_offsets: !matches!(topic.phase, MirrorPhase::FailedOver(_) | MirrorPhase::FailingOver),
+        takes_writes: topic.phase.is_own(),
     })
+}
+
+/// A copy with its own retention may start later than the source, but only by records that are due for deletion there.
+async fn check_start(
+    both: &Both,
+    status: &MirrorStatus,
+    source: &SourceTopic,
+    pair: &Pair,
+) -> Result<(), Mismatch> {
+    let limit =
+        |name| source.setting(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| *limit >= 0);
+    let is_excluded =
+        status.details.options.excluded_settings.iter().any(|name| name.starts_with("retention."));
+    if pair.takes_writes || pair.is_compacted || is_excluded || limit("retention.bytes").is_some() {
+        return Ok(());
+    }
+    let kept_since =
+        limit("retention.ms").map_or(0, |retention_ms| status.now.0.saturating_sub(retention_ms).max(0));
+    let first_kept = reading::first_since(&both.theirs, &pair.lane, Timestamp(kept_since)).await;
+    match first_kept.map_err(|why| Mismatch::NotCompared(why.to_string()))? {
+        Some(first) if first < pair.from => Err(Mismatch::Differs(format!(
+            "the offsets {first} to {} were deleted here, and the source keeps them. After `highwater topic delete` the \
+             mirror copies the topic anew; --exclude-settings retention.ms leaves its retention to this cluster",
+            pair.from.0 - 1
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn human(verified: &Verified) -> String {
     let mut table = output::table(["TOPIC", "RESULT", "BATCHES", "RECORDS", "COMPACTED AWAY", "NOT COPIED"]);
     for topic in &verified.topics {
         let Counts { batches, records, compacted_away } = topic.counts;
-        let result = if topic.is_equal { "equal" } else { "differs" };
+        let result = match topic.result {
+            TopicResult::Equal => "equal",
+            TopicResult::NotCompared => "not compared",
+            TopicResult::Differs => "differs",
+        };
         table.add_row([
             topic.name.clone(),
             result.to_owned(),
@@ -262,14 +443,17 @@ fn human(verified: &Verified) -> String {
     let groups = count(verified.groups.len() as u64, "group", "groups");
     let mut text = format!("{}\nthe offsets of {groups} were compared\n", output::text(&table));
     if !verified.moved_groups.is_empty() {
-        let moved = highwater_mirror::plan::listed(&verified.moved_groups);
-        text += &format!("groups that have moved here were left out: {moved}\n");
+        let moved = listed(&verified.moved_groups);
+        text += &format!("groups that work here: {moved}\n");
     }
-    let (shown, more) = verified.differences.split_at(verified.differences.len().min(SHOWN_MAX));
-    text +=
-        &if shown.is_empty() { "no difference\n".to_owned() } else { format!("\n{}", super::lines(shown)) };
-    if !more.is_empty() {
-        text += &format!("and {} more, which --json shows\n", more.len());
+    text += &verified.found.human();
+    if verified.found.differences.is_empty() && verified.found.not_compared.is_empty() {
+        text += &match verified.topics.iter().map(|topic| topic.not_copied.unsigned_abs()).sum() {
+            0 => "no difference\n".to_owned(),
+            behind => {
+                format!("no difference so far; the copy is {} behind\n", count(behind, "offset", "offsets"))
+            }
+        };
     }
     text
 }

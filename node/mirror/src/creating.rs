@@ -1,0 +1,150 @@
+//! `create` on the active controller, and what `check` asks of it.
+
+use crate::commands::first_sentences;
+use crate::source::Source;
+use crate::{Mirrors, not_controller, syncing};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
+use highwater_mirror::catalog::Catalog;
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Verdict, sentences};
+use highwater_mirror::message::{Answer, Refusal, open_client};
+use highwater_mirror::plan;
+use highwater_mirror::selection::{Choice, Selection};
+use std::sync::Arc;
+
+/// What the remedies of a preview call the mirror.
+const PREVIEW_NAME: &str = "NAME";
+
+impl Mirrors {
+    /// Creates a mirror, or changes it. Without `options` it keeps those that it has.
+    pub(crate) async fn create(
+        self: Arc<Self>,
+        name: String,
+        mut mirror: Mirror,
+        options: Option<MirrorOptions>,
+    ) -> Result<Answer, Refusal> {
+        let (image, name) = (self.host.image(), &name);
+        let options = options.unwrap_or_else(|| (*image.mirrors().options(name)).clone());
+        (mirror.cluster_id, mirror.is_paused) = (String::new(), false);
+        if let Some(known) = image.mirrors().get(name) {
+            keep_credentials(known, &mut mirror);
+        }
+        plan::check_definition(&image, name, &mirror)?;
+        plan::set_options(&image, self.context(), name, &options)?;
+        let selection = Selection::of(&mirror, &options)?;
+        let catalog = self.read_new_source(&image, name, &mirror, &selection).await?;
+        mirror.cluster_id.clone_from(&catalog.cluster_id);
+
+        let mut notes = self.narrowing_notes(&image, name, &selection);
+        let planned = self.commit(|image| {
+            let (mut records, notes) = plan::create(image, name, &mirror)?;
+            let Some(record) = plan::set_options(image, self.context(), name, &options)? else {
+                return Ok((records, notes));
+            };
+            records.push(record);
+            let changed =
+                image.mirrors().get(name).map(|_| format!("The mirror {name} has the new options now."));
+            Ok((records, Vec::from_iter(changed)))
+        });
+        notes.splice(0..0, planned.await?);
+        if catalog.topics.is_empty() {
+            notes.push(
+                "No topic of the source matches yet, or the mirror's user may describe none.".to_owned(),
+            );
+        }
+        // The mirror's task would do the same. This way the topics are there when the command ends.
+        let findings = syncing::follow(&self, name, &catalog).await.map_err(|_| not_controller())?;
+        notes.extend(sentences(&findings, |verdict| verdict > Verdict::Excluded));
+        Ok(Answer::Done(notes))
+    }
+
+    /// Reads all that a mirror would copy, and refuses a source that it could not copy.
+    async fn read_new_source(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        mirror: &Mirror,
+        selection: &Selection,
+    ) -> Result<Catalog, Refusal> {
+        let node = self.host.id();
+        let unreadable =
+            |why: SourceError| Refusal::invalid(format!("Node {node} cannot read the source: {why}"));
+        let source = self.open(mirror).map_err(|why| Refusal::invalid(why.to_string()))?;
+        let catalog = source.catalog(selection, &syncing::copies(image, name)).await.map_err(unreadable)?;
+        if self.is_this_cluster(&source, &catalog.cluster_id) {
+            return Err(Refusal::invalid(format!(
+                "{} is this cluster itself. --from names the source, and --bootstrap the cluster that gets the copy.",
+                mirror.bootstrap
+            )));
+        }
+        if !catalog.missing_rights.is_empty() {
+            return Err(Refusal::invalid(
+                first_sentences(sentences(&catalog.missing_rights, |_| true)).join("\n"),
+            ));
+        }
+        let checked = self.check_registry(mirror).await;
+        checked.map_err(|why| {
+            Refusal::invalid(format!("Node {node} cannot read the source's schema registry: {why}"))
+        })?;
+        Ok(catalog)
+    }
+
+    /// The id alone does not tell: two clusters that began from one compose file have the same.
+    fn is_this_cluster(&self, source: &Source, cluster_id: &str) -> bool {
+        let (image, theirs) = (self.host.image(), source.cluster().brokers());
+        let mut ours = image.brokers().flat_map(|(_, registration)| &registration.endpoints);
+        image.cluster_id() == Some(cluster_id)
+            && ours.any(|our| theirs.values().any(|their| their.host == our.host && their.port == our.port))
+    }
+
+    /// What becomes of the topics and groups that the mirror has copied so far, and that the new selection leaves out.
+    fn narrowing_notes(&self, image: &MetadataImage, name: &str, selection: &Selection) -> Vec<String> {
+        let topics = syncing::copies(image, name).into_iter();
+        let topics =
+            Vec::from_iter(topics.filter(|topic| selection.choice(topic, false) == Choice::Excluded));
+        let mut groups =
+            self.run_of(name).map(|run| run.syncing.seen.lock().copied_groups.clone()).unwrap_or_default();
+        groups.retain(|group| !selection.has_group(group));
+        let of_topics = format!(
+            "These topics go on being copied until they are promoted or deleted here: {}.",
+            plan::listed(&topics)
+        );
+        let of_groups =
+            format!("The offsets of these groups no longer follow the source: {}.", plan::listed(&groups));
+        [(!topics.is_empty()).then_some(of_topics), (!groups.is_empty()).then_some(of_groups)]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Plans a new mirror and all that it would copy, on metadata that are thrown away afterwards.
+    pub(crate) async fn preview(
+        self: Arc<Self>,
+        mirror: Mirror,
+        options: MirrorOptions,
+        catalog: Catalog,
+    ) -> Result<Answer, Refusal> {
+        let mut image = (*self.host.image()).clone();
+        let mirror = Mirror { cluster_id: catalog.cluster_id.clone(), is_paused: false, ..mirror };
+        let (mut records, _) = plan::create(&image, PREVIEW_NAME, &mirror)?;
+        records.extend(plan::set_options(&image, self.context(), PREVIEW_NAME, &options)?);
+        loop {
+            image = image.replayed(&records);
+            let findings;
+            (records, findings) = self.plan_following(&image, PREVIEW_NAME, &catalog);
+            if records.is_empty() {
+                return Ok(Answer::Found(findings));
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// A command without `--source-config` changes other options. The secrets never go to another address that way.
+fn keep_credentials(known: &Mirror, wanted: &mut Mirror) {
+    let has_no_settings = open_client(&wanted.client).is_some_and(|settings| settings.is_empty());
+    let has_same_registry = wanted.schemas_url.is_none() || wanted.schemas_url == known.schemas_url;
+    if has_no_settings && wanted.bootstrap == known.bootstrap && has_same_registry {
+        wanted.client = known.client.clone();
+    }
+}

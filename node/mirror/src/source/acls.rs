@@ -1,0 +1,195 @@
+//! Reads a source's ACLs, and adds those of `promote --fence`.
+
+use super::catalog::lacks_on_cluster;
+use super::{Source, refused};
+use highwater_client::ClientError;
+use highwater_core::metadata::resource_type;
+use highwater_core::security::{Acl, ResourceType};
+use highwater_core::sorted::SortedSet;
+use highwater_mirror::catalog::{Catalog, fence};
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::selection::Selection;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    AclCreation, CreateAclsRequest, DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsResource,
+};
+
+/// In a filter of ACLs, this stands for any value.
+const ANY: i8 = 1;
+
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+/// A name that no ACL is likely to have.
+const UNUSED_TOPIC: &str = "0-highwater-mirror-check";
+
+/// Who may use a resource that has no ACL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefaultAccess {
+    /// The cluster has no authorizer.
+    NoAuthorizer,
+    /// Everybody.
+    Open,
+    /// Only super users.
+    Closed,
+    /// Kafka hides the value of the setting, and this user gets in. So it is open, or this user is a super user.
+    OpenOrSuperUser,
+    /// Nothing tells.
+    Unknown,
+}
+
+enum Acls {
+    Read(SortedSet<Acl>, Vec<Finding>),
+    NoAuthorizer,
+    Denied,
+}
+
+impl Source {
+    async fn acls(&self) -> Result<Acls, SourceError> {
+        self.acls_named(None).await
+    }
+
+    async fn acls_named(&self, name: Option<&str>) -> Result<Acls, SourceError> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: name.map(str::to_owned),
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let answer = match self.send(&request).await {
+            Err(ClientError::UnsupportedApi(_)) => return Ok(Acls::NoAuthorizer),
+            answer => answer.map_err(|error| self.explain(&error))?,
+        };
+        match answer.error_code {
+            ErrorCode::None => {}
+            ErrorCode::SecurityDisabled => return Ok(Acls::NoAuthorizer),
+            ErrorCode::ClusterAuthorizationFailed => return Ok(Acls::Denied),
+            code => return Err(refused("ACLs", code)),
+        }
+        let (mut acls, mut findings) = (SortedSet::new(), Vec::new());
+        for resource in answer.resources {
+            for acl in resource.acls {
+                let creation = AclCreation {
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.clone(),
+                    resource_pattern_type: resource.pattern_type,
+                    principal: acl.principal,
+                    host: acl.host,
+                    operation: acl.operation,
+                    permission_type: acl.permission_type,
+                };
+                match Acl::of(creation) {
+                    Ok(acl) => drop(acls.insert(acl)),
+                    Err(why) => {
+                        let sentence = format!("An ACL on {} stays behind: {why}", resource.resource_name);
+                        findings.push(Finding::new(Verdict::Note, sentence));
+                    }
+                }
+            }
+        }
+        Ok(Acls::Read(acls, findings))
+    }
+
+    pub(super) async fn add_acls(
+        &self,
+        selection: &Selection,
+        catalog: &mut Catalog,
+    ) -> Result<(), SourceError> {
+        match self.acls().await? {
+            Acls::NoAuthorizer => {}
+            Acls::Denied => catalog.missing_rights.push(lacks_on_cluster("describe", "ACLs")),
+            Acls::Read(acls, findings) => {
+                catalog.listed_items += acls.len();
+                let (copied, excluded): (SortedSet<_>, SortedSet<_>) =
+                    acls.into_iter().partition(|acl| selection.has_acl(acl));
+                let sentence = format!("--exclude-acls leaves out {} of the source's ACLs.", excluded.len());
+                catalog.findings.extend(findings);
+                catalog
+                    .findings
+                    .extend((!excluded.is_empty()).then(|| Finding::new(Verdict::Excluded, sentence)));
+                (catalog.acls, catalog.excluded_acls) = (Some(copied), excluded);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whoever may describe the cluster is told of all groups, and then learns which of them it may not read.
+    pub(super) async fn note_hidden_groups(&self, catalog: &mut Catalog) -> Result<(), SourceError> {
+        if matches!(self.acls_named(Some(UNUSED_TOPIC)).await?, Acls::Denied) {
+            let sentence = "The source hides the groups that the mirror's user may not describe, because that user lacks the \
+                            right describe on the cluster. `highwater mirror verify` as a user who sees all names them.";
+            catalog.findings.push(Finding::new(Verdict::Note, sentence));
+        }
+        Ok(())
+    }
+
+    /// What `allow.everyone.if.no.acl.found` says in this cluster, as far as a client can tell.
+    pub async fn default_access(&self) -> Result<DefaultAccess, SourceError> {
+        let is_unused = match self.acls().await? {
+            Acls::NoAuthorizer => return Ok(DefaultAccess::NoAuthorizer),
+            Acls::Read(acls, _) => !acls.iter().any(|acl| covers_topic(acl, UNUSED_TOPIC)),
+            Acls::Denied => false,
+        };
+        let probed = self.metadata(Some(&[UNUSED_TOPIC.to_owned()]), false).await?;
+        let gets_in =
+            probed.topics.iter().all(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed);
+        let broker = probed.brokers.first().map_or(0, |broker| broker.node_id);
+        let resources = vec![DescribeConfigsResource {
+            resource_type: resource_type::BROKER,
+            resource_name: broker.to_string(),
+            configuration_keys: Some(vec![ALLOW_EVERYONE.to_owned()]),
+        }];
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let described = self.cluster.send_to(highwater_core::ids::BrokerId(broker), &request).await;
+        let result =
+            described.ok().and_then(|mut it| it.results.pop()).filter(|it| !it.error_code.is_error());
+        let setting = result.map(|it| it.configs.into_iter().find(|config| config.name == ALLOW_EVERYONE));
+        Ok(match setting.flatten().and_then(|config| config.value) {
+            Some(value) if value.trim().eq_ignore_ascii_case("true") => DefaultAccess::Open,
+            Some(_) => DefaultAccess::Closed,
+            None if !is_unused => DefaultAccess::Unknown,
+            None if gets_in => DefaultAccess::OpenOrSuperUser,
+            None => DefaultAccess::Closed,
+        })
+    }
+
+    /// Denies everybody to write to these topics. Super users still can.
+    pub async fn fence(&self, topics: &[String]) -> Result<(), SourceError> {
+        let failed = |why: &str| format!("Writes at the source cannot be denied: {why}");
+        // Without an authorizer or the right to see ACLs, the source refuses the new ones and says why.
+        if let Acls::Read(acls, _) = self.acls().await? {
+            // A topic without an ACL is either open to everybody, which its first ACL would end for readers and for the mirror, or
+            // only super users write to it, whom no ACL stops.
+            if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
+            {
+                return Err(SourceError::Unusable(failed(&format!(
+                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its readers and the \
+                     mirror. Allow them to read it first, or stop the writers and leave --fence out."
+                ))));
+            }
+        }
+        let request =
+            CreateAclsRequest { creations: topics.iter().map(|topic| fence(topic).creation()).collect() };
+        let answer = self.send(&request).await.map_err(|error| self.explain(&error))?;
+        let Some(result) = answer.results.into_iter().find(|result| result.error_code.is_error()) else {
+            return Ok(());
+        };
+        Err(match result.error_code {
+            ErrorCode::SecurityDisabled => SourceError::Unusable(failed("the source has no authorizer")),
+            ErrorCode::ClusterAuthorizationFailed => {
+                SourceError::Denied(failed("the mirror's user lacks the right alter on that cluster"))
+            }
+            code => super::explain(
+                "Writes at the source cannot be denied",
+                &ClientError::Kafka(code, result.error_message),
+            ),
+        })
+    }
+}
+
+fn covers_topic(acl: &Acl, topic: &str) -> bool {
+    acl.resource_type == ResourceType::Topic && acl.covers_name(topic)
+}

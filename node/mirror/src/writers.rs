@@ -1,0 +1,82 @@
+//! Finds records that the source has behind the offsets at which producers were let in here.
+
+use crate::source::Source;
+use highwater_core::ids::{Offset, TopicId};
+use highwater_core::metadata::{MetadataImage, MirrorPhase};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::plan;
+
+/// How many such offsets each topic has, if it has any.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Writers(SortedMap<TopicId, i64>);
+
+impl Writers {
+    /// Asks the source. A topic whose ends it does not tell keeps the count that it had `before`.
+    pub(crate) async fn read(
+        source: &Source,
+        image: &MetadataImage,
+        name: &str,
+        before: &Self,
+    ) -> Result<Self, SourceError> {
+        let mut opened = plan::members(image, name);
+        opened.retain(|(_, copy)| copy.phase.is_own());
+        let mut grown = SortedMap::new();
+        if opened.is_empty() {
+            return Ok(Self(grown));
+        }
+        let found =
+            source.ends(&Vec::from_iter(opened.iter().map(|(topic, _)| topic.name.to_string()))).await?;
+        for (topic, copy) in opened {
+            let Some(Ok(now)) = found.get(&*topic.name) else {
+                grown.extend(before.0.get(&topic.id).map(|offsets| (topic.id, *offsets)));
+                continue;
+            };
+            let then = |place: usize| match &copy.phase {
+                // A forgotten producer has created the topic again.
+                _ if now.id != copy.source_id && copy.source_id != TopicId::ZERO => Some(Offset::ZERO),
+                MirrorPhase::Promoted(ends) => Some(ends.get(place).copied().unwrap_or(Offset::ZERO)),
+                MirrorPhase::FailedOver(ends) => ends.get(place).copied().unwrap_or(Some(Offset::ZERO)),
+                _ => unreachable!("the topic takes writes"),
+            };
+            let gains = now
+                .partitions
+                .iter()
+                .enumerate()
+                .filter_map(|(place, now)| Some((now.end.0 - then(place)?.0).max(0)));
+            let offsets = gains.fold(0, i64::saturating_add);
+            if offsets > 0 {
+                if !before.0.contains_key(&topic.id) {
+                    let topic = &*topic.name;
+                    tracing::warn!(
+                        mirror = name,
+                        topic,
+                        offsets,
+                        "the source has records that came too late to be copied"
+                    );
+                }
+                grown.insert(topic.id, offsets);
+            }
+        }
+        Ok(Self(grown))
+    }
+
+    pub(crate) fn grown(&self, id: TopicId) -> i64 {
+        self.0.get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn findings(&self, image: &MetadataImage, name: &str) -> Vec<Finding> {
+        let finding = |(id, offsets): (&TopicId, &i64)| {
+            let topic = &image.topic_by_id(*id)?.name;
+            let noun = if *offsets == 1 { "offset" } else { "offsets" };
+            let sentence = format!(
+                "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
+                 writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
+                 this cluster now, `highwater mirror delete {name}` ends this."
+            );
+            Some(Finding::new(Verdict::Differs, sentence).about([topic]))
+        };
+        self.0.iter().filter_map(finding).collect()
+    }
+}

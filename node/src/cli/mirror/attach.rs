@@ -1,0 +1,76 @@
+//! `highwater mirror attach`
+
+use super::controller;
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{self, note};
+use highwater_mirror::message::{Answer, AttachedOffset, Command, Scope};
+use highwater_mirror::plan::listed;
+use highwater_report::CliError;
+use serde::Serialize;
+
+/// Flags of `highwater mirror attach`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater mirror attach old billing
+      shows the offsets that the group has here, and those that it would get
+  highwater mirror attach old billing --execute
+
+This is for a group that was tried here, and has gone back to the source. Stop its members here first.")]
+pub(in crate::cli) struct AttachArgs {
+    /// Name of the mirror
+    name: String,
+    /// The groups
+    #[arg(value_name = "GROUP", required = true)]
+    groups: Vec<String>,
+    /// Replace the offsets that they have committed here; without it the command only shows them
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Attached<'a> {
+    mirror: &'a str,
+    groups: &'a [String],
+    /// Whether this only says what would happen.
+    dry_run: bool,
+    offsets: Vec<AttachedOffset>,
+}
+
+/// Lets groups follow the source again.
+pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
+    let scope = &Scope { mirror: args.name.clone(), topics: Vec::new() };
+    let command =
+        &Command::Attach { mirror: args.name.clone(), groups: args.groups.clone(), executes: args.execute };
+    let answer = args
+        .connect
+        .run(|client| async move { controller::ask_about(&client, "attach", scope, command).await })?;
+    let Answer::Attached(offsets) = answer else { return Err(controller::unexpected()) };
+    let attached = Attached { mirror: &args.name, groups: &args.groups, dry_run: !args.execute, offsets };
+    output.print(&attached, human)?;
+    if attached.dry_run && !attached.offsets.is_empty() {
+        note("nothing has changed yet; --execute replaces these offsets");
+    }
+    Ok(())
+}
+
+fn human(attached: &Attached<'_>) -> String {
+    let groups = listed(attached.groups);
+    if attached.offsets.is_empty() {
+        return format!(
+            "nothing to attach: each topic of {groups} follows the source already, or has moved for good"
+        );
+    }
+    let told = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());
+    let mut table = output::table(["GROUP", "TOPIC", "PARTITION", "OFFSET HERE", "NEW OFFSET"]);
+    for AttachedOffset { group, topic, partition, from, to } in &attached.offsets {
+        table.add_row([group.clone(), topic.clone(), partition.to_string(), told(*from), told(*to)]);
+    }
+    output::align_right(&mut table, &[2, 3, 4]);
+    let done =
+        if attached.dry_run { String::new() } else { format!("following the source again: {groups}\n") };
+    output::text(&table) + &done
+}

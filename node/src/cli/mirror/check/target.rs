@@ -1,0 +1,187 @@
+//! What `check` finds out about the cluster that would get the copy.
+
+use super::measure::TopicSize;
+use crate::cli::mirror::{controller, reading};
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::bytes;
+use highwater_core::config::{ConfigMap, Layers};
+use highwater_core::metadata::{Mirror, MirrorOptions};
+use highwater_core::sorted::SortedSet;
+use highwater_mirror::catalog::Catalog;
+use highwater_mirror::finding::{Finding, Verdict};
+use highwater_mirror::message::{Answer, Command};
+use highwater_mirror::settings::TopicCopy;
+use highwater_mirror_link::source::{DefaultAccess, Source};
+use highwater_protocol::messages::DescribeLogDirsRequest;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+
+/// A topic gets so many replicas if the cluster has as many brokers, and its settings do not say otherwise.
+const USUAL_REPLICAS: usize = 3;
+/// So many topics fit into one command, with all their settings.
+const PREVIEWED_MAX: usize = 1000;
+
+/// The cluster that would get the copy.
+pub(super) struct Target {
+    client: Client,
+    pub(super) reader: Source,
+    topics: SortedSet<String>,
+    brokers: usize,
+}
+
+fn first_line(error: &impl ToString) -> String {
+    error.to_string().lines().next().unwrap_or_default().to_owned()
+}
+
+impl Target {
+    /// An error says why our cluster is left out.
+    pub(super) async fn reach(connect: &ConnectArgs, source_id: &str) -> Result<Self, String> {
+        let client = connect.connect().await.map_err(|error| first_line(&error))?;
+        if client.cluster_id().as_deref() == Some(source_id) {
+            return Err(format!("{} is the source itself", client.bootstrap()[0]));
+        }
+        let reader = reading::own_reader(connect, &client).map_err(|error| first_line(&error))?;
+        let metadata = reader.metadata(None, false).await.map_err(|error| first_line(&error))?;
+        let topics = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
+        Ok(Self { client, reader, topics, brokers: metadata.brokers.len() })
+    }
+
+    /// What a new mirror would find. The controller plans it as it would plan a real one.
+    pub(super) async fn preview(
+        &self,
+        mirror: &Mirror,
+        options: &MirrorOptions,
+        catalog: &Catalog,
+    ) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for topics in catalog.topics.chunks(PREVIEWED_MAX) {
+            let part = Catalog {
+                cluster_id: catalog.cluster_id.clone(),
+                topics: topics.to_vec(),
+                acls: catalog.acls.clone(),
+                quotas: catalog.quotas.clone(),
+                group_settings: catalog.group_settings.clone(),
+                ..Catalog::default()
+            };
+            let (mirror, its_options) = (Box::new(mirror.clone()), Box::new(options.clone()));
+            let command = Command::Preview { mirror, options: its_options, catalog: Box::new(part) };
+            match controller::ask(&self.client, &command).await {
+                Ok(Answer::Found(found)) => findings.extend(found),
+                answer => {
+                    return self
+                        .without_preview(
+                            &answer.err().unwrap_or_else(controller::unexpected),
+                            options,
+                            catalog,
+                        )
+                        .await;
+                }
+            }
+        }
+        findings
+    }
+
+    /// A user who may not create mirrors, or a controller of an earlier release, still shows which names are taken.
+    async fn without_preview(
+        &self,
+        error: &CliError,
+        options: &MirrorOptions,
+        catalog: &Catalog,
+    ) -> Vec<Finding> {
+        let mirrors = controller::all(&self.client).await.unwrap_or_default();
+        let mirrors = mirrors.iter().filter(|status| status.mirror.cluster_id == catalog.cluster_id);
+        let copies = SortedSet::from_iter(mirrors.flat_map(|status| &status.topics).map(|topic| &topic.name));
+        let taken = catalog
+            .topics
+            .iter()
+            .filter(|topic| self.topics.contains(&topic.name) && !copies.contains(&topic.name));
+        let text = "a topic of that name exists here already. Delete it here, or leave it out by --topics.";
+        let mut findings =
+            Vec::from_iter(taken.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
+        findings.extend(by_usual_defaults(catalog, options, self.brokers.min(USUAL_REPLICAS)));
+        let sentence = format!("Settings and ACLs are not compared with this cluster: {}", first_line(error));
+        findings.push(Finding::new(Verdict::Note, sentence));
+        findings
+    }
+
+    /// What is to be said of the room on the disks, for the topics that are not here yet.
+    pub(super) async fn room(
+        &self,
+        topics: &[TopicSize],
+        is_tiered: impl Fn(&str) -> bool,
+    ) -> Option<Finding> {
+        let new = topics.iter().filter(|topic| !self.topics.contains(&topic.name) && !is_tiered(&topic.name));
+        let replicas = self.brokers.min(USUAL_REPLICAS) as u64;
+        let needed =
+            new.filter_map(|topic| topic.bytes).fold(0, u64::saturating_add).saturating_mul(replicas);
+        let Some(free) = self.free_bytes().await else {
+            return Some(Finding::new(
+                Verdict::Note,
+                "It is unknown how much room the disks of this cluster have.",
+            ));
+        };
+        let sentence = format!(
+            "The copy needs {} with {replicas} of each partition, and the disks of this cluster have {} free. Add disks, \
+             leave topics out, or keep old records in an object store with --tiered.",
+            bytes(needed),
+            bytes(free)
+        );
+        (needed > free).then(|| Finding::new(Verdict::Differs, sentence))
+    }
+
+    /// Replicas are spread evenly, so the fullest disk decides.
+    async fn free_bytes(&self) -> Option<u64> {
+        let request =
+            DescribeLogDirsRequest { topics: Some(Vec::new()), ..DescribeLogDirsRequest::default() };
+        let mut least = u64::MAX;
+        for broker in self.reader.cluster().brokers().into_keys() {
+            let answer = self.reader.cluster().send_to(broker, &request).await.ok()?;
+            least = least.min(u64::try_from(answer.results.first()?.usable_bytes).ok()?);
+        }
+        Some(least.saturating_mul(self.brokers as u64))
+    }
+}
+
+/// What becomes of the topics' settings in a cluster of so many replicas that has changed no default.
+pub(super) fn by_usual_defaults(catalog: &Catalog, options: &MirrorOptions, replicas: usize) -> Vec<Finding> {
+    let nothing = &ConfigMap::new();
+    let layers = &Layers { dynamic: nothing, dynamic_default: nothing, fixed: nothing };
+    let copy = TopicCopy { layers, present: None, replicas, keeps_longer: false, options };
+    catalog.topics.iter().flat_map(|topic| copy.translate(topic).findings).collect()
+}
+
+/// The same where our cluster cannot be asked.
+pub(super) fn without_target(why: &str, catalog: &Catalog, options: &MirrorOptions) -> Vec<Finding> {
+    let sentence = format!(
+        "It is unknown which of these topics exist here already, and whether they fit ({why}); -b HOST:PORT names your Highwater."
+    );
+    let mut findings = by_usual_defaults(catalog, options, USUAL_REPLICAS);
+    findings.push(Finding::new(Verdict::Note, sentence));
+    findings
+}
+
+/// What is to be said of who may use a resource without an ACL, there and here.
+pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec<Finding> {
+    const SETTING: &str = "allow.everyone.if.no.acl.found";
+    const WARNING: &str = "The first ACL on a topic or a group locks all its other clients out, so add none for the mirror's user there";
+    let of_source = match theirs {
+        DefaultAccess::Open => Some(format!("The source has {SETTING}=true. {WARNING}.")),
+        DefaultAccess::OpenOrSuperUser => Some(format!(
+            "The source lets this user use a topic without any ACL. So it has {SETTING}=true, unless this is a super user. {WARNING}."
+        )),
+        DefaultAccess::Unknown => Some(format!(
+            "It is unknown whether the source has {SETTING}=true. Look that up before you add an ACL there."
+        )),
+        DefaultAccess::Closed | DefaultAccess::NoAuthorizer => None,
+    };
+    let of_move = match (theirs, ours) {
+        (DefaultAccess::Closed, DefaultAccess::Open) => Some(format!(
+            "This cluster has {SETTING}=true, and the source has not. Topics and groups without an ACL are open to everybody here."
+        )),
+        (DefaultAccess::Open | DefaultAccess::OpenOrSuperUser | DefaultAccess::NoAuthorizer, DefaultAccess::Closed) => {
+            Some("This cluster refuses clients without an ACL, and the source lets them in. They need ACLs before they move.".to_owned())
+        }
+        _ => None,
+    };
+    of_source.into_iter().chain(of_move).map(|sentence| Finding::new(Verdict::Note, sentence)).collect()
+}

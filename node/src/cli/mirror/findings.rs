@@ -1,0 +1,64 @@
+//! How commands show what the controller's comparison has found.
+
+use highwater_mirror::finding::{Finding, Verdict, sentences};
+use serde::Serialize;
+
+/// How many sentences of one kind people are shown. JSON has all.
+const SHOWN_MAX: usize = 20;
+
+/// Findings in sentences, by their verdicts.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Found {
+    /// What differs.
+    pub(super) differences: Vec<String>,
+    /// What is neither known to be equal nor to differ.
+    pub(super) not_compared: Vec<String>,
+    /// What differs on purpose, or cannot be the same.
+    pub(super) notes: Vec<String>,
+    /// What the operator has left out.
+    pub(super) excluded: Vec<String>,
+}
+
+/// The findings about these topics; about all, if none are named.
+pub(super) fn within(findings: &[Finding], topics: &[String]) -> Vec<Finding> {
+    let is_meant = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
+    findings.iter().filter_map(|finding| finding.within(is_meant)).collect()
+}
+
+impl Found {
+    pub(super) fn of(findings: &[Finding]) -> Self {
+        Self {
+            differences: sentences(findings, |verdict| {
+                matches!(verdict, Verdict::Differs | Verdict::Pending)
+            }),
+            not_compared: sentences(findings, |verdict| verdict == Verdict::Unknown),
+            notes: sentences(findings, |verdict| verdict == Verdict::Note),
+            excluded: sentences(findings, |verdict| verdict == Verdict::Excluded),
+        }
+    }
+
+    /// The weightiest come last, where people look.
+    pub(super) fn human(&self) -> String {
+        let parts = [
+            ("left out", &self.excluded),
+            ("notes", &self.notes),
+            ("not compared", &self.not_compared),
+            ("differences", &self.differences),
+        ];
+        parts.into_iter().map(|(title, sentences)| section(title, sentences)).collect()
+    }
+}
+
+/// Sentences under a title; nothing if there are none.
+pub(super) fn section(title: &str, sentences: &[String]) -> String {
+    if sentences.is_empty() {
+        return String::new();
+    }
+    let (shown, more) = sentences.split_at(sentences.len().min(SHOWN_MAX));
+    let mut text = format!("\n{title}:\n");
+    text.extend(shown.iter().map(|sentence| format!("  {sentence}\n")));
+    if !more.is_empty() {
+        text += &format!("  and {} more, which --json shows\n", more.len());
+    }
+    text
+}
