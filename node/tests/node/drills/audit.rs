@@ -4,6 +4,7 @@
 use super::drill::{Drill, highwater};
 use super::failure::{Checked, Failure, Oracle};
 use super::ledger::{Found, Key};
+use super::migration;
 use super::shell::Ran;
 use super::views::{items, text};
 
@@ -40,6 +41,9 @@ fn read(drill: &mut Drill, words: &str) -> Checked<Ran> {
 fn topics(drill: &mut Drill, found: &mut Found) -> Checked {
     for topic in items(&read(drill, "topic list --json")?.json()["topics"]) {
         let name = text(&topic["name"]);
+        if name.starts_with(migration::PREFIX) {
+            continue;
+        }
         records(drill, &name, found)?;
         found.insert(Key::Topic(name), text(&topic["partitions"]));
     }
@@ -110,6 +114,9 @@ fn settings(drill: &mut Drill, found: &mut Found) -> Checked {
 fn acls(drill: &mut Drill, found: &mut Found) -> Checked {
     for rule in items(&read(drill, "acl list --json")?.json()["rules"]) {
         let user = text(&rule["principal"]).trim_start_matches("User:").to_owned();
+        if user.starts_with(migration::PREFIX) {
+            continue;
+        }
         found.insert(Key::Acl { user }, text(&rule["operation"]).to_lowercase());
     }
     Ok(())

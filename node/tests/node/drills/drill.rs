@@ -3,6 +3,7 @@
 use super::copies::{Copies, Harm, Replica};
 use super::failure::{Checked, Failure, Oracle};
 use super::ledger::{Key, Ledger, Value};
+use super::migration::Migration;
 use super::options::Options;
 use super::plan::{Dice, Shape};
 use super::shell::{Ran, Shell};
@@ -65,6 +66,7 @@ pub(super) struct Drill {
     /// Whether the only copy of the metadata was harmed.
     pub(super) is_metadata_harmed: bool,
     pub(super) store: Store,
+    pub(super) migration: Migration,
     numbers: u64,
 }
 
@@ -89,6 +91,7 @@ impl Drill {
             stranded: BTreeSet::new(),
             is_metadata_harmed: false,
             store: Store::default(),
+            migration: Migration::default(),
             numbers: 100,
         }
     }

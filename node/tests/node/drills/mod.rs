@@ -10,6 +10,7 @@ mod copies;
 mod drill;
 mod failure;
 mod ledger;
+mod migration;
 mod options;
 mod plan;
 mod shell;
@@ -45,6 +46,9 @@ fn run(options: &Options, shape: Shape, steps: &[Draw]) -> Option<Failed> {
     let mut begun = Vec::new();
     let mut all = || -> Checked {
         steps::found_cluster(&mut drill)?;
+        if shape.has_mirror {
+            steps::found_source(&mut drill)?;
+        }
         for draw in steps {
             begun.push(*draw);
             drill.commands.push(format!("# {draw}"));
@@ -53,6 +57,9 @@ fn run(options: &Options, shape: Shape, steps: &[Draw]) -> Option<Failed> {
         }
         drill.commands.push("# the way out".to_owned());
         way_out::mend(&mut drill)?;
+        if shape.has_mirror {
+            migration::finish(&mut drill)?;
+        }
         audit::audit(&mut drill)?;
         steps::use_cluster(&mut drill)?;
         if shape.has_store {
@@ -145,8 +152,15 @@ fn seeded_drills_lose_nothing_claim_nothing_false_and_find_a_way_out() {
 }
 
 /// The cluster on which the oracles themselves are tested.
-const ONE_NODE: Shape =
-    Shape { nodes: 1, min_isr: 1, unlucky: 1, has_odd_file: false, has_snapshots: false, has_store: false };
+const ONE_NODE: Shape = Shape {
+    nodes: 1,
+    min_isr: 1,
+    unlucky: 1,
+    has_odd_file: false,
+    has_snapshots: false,
+    has_store: false,
+    has_mirror: false,
+};
 
 /// Behind the ledger's back, a real node is made to break each promise.
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Each step has dice of its own, so it chooses as before when the shrinker takes other steps away.
 
-use super::steps::{OPENING, STEPS, STORE_STEPS, Step};
+use super::steps::{MIRROR_STEPS, OPENING, STEPS, STORE_STEPS, Step};
 use std::fmt;
 
 /// Steps that a seed draws, behind the opening ones.
@@ -11,8 +11,9 @@ const DRAWN_STEPS: u64 = 7;
 /// The same in a drill with an object store, whose steps take longer and which ends with a restore.
 const DRAWN_STEPS_WITH_STORE: u64 = 5;
 
-/// This seed and all higher ones stand for clusters that back up into an object store.
+/// From this seed on the clusters back up into an object store, and from the next one on they mirror another cluster instead.
 const FIRST_SEED_WITH_STORE: u64 = 57_000;
+const FIRST_SEED_WITH_MIRROR: u64 = 580_000;
 
 /// SplitMix64. It is written out here because a seed must mean the same after an upgrade of a crate.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +69,8 @@ pub(super) struct Shape {
     pub(super) has_snapshots: bool,
     /// Whether the nodes back up into an object store.
     pub(super) has_store: bool,
+    /// Whether the cluster mirrors another one.
+    pub(super) has_mirror: bool,
 }
 
 /// A step, and the seed of its dice.
@@ -81,7 +84,7 @@ impl Draw {
     /// Reads what `Display` writes.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (name, seed) = text.split_once(':')?;
-        let step = STEPS.iter().chain(STORE_STEPS).find(|step| step.name == name)?;
+        let step = STEPS.iter().chain(STORE_STEPS).chain(MIRROR_STEPS).find(|step| step.name == name)?;
         Some(Self { step, seed: seed.parse().ok()? })
     }
 }
@@ -94,8 +97,13 @@ impl fmt::Display for Draw {
 
 pub(super) fn shape(seed: u64) -> Shape {
     let mut dice = Dice::new(seed).named("shape");
-    let has_store = seed >= FIRST_SEED_WITH_STORE;
-    let nodes = dice.pick(if has_store { &[1, 1, 1, 3, 3, 3, 3, 4] } else { &[1, 3, 3, 3, 4, 4, 4, 4] });
+    let has_mirror = seed >= FIRST_SEED_WITH_MIRROR;
+    let has_store = seed >= FIRST_SEED_WITH_STORE && !has_mirror;
+    let nodes = dice.pick(if has_store || has_mirror {
+        &[1, 1, 1, 3, 3, 3, 3, 4]
+    } else {
+        &[1, 3, 3, 3, 4, 4, 4, 4]
+    });
     let is_cluster = nodes > 1;
     Shape {
         nodes,
@@ -104,6 +112,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         has_odd_file: is_cluster && dice.one_in(3),
         has_snapshots: dice.one_in(2),
         has_store,
+        has_mirror,
     }
 }
 
@@ -111,9 +120,15 @@ pub(super) fn steps(seed: u64) -> Vec<Draw> {
     let mut dice = Dice::new(seed).named("steps");
     let opening = OPENING.iter().map(|name| STEPS.iter().find(|step| step.name == *name));
     let mut steps: Vec<&Step> = opening.map(|step| step.expect("it is in the table")).collect();
-    let has_store = shape(seed).has_store;
+    let Shape { has_store, has_mirror, .. } = shape(seed);
     for _ in 0..if has_store { DRAWN_STEPS_WITH_STORE } else { DRAWN_STEPS } {
-        let table = if has_store && dice.below(5) < 3 { STORE_STEPS } else { STEPS };
+        let table = if has_mirror {
+            MIRROR_STEPS
+        } else if has_store && dice.below(5) < 3 {
+            STORE_STEPS
+        } else {
+            STEPS
+        };
         let lottery = Dice::new(dice.roll());
         let before = steps[steps.len() - 1];
         // The same step again, with other dice, is a command that is repeated with other flags.
@@ -145,8 +160,18 @@ fn seeds_reach_every_step_and_a_printed_step_can_be_read_again() {
         for step in STORE_STEPS {
             assert_eq!(is_drawn(step), has_store, "seeds from {first} on, and {}", step.name);
         }
+        assert!(MIRROR_STEPS.iter().all(|step| !is_drawn(step)));
         for text in drawn.iter().map(Draw::to_string) {
             assert_eq!(Draw::parse(&text).map(|draw| draw.to_string()), Some(text));
         }
+    }
+}
+
+#[test]
+fn seeds_reach_every_step_of_a_migration() {
+    let drawn = Vec::from_iter((FIRST_SEED_WITH_MIRROR..FIRST_SEED_WITH_MIRROR + 100).flat_map(steps));
+    for step in MIRROR_STEPS {
+        let draw = drawn.iter().find(|draw| draw.step.name == step.name).expect(step.name);
+        assert!(Draw::parse(&draw.to_string()).is_some());
     }
 }

@@ -25,6 +25,9 @@ cluster() {
 # ask C: the following commands go to this cluster.
 ask() { export HIGHWATER_BOOTSTRAP=${brokers[$1]}; }
 
+# at_source COMMAND...: runs a command against the second cluster, which the first one mirrors.
+at_source() { HIGHWATER_BOOTSTRAP=${brokers[1]} "$@"; }
+
 # volume N...: gives each node a small file system of its own.
 volume() {
   local n

@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod data;
 mod disks;
+mod mirrors;
 mod nodes;
 mod restores;
 mod second_cluster;
@@ -21,6 +22,7 @@ use super::{store, way_out};
 use crate::ports::cluster_ports;
 
 pub(super) use data::insist_on_record;
+pub(super) use mirrors::found_source;
 pub(super) use restores::last_restore;
 
 type Run = fn(&mut Drill, &mut Dice) -> Checked;
@@ -42,7 +44,7 @@ const fn event(name: &'static str, weight: u32, run: Run) -> Step {
     Step { name, weight, is_command: false, run }
 }
 
-/// A new area, such as mirrors or HTTP, gets a file beside this one and its rows here.
+/// A new area, such as HTTP, gets a file beside this one and its rows here.
 pub(super) const STEPS: &[Step] = &[
     command("produce", 6, data::produce),
     command("offset", 3, data::offset),
@@ -93,6 +95,25 @@ pub(super) const STORE_STEPS: &[Step] = &[
     event("staging", 3, second_cluster::staging),
     event("rival", 2, second_cluster::rival),
     event("read-only", 2, second_cluster::read_only),
+];
+
+/// The steps of drills that mirror another cluster.
+pub(super) const MIRROR_STEPS: &[Step] = &[
+    command("mirror-create", 3, mirrors::create),
+    command("mirror-verify", 4, mirrors::verify),
+    command("mirror-promote", 2, mirrors::promote),
+    command("mirror-move-topic", 2, mirrors::move_topic),
+    command("mirror-pause", 3, mirrors::pause_or_resume),
+    event("squat", 1, mirrors::squat),
+    event("source-produce", 2, mirrors::produce),
+    event("source-topic", 4, mirrors::change_topic),
+    event("source-purge", 1, mirrors::purge),
+    event("source-group", 3, mirrors::group_there),
+    event("source-acl", 2, mirrors::acl),
+    event("source-restart", 1, mirrors::restart_source),
+    event("group-here", 2, mirrors::group_here),
+    event("setting-here", 1, mirrors::setting_here),
+    event("mirror-restart", 2, nodes::restart),
 ];
 
 /// The first steps of each seed, which give the cluster something to lose.
