@@ -1,4 +1,4 @@
-//! Contributors' tools that show what the simulators miss; `docs/blind-spots.md` is their manual.
+//! Contributors' tools that show what the simulators miss; `docs/internals/blind-spots.md` is their manual.
 //!
 //! [`coverage`] lists the code that no seed reaches, and [`mutants`] the mistakes that nothing notices.
 //! Nothing of this crate is part of the product.

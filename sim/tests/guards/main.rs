@@ -57,7 +57,7 @@ fn every_guard_has_a_proof_or_a_reason() {
     let lacking: Vec<_> = unproved.into_iter().filter(|guard| !has_reason(guard)).collect();
     assert!(
         lacking.is_empty(),
-        "nothing fails without {lacking:?}; docs/blind-spots.md says how to add a proof"
+        "nothing fails without {lacking:?}; docs/internals/blind-spots.md says how to add a proof"
     );
     let outdated: Vec<_> = proved.into_iter().filter(has_reason).collect();
     assert!(outdated.is_empty(), "{outdated:?} have a proof now: remove their reasons");

@@ -244,7 +244,7 @@ fn files_stay_readable() {
 
 #[test]
 fn every_code_is_explained() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/codes.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/codes.md");
     let page = fs::read_to_string(page).expect("the page of codes");
     let explained: BTreeSet<&str> = codes(&page).collect();
     let mut found = Vec::new();
@@ -252,7 +252,7 @@ fn every_code_is_explained() {
         let unknown: BTreeSet<&str> = codes(&source.text).filter(|code| !explained.contains(code)).collect();
         found.extend(unknown.into_iter().map(|code| format!("{}: {code}", source.path)));
     }
-    assert_none("docs/codes.md says what the codes of oracles and bugs mean", &found);
+    assert_none("docs/internals/codes.md says what the codes of oracles and bugs mean", &found);
 }
 
 /// The codes in a text: O7 and L2 of oracles, CQ-11 of known bugs.

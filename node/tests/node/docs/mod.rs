@@ -70,10 +70,11 @@ fn path(name: &str) -> PathBuf {
     root().join("docs").join(name)
 }
 
-/// All pages in `docs/`.
+/// All pages for users and for contributors.
 fn manual() -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(root().join("docs")).expect("docs/ can be listed");
-    let paths = entries.map(|entry| entry.expect("docs/ can be listed").path());
+    let entries = |folder| std::fs::read_dir(root().join(folder)).expect("the folder can be listed");
+    let entries = ["docs", "docs/internals"].into_iter().flat_map(entries);
+    let paths = entries.map(|entry| entry.expect("the folder can be listed").path());
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Drills: seeded bad days of an operator, on small clusters of the real program. `docs/drills.md` tells how to run them.
+//! Drills: seeded bad days of an operator, on small clusters of the real program. `docs/internals/drills.md` tells how to run them.
 //!
 //! The simulators inject the faults of machines. A drill types commands, changes settings and swaps disks. A seed fixes what it
 //! does, but not the timing of the processes.

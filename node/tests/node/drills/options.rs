@@ -1,4 +1,4 @@
-//! The variables that choose what is drilled. `docs/drills.md` lists them.
+//! The variables that choose what is drilled. `docs/internals/drills.md` lists them.
 
 use super::plan::Draw;
 use super::shell;

@@ -150,7 +150,7 @@ fn the_commands_of_the_manual_move_a_topic_when_they_are_pasted() {
     old.done("topic create orders");
     old.produce("orders", 0..3);
     let page =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/moving-in.md")).unwrap();
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/migration.md")).unwrap();
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script = String::from_iter(blocks).replace("kafka:9092", &old.address);
     let home = tempfile::tempdir().unwrap();
