@@ -23,6 +23,16 @@ fn every_link_leads_to_a_file_and_a_heading() {
 }
 
 #[test]
+fn a_link_is_broken_if_it_lacks_its_file_its_heading_or_its_bracket() {
+    let dir = tempfile::tempdir().unwrap();
+    let page = dir.path().join("page.md");
+    let text = "# A heading\n[a](page.md#a-heading) [b](other.md) [c](#another) [d](https://example.org) [e](page.md\n";
+    fs::write(&page, text).unwrap();
+    let broken = Vec::from_iter(links(&page).into_iter().filter(|link| !leads_somewhere(&page, link)));
+    assert_eq!(broken, ["other.md", "#another", "(page.md"]);
+}
+
+#[test]
 fn every_page_is_listed_for_users_or_for_contributors() {
     let listed: BTreeSet<PathBuf> =
         ENTRANCES.iter().flat_map(|name| links(&root().join(name))).map(|link| root().join(link)).collect();
@@ -40,8 +50,14 @@ fn leads_somewhere(page: &Path, link: &str) -> bool {
 fn links(page: &Path) -> Vec<String> {
     let mut links = Vec::new();
     for line in prose(page) {
-        let targets = line.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
-        links.extend(targets.map(|(target, _)| target.to_owned()).filter(|target| !target.contains("://")));
+        for rest in line.split("](").skip(1) {
+            match rest.split_once(')') {
+                Some((target, _)) if target.contains("://") => {}
+                Some((target, _)) => links.push(target.to_owned()),
+                // With its lone bracket it names no file, so it counts as broken.
+                None => links.push(format!("({rest}")),
+            }
+        }
     }
     links
 }
