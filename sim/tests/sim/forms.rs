@@ -1,4 +1,4 @@
-//! The table of what no simulated client sends, in `docs/internals/simulation.md`. `UPDATE_DOCS=1` writes it anew.
+//! The table of what no simulated client sends, in `forms.md`. `UPDATE_DOCS=1` writes it anew.
 #![cfg(madsim)]
 
 use highwater_sim::census::Census;
@@ -49,7 +49,7 @@ fn plan(seed: u64) -> ClusterPlan {
 
 #[test]
 fn what_no_client_sends_is_listed_with_a_reason() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/simulation.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/forms.md");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (before, old) = page.split_once(HEAD).expect("the page ends with the table");
     let updates = std::env::var_os("UPDATE_DOCS").is_some();
