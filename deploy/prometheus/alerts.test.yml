@@ -95,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: A voter of highwater is away or behind.
+              summary: A voter of highwater is unreachable or lags.
               runbook_url: docs/operations.md#a-voter-is-missing
 
   - name: NodeWithoutVote
@@ -318,7 +318,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1, group: billing }
             exp_annotations:
-              summary: Group billing is over ten minutes behind.
+              summary: Group billing has a consumer lag of over ten minutes.
               runbook_url: docs/operations.md#consumer-lag
 
   - name: LongTransaction
@@ -333,7 +333,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: An open transaction at n1 holds up the readers of committed records.
+              summary: An open transaction at n1 holds up consumers with read_committed.
               runbook_url: docs/operations.md#a-transaction-stays-open
 
   - name: StoreFailing

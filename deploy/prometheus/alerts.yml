@@ -54,7 +54,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A voter of {{ $labels.job }} is away or behind."
+          summary: "A voter of {{ $labels.job }} is unreachable or lags."
           runbook_url: docs/operations.md#a-voter-is-missing
 
       - alert: HighwaterNodeWithoutVote
@@ -160,14 +160,14 @@ groups:
           summary: "Producers wait for {{ $labels.instance }} for over a second."
           runbook_url: docs/operations.md#slow-writes
 
-      # Set how late your groups may be.
+      # Set the consumer lag that your groups may have.
       - alert: HighwaterConsumerLag
         expr: highwater_group_lag_seconds > 600
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Group {{ $labels.group }} is over ten minutes behind."
+          summary: "Group {{ $labels.group }} has a consumer lag of over ten minutes."
           runbook_url: docs/operations.md#consumer-lag
 
       - alert: HighwaterLongTransaction
@@ -176,7 +176,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "An open transaction at {{ $labels.instance }} holds up the readers of committed records."
+          summary: "An open transaction at {{ $labels.instance }} holds up consumers with read_committed."
           runbook_url: docs/operations.md#a-transaction-stays-open
 
   # The times suit the default intervals: 15 minutes for records, and one for the metadata.

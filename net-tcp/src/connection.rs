@@ -542,7 +542,7 @@ impl<T: Stream, S: Service> Connection<T, S> {
             Alarm::Idle => return Err(CloseReason::Idle),
             Alarm::Login => {
                 return Err(CloseReason::Service(
-                    format!("the client has not logged in within {LOGIN_TIME_MAX:?}").into(),
+                    format!("the client has not authenticated within {LOGIN_TIME_MAX:?}").into(),
                 ));
             }
             Alarm::Unmute => self.muted_until = None,

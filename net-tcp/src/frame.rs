@@ -268,7 +268,7 @@ impl FrameReader {
             Some(protocol) => CloseReason::OtherProtocol(protocol),
             None => CloseReason::Service(
                 format!(
-                    "a request of {length} bytes came before the login: more than \
+                    "a request of {length} bytes came before authentication: more than \
                      sasl.server.max.receive.size"
                 )
                 .into(),

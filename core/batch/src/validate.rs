@@ -258,7 +258,7 @@ impl RecordCheck<'_> {
         }
         match source.at_end() {
             Ok(true) => Ok(()),
-            Ok(false) => Err((count, Fault::Format("bytes are left behind the last record"))),
+            Ok(false) => Err((count, Fault::Format("bytes are left after the last record"))),
             Err(fault) => Err((count, fault)),
         }
     }

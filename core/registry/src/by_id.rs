@@ -115,7 +115,9 @@ impl Asked {
         if let Some(hidden) = hidden {
             // The log names the topic. The client must not learn it.
             self.demand_on(Operation::Describe, Resource::topic(hidden.subject.topic()), &|| {
-                format!("The user lacks the right describe on the topics whose subjects have schema {name}.")
+                format!(
+                    "The user lacks the describe permission on the topics whose subjects have schema {name}."
+                )
             })?;
         }
         Err(Problem::new(Code::SchemaNotFound, format!("Schema {name} not found.")))

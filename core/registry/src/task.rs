@@ -206,7 +206,7 @@ impl Asked {
         let topic = subject.topic();
         self.demand_on(operation, Resource::topic(topic), &|| {
             format!(
-                "The user lacks the right {} on topic '{topic}', which subject '{subject}' needs.",
+                "The user lacks the {} permission on topic '{topic}', which subject '{subject}' needs.",
                 operation.word()
             )
         })
@@ -215,7 +215,7 @@ impl Asked {
     /// Demands a right on the cluster.
     pub(crate) fn demand_on_cluster(&self, operation: Operation) -> Result<(), Problem> {
         self.demand_on(operation, Resource::CLUSTER, &|| {
-            format!("The user lacks the right {} on the cluster.", operation.word())
+            format!("The user lacks the {} permission on the cluster.", operation.word())
         })
     }
 

@@ -148,7 +148,7 @@ impl LogState {
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert!(self.start.end <= self.end, "the log ends behind its beginning");
+        assert!(self.start.end <= self.end, "the log ends after its beginning");
         assert!(self.flushed <= self.end, "only what was appended is flushed");
         assert!(
             self.start.end == Offset::ZERO || self.snapshot.is_some_and(|newest| newest >= self.start),

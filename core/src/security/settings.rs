@@ -174,7 +174,7 @@ impl<'a> ListenerSettings<'a> {
             .find(|(_, class)| !class.starts_with("org.apache.kafka."))
         {
             return Err(format!(
-                "{setting} names a Java class that checks logins, and this broker runs no Java plug-ins"
+                "{setting} names a Java class that authenticates clients, and this broker runs no Java plug-ins"
             ));
         }
         let (setting, text) = self.find("sasl.jaas.config").unwrap_or_default();

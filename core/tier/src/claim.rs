@@ -115,19 +115,19 @@ impl fmt::Display for ClaimError {
         match self {
             Self::Store(error) => error.fmt(f),
             Self::Unreadable { generation, why } => {
-                write!(f, "the claim {} cannot be read: {why}", name(*generation))
+                write!(f, "the ownership marker {} cannot be read: {why}", name(*generation))
             }
             Self::WrongStore => f.write_str(
-                "this cluster has uploaded records, but the store has neither its claim nor its backups. Check \
+                "this cluster has uploaded records, but the store has neither its ownership marker nor its backups. Check \
                  highwater.tiering.url; all nodes must share a file:// directory, and it must be mounted. If the \
                  store is lost for good, `highwater backup reclaim` begins anew there",
             ),
             Self::ForeignBackup(cluster_id) => write!(
                 f,
-                "the store has no claim, but it has backups of the cluster {cluster_id}. Give this cluster another \
+                "the store has no ownership marker, but it has backups of the cluster {cluster_id}. Give this cluster another \
                  prefix in highwater.tiering.url"
             ),
-            Self::Backup(error) => write!(f, "a claim is missing in the store, and {error}"),
+            Self::Backup(error) => write!(f, "an ownership marker is missing in the store, and {error}"),
         }
     }
 }
@@ -197,7 +197,7 @@ fn decode(generation: u32, bytes: &[u8]) -> Result<Claim, ClaimError> {
     let unreadable = |why| ClaimError::Unreadable { generation, why };
     let claim: Claim = sealed::open(TAG, bytes).map_err(unreadable)?;
     if claim.generation != generation {
-        return Err(unreadable(FormatError::Malformed("it is the claim of another generation")));
+        return Err(unreadable(FormatError::Malformed("it is the ownership marker of another generation")));
     }
     Ok(claim)
 }

@@ -102,7 +102,7 @@ impl Page {
         check_order(&page.entries)?;
         let are_lower = page.entries.iter().all(|child| child.height < entry.height);
         if !are_lower || Entry::of_page(entry.id, &page.entries) != *entry {
-            return Err(FormatError::Malformed("it is not the page that the list names"));
+            return Err(FormatError::Malformed("it is not the page that the manifest names"));
         }
         Ok(page)
     }

@@ -90,7 +90,7 @@ impl Footer {
         let reaches_end = footer.blocks.last().is_none_or(|last| last.end == footer.end);
         let is_of_entry = (footer.start, footer.end, position) == (entry.start, entry.end, entry.bytes);
         if !ends_rise || !reaches_end || !is_of_entry {
-            return Err(FormatError::Malformed("it is not the piece that the list names"));
+            return Err(FormatError::Malformed("it is not the chunk that the manifest names"));
         }
         Ok(footer)
     }

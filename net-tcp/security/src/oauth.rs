@@ -94,7 +94,7 @@ impl Jwks {
             (Err(why), Source::File(_)) => return Err(why),
             // The provider may start together with this node, or even need it.
             (Err(why), Source::Http(..)) => {
-                tracing::warn!("{why}; logins by OAUTHBEARER wait until it gives its keys");
+                tracing::warn!("{why}; authentication by OAUTHBEARER waits until it gives its keys");
             }
             (Ok(()), _) => {}
         }

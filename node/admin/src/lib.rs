@@ -228,7 +228,7 @@ async fn on_node_runtime(State(admin): State<Admin>, request: Request, next: Nex
 
 const METRICS_PATH: &str = "/metrics";
 
-const NEEDS_PASSWORD: &str = "This cluster keeps strangers out, and the page shows every record. So it needs a password: set \
+const NEEDS_PASSWORD: &str = "This cluster is secured, and the web UI shows every record. So it needs a password: set \
                               highwater.admin.password and restart the node. Metrics and health need none.\n";
 
 /// What a panic in a page is told to have ended.

@@ -158,7 +158,7 @@ impl Page<'_> {
         let letters = counters.dead_letters.load(Relaxed);
         self.counter(
             "highwater_dead_letters",
-            "Records that share groups gave up and that were stored as dead letters",
+            "Records that share groups gave up and that were stored in a dead-letter queue",
             letters,
         )
     }
@@ -172,7 +172,7 @@ impl Page<'_> {
         )?;
         self.counter(
             "highwater_logins_failed",
-            "SASL logins that failed",
+            "SASL authentications that failed",
             counters.logins_failed.load(Relaxed),
         )?;
         self.counter(
@@ -436,7 +436,7 @@ impl Page<'_> {
             ),
             (
                 "highwater_share_group_letters_due",
-                "Records of this broker's partitions that are given up, and whose dead letters are not stored yet",
+                "Records of this broker's partitions that are given up, and whose dead-letter records are not stored yet",
                 |figures| figures.dying,
             ),
         ];

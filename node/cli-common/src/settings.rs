@@ -43,10 +43,10 @@ pub struct SettingsArgs {
     /// Listen for other nodes of the cluster here [default: where they know this node, or at a free port of 127.0.0.1]
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_listen: Option<String>,
-    /// Serve the page, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
+    /// Serve the web UI, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
     #[arg(long, value_name = "HOST:PORT")]
     pub admin: Option<String>,
-    /// Let the page send records
+    /// Let the web UI send records
     #[arg(long)]
     pub admin_write: bool,
     /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]

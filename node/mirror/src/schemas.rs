@@ -148,7 +148,7 @@ impl Mirrors {
     pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<(), String> {
         let Some(url) = &mirror.schemas_url else { return Ok(()) };
         if url.contains('@') {
-            let why = "its address is shown by `status`, so the login belongs into basic.auth.user.info";
+            let why = "its address is shown by `status`, so the credentials belong in basic.auth.user.info";
             return Err(why.to_owned());
         }
         let mut copier = self.open_registry(url, mirror)?;

@@ -172,7 +172,7 @@ async fn log_in(keys: &Keys, stream: &mut Socket) -> io::Result<()> {
         _ if !is_required => Ok(()),
         Ok(Ok(false)) => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "it does not log in, and highwater.peer.login is required here; while other nodes do not log in yet, set it \
+            "it does not authenticate, and highwater.peer.login is required here; while other nodes do not authenticate yet, set it \
              to accepted",
         )),
         Ok(Err(error)) => Err(error),

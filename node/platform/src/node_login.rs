@@ -108,16 +108,18 @@ impl NodeLogin {
             let first = receive(stream).await?;
             let Some(login) = login else {
                 send(stream, &format!("{REFUSAL}{NO_LOGINS}")).await?;
-                return Err(refused("it wants to log in, and highwater.peer.login is none here"));
+                return Err(refused("it wants to authenticate, and highwater.peer.login is none here"));
             };
             login.check(stream, &mechanism, first).await
         };
-        timeout(LOGIN_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(refused("its login takes too long")))
+        timeout(LOGIN_TIME_MAX, exchange)
+            .await
+            .unwrap_or_else(|_| Err(refused("its authentication takes too long")))
     }
 
     async fn check(&self, stream: &mut Socket, mechanism: &str, mut message: String) -> io::Result<()> {
         let Ok(mechanism @ Mechanism::Scram(_)) = Mechanism::of(mechanism) else {
-            return Err(refused("it names an unknown mechanism for its login"));
+            return Err(refused("it names an unknown mechanism for its authentication"));
         };
         let (security, nonce) = (self.users(), random_text());
         // Without settings there are no delegation tokens, and so nothing depends on the time.
@@ -145,7 +147,7 @@ impl NodeLogin {
         // The log must have the cause, also if the caller has not waited.
         let _ = send(stream, &format!("{REFUSAL}{told}")).await;
         Err(refused(format!(
-            "login failed for user {}: {cause}; nodes need the same account, or accounts of super users",
+            "authentication failed for user {}: {cause}; nodes need the same account, or accounts of super users",
             quoted(&exchange.user)
         )))
     }
@@ -179,11 +181,11 @@ async fn send(stream: &mut Socket, message: &str) -> io::Result<()> {
 async fn receive(stream: &mut Socket) -> io::Result<String> {
     let length = usize::from(stream.read_u16().await?);
     if length > MESSAGE_BYTES_MAX {
-        return Err(refused("a message of the login is too long"));
+        return Err(refused("an authentication message is too long"));
     }
     let mut bytes = vec![0; length];
     stream.read_exact(&mut bytes).await?;
-    String::from_utf8(bytes).map_err(|_| refused("a message of the login is no text"))
+    String::from_utf8(bytes).map_err(|_| refused("an authentication message is not text"))
 }
 
 /// The next message of the node that is called, unless it refuses.
@@ -191,13 +193,15 @@ async fn answer(stream: &mut Socket, user: &str) -> io::Result<String> {
     let message = receive(stream).await.map_err(|error| match error.kind() {
         kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => io::Error::new(
             kind,
-            "it closed the connection at our login; while nodes of an older release run, set highwater.peer.login=accepted",
+            "it closed the connection during our authentication; while nodes of an older release run, set highwater.peer.login=accepted",
         ),
         _ => error,
     })?;
     match message.strip_prefix(REFUSAL) {
         None => Ok(message),
         Some(NO_LOGINS) => Err(io::Error::new(io::ErrorKind::Unsupported, NO_LOGINS)),
-        Some(why) => Err(refused(format!("it refuses our login as {}: {}", quoted(user), quoted(why)))),
+        Some(why) => {
+            Err(refused(format!("it refuses our authentication as {}: {}", quoted(user), quoted(why))))
+        }
     }
 }

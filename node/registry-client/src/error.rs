@@ -54,7 +54,7 @@ impl RegistryError {
         match self {
             Self::Absent => "\n  --schema-registry URL names another registry",
             Self::Refused { status: 401, .. } => {
-                "\n  the login goes into basic.auth.user.info or bearer.auth.token of --config FILE, or into the address as \
+                "\n  the credentials go into basic.auth.user.info or bearer.auth.token of --config FILE, or into the address as \
                  USER:PASSWORD@HOST"
             }
             Self::Refused { code: 40401, .. } => "\n  `highwater schema list` shows what there is",

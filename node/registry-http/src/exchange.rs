@@ -107,7 +107,7 @@ impl RegistryPort {
         match &client.certified {
             Some(user) => Ok(format!("User:{user}").into()),
             None if self.entry.needs_login => {
-                let message = "The schema registry needs a login: a user of the broker with its password (Basic), or a token (Bearer).";
+                let message = "The schema registry needs credentials: a user of the broker with its password (Basic), or a token (Bearer).";
                 Err(Problem::new(Code::Unauthenticated, message))
             }
             None => Ok(ANONYMOUS.into()),

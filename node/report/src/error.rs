@@ -140,7 +140,7 @@ pub fn advice(error: &ClientError) -> &'static str {
             | ErrorCode::TransactionalIdAuthorizationFailed,
             _,
         ) => {
-            "\n  an administrator gives rights with `highwater acl allow`; the broker's log names the missing one"
+            "\n  an administrator authorizes users with `highwater acl allow`; the broker's log names the missing permission"
         }
         ClientError::UnsupportedApi(_) => "\n  the broker is too old or too new for this command",
         ClientError::TimedOut => {

@@ -163,7 +163,7 @@ fn human(explanations: &Explanations, shows_doors: bool) -> String {
 }
 
 fn door_table(doors: &[DoorRow]) -> String {
-    let mut table = table(["DOOR", "ADDRESS", "TLS", "WHO GETS IN", "RIGHTS"]);
+    let mut table = table(["LISTENER", "ADDRESS", "TLS", "WHO CAN CONNECT", "PERMISSIONS"]);
     for door in doors {
         let tls = if door.has_tls { "yes" } else { "no" };
         table.add_row([door.port.to_string().as_str(), &door.address, tls, &door.who, door.rights]);

@@ -86,7 +86,7 @@ const HINTS: &[Hint] = &[
     (
         &["serve"],
         &["-d"],
-        "serve stays in the foreground; systemd or `nohup highwater serve &` puts it behind",
+        "serve stays in the foreground; systemd or `nohup highwater serve &` runs it in the background",
     ),
     (
         &["topic"],
@@ -98,7 +98,7 @@ const HINTS: &[Hint] = &[
         &["--list", "--describe", "--delete", "--reset-offsets"],
         "the verb is a word here: `highwater group describe NAME`",
     ),
-    (&["group"], &["--all-groups"], "`highwater group list` shows all groups and how far they are behind"),
+    (&["group"], &["--all-groups"], "`highwater group list` shows all groups and their consumer lag"),
     (&["topic"], &["--under-replicated-partitions"], "`highwater cluster under-replicated` shows those"),
     (&["group"], &["seek"], "`highwater group reset-offsets` moves a group"),
     (

@@ -73,7 +73,7 @@ enum Command {
     RandomUuid,
     /// Run a cluster on this machine
     Dev(dev::DevArgs),
-    /// Run your tests against a fresh cluster, with failures that can be repeated
+    /// Run your tests against a fresh cluster, with injected faults that can be replayed
     Test(test::TestArgs),
     /// See a cluster work, lose nodes and lose nothing
     #[command(subcommand)]
@@ -96,15 +96,15 @@ enum Command {
     /// List, describe and abort transactions
     #[command(subcommand, aliases = ["transaction", "transactions"])]
     Txn(txn::TxnCommand),
-    /// Run a command for each record of a topic, with retries and dead letters
+    /// Run a command for each record of a topic, with retries and a dead-letter queue
     Work(work::WorkArgs),
-    /// Show records that share groups have given up, and send them back
+    /// Show and redrive the dead-letter queues of share groups
     #[command(subcommand)]
     Dlq(dlq::DlqCommand),
     /// Register, check, import and export the schemas of records
     #[command(subcommand, aliases = ["schemas", "registry"])]
     Schema(schema::SchemaCommand),
-    /// Make certificates and settings for a cluster with TLS, logins and ACLs
+    /// Make certificates and settings for a cluster with TLS, authentication and ACLs
     #[command(subcommand)]
     Secure(secure::SecureCommand),
     /// Add, list and remove users
@@ -113,7 +113,7 @@ enum Command {
     /// Allow, deny, list and explain what users may do
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
-    /// Copy another cluster with its offsets, and move applications here
+    /// Copy another cluster with its offsets, for migration or disaster recovery
     #[command(subcommand, alias = "mirrors")]
     Mirror(mirror::MirrorCommand),
     /// Show the backups in the object store, or write one now

@@ -23,12 +23,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One node, without troubles.
+    /// One node, without faults.
     pub fn start() -> Result<Self, Error> {
         Self::start_with(Options::default())
     }
 
-    /// Under `highwater test` the cluster takes that run's troubles, and at least its number of nodes.
+    /// Under `highwater test` the cluster takes that run's faults, and at least its number of nodes.
     pub fn start_with(options: Options) -> Result<Self, Error> {
         Self::start_from(options.into())
     }
@@ -52,7 +52,7 @@ impl Cluster {
         &self.schema_registry
     }
 
-    /// For `highwater test`, which tells of troubles that met no request by itself.
+    /// For `highwater test`, which tells of faults that met no request by itself.
     #[doc(hidden)]
     pub const fn keep_quiet(&mut self) {
         self.tells_unmet = false;

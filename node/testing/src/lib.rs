@@ -11,7 +11,7 @@
 //! ```
 //!
 //! The nodes are production brokers whose disks and network lie in memory. Clients reach each through a proxy, which
-//! causes the [`Trouble`]s and writes the [`Timeline`].
+//! injects the faults ([`Trouble`]) and writes the [`Timeline`].
 //!
 //! Under `--cfg madsim`, `simulate` takes the place of `Cluster`: then clients, time and network follow from a seed, too.
 

@@ -11,13 +11,13 @@ use std::path::Path;
 pub struct Options {
     /// How many nodes it has. Their ids begin with 1.
     pub nodes: i32,
-    /// Draws troubles for each topic and group that clients use.
+    /// Draws faults for each topic and group that clients use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
     /// Settings of the brokers, by Kafka's names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
-    /// Troubles besides those of the seed.
+    /// Faults besides those of the seed.
     #[serde(rename = "trouble", skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Trouble>,
 }

@@ -1,4 +1,4 @@
-//! Services that a test hands to the cluster, so that a trouble can kill them between two of their requests.
+//! Services that a test hands to the cluster, so that a fault can kill them between two of their requests.
 
 use highwater_core::sorted::SortedSet;
 use std::fmt;
@@ -78,7 +78,7 @@ impl Service {
         &self.bootstrap
     }
 
-    /// Waits until a trouble wants the service dead.
+    /// Waits until a fault wants the service dead.
     pub async fn doomed(&self) {
         self.services.until(|state| state.doomed.contains(&self.id)).await;
     }

@@ -56,7 +56,7 @@ pub struct Setup {
     /// The id of the first node; 1 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_node_id: Option<i32>,
-    /// The port of the first node. The others take the ports behind it. By default each takes a free one.
+    /// The port of the first node. The others take the ports after it. By default each takes a free one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// See [`Options::seed`].
@@ -71,7 +71,7 @@ pub struct Setup {
     /// The topics that exist from the start, with their numbers of partitions.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, i32>,
-    /// Troubles besides those of the seed.
+    /// Faults besides those of the seed.
     #[serde(rename = "trouble", skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Fault>,
     #[doc(hidden)]
@@ -133,7 +133,7 @@ impl Setup {
         Options { nodes: self.nodes, seed: self.seed, settings: self.settings.clone(), troubles }
     }
 
-    /// Whether topics get the number of partitions that a setting gives them, whatever a trouble says.
+    /// Whether topics get the number of partitions that a setting gives them, whatever a fault says.
     #[doc(hidden)]
     pub fn sets_default_partitions(&self) -> bool {
         self.settings.contains_key(DEFAULT_PARTITIONS)

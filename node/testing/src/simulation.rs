@@ -11,7 +11,7 @@ const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 /// In simulated time, without what `advance` skips.
 const TIME_MAX: Duration = Duration::from_secs(3600);
 
-/// Runs a test against three nodes, with the troubles of the seed. The same seed gives the same run.
+/// Runs a test against three nodes, with the faults of the seed. The same seed gives the same run.
 ///
 /// If the test panics, or takes more than a simulated hour, its timeline is saved and the panic goes on.
 pub fn simulate<F>(seed: u64, test: impl FnOnce(World) -> F) -> F::Output
@@ -21,7 +21,7 @@ where
     simulate_with(seed, Options { nodes: 3, seed: Some(seed), ..Options::default() }, test)
 }
 
-/// As [`simulate`], with the troubles of the options. `seed` decides time and network.
+/// As [`simulate`], with the faults of the options. `seed` decides time and network.
 pub fn simulate_with<F>(seed: u64, options: Options, test: impl FnOnce(World) -> F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,

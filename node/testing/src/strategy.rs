@@ -1,4 +1,4 @@
-//! Troubles for proptest, with the feature `proptest`.
+//! Faults for proptest, with the feature `proptest`.
 
 use crate::trouble::draws::choices;
 use crate::{Request, Trouble};
@@ -7,7 +7,7 @@ use proptest::sample::select;
 
 const TROUBLES_MAX: usize = 6;
 
-/// Up to six troubles, each at one of the first `nth_max` requests of its kind. They shrink to fewer and earlier ones.
+/// Up to six faults, each at one of the first `nth_max` requests of its kind. They shrink to fewer and earlier ones.
 ///
 /// Panics if seeds draw nothing for any of these requests: for `Heartbeat` and `LeaveGroup`.
 pub fn troubles(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {

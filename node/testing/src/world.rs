@@ -203,7 +203,7 @@ impl World {
         self.shared.plan.lock().add(Fault::new(request, FaultEffect::LoseAnswer));
     }
 
-    /// Adds any trouble. Its requests count from now.
+    /// Adds any fault. Its requests count from now.
     pub fn trouble(&self, trouble: Trouble) -> Result<(), Error> {
         self.fault(trouble.into())
     }
@@ -220,21 +220,21 @@ impl World {
         Ok(())
     }
 
-    /// Hands a service to the cluster, so that troubles can kill it. Dropping the handle takes it back.
+    /// Hands a service to the cluster, so that faults can kill it. Dropping the handle takes it back.
     pub fn service(&self) -> Service {
         let addresses: Vec<_> =
             self.shared.machines.iter().map(|it| it.service_address.to_string()).collect();
         self.shared.services.add(addresses.join(","))
     }
 
-    /// Says that a test begins. Sweeps then bring troubles to each test, and the timeline is divided into tests.
+    /// Says that a test begins. Sweeps then bring faults to each test, and the timeline is divided into tests.
     pub fn begin_test(&self, test: &str) {
         self.shared.plan.lock().usage.begin_test(test);
         self.shared.readers.lock().forget_fetches();
         self.shared.journal.lock().begin_test(test);
     }
 
-    /// Says that a test has ended. Returns the troubles that it has set and that have met no request.
+    /// Says that a test has ended. Returns the faults that it has set and that have met no request.
     pub fn end_test(&self, test: &str, has_failed: bool) -> Vec<Fault> {
         self.shared.journal.lock().end_test(test, has_failed);
         if has_failed {
@@ -286,12 +286,12 @@ impl World {
         Timeline { troubles, ..self.shared.journal.lock().timeline() }
     }
 
-    /// The troubles of the seed or the setup that have happened. [`Timeline::troubles`] has only what a [`Trouble`] can say of them.
+    /// The faults of the seed or the setup that have happened. [`Timeline::troubles`] has only what a [`Trouble`] can say of them.
     pub fn faults_met(&self) -> Vec<Fault> {
         self.shared.plan.lock().happened.clone()
     }
 
-    /// The troubles of the setup and of tests that have met no request so far.
+    /// The faults of the setup and of tests that have met no request so far.
     pub fn faults_unmet(&self) -> Vec<Fault> {
         self.shared.plan.lock().unmet(|origin| *origin != Origin::Seed)
     }

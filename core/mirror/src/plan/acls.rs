@@ -169,7 +169,7 @@ impl Draft<'_> {
         }
         let sentence = |acl: &Acl| {
             format!(
-                "The source has removed this ACL, and it stays here so that the writer can move: {acl}. `highwater acl remove` ends that."
+                "The source has removed this ACL, and it stays here so that the producer can move: {acl}. `highwater acl remove` ends that."
             )
         };
         self.findings.extend(kept.iter().map(|acl| Finding::new(Verdict::Note, sentence(acl))));
@@ -251,7 +251,7 @@ impl Draft<'_> {
             )
         } else if !parts.is_empty() {
             let sentence = format!(
-                "This ACL is copied for all operations but writing, so that a writer can move: {acl}. {way_out}."
+                "This ACL is copied for all operations but writing, so that a producer can move: {acl}. {way_out}."
             );
             Finding::new(Verdict::Note, sentence)
         } else if may_be_fence || copied.is_empty() {
@@ -284,7 +284,7 @@ impl Draft<'_> {
             let covered = [Kind::Copied, Kind::Promoted].map(|kind| topics.covered(denial, kind)).concat();
             if !covered.is_empty() {
                 let sentence = format!(
-                    "This copied ACL denies writes here, too: {denial}. If it was meant to move a writer, `highwater acl remove` ends it."
+                    "This copied ACL denies writes here, too: {denial}. If it was meant to move a producer, `highwater acl remove` ends it."
                 );
                 self.findings.push(Finding::new(Verdict::Note, sentence).about(covered));
             }

@@ -182,7 +182,11 @@ fn a_writer_whose_grant_the_source_removes_keeps_only_the_right_to_write() {
     let by_prefix = Acl { pattern: Pattern::Prefixed, ..allow("kept", "rid") };
     follow_acls(&mut world, &[allow("app", TOPIC), allow("kept", TOPIC)]);
     let found = follow_acls(&mut world, std::slice::from_ref(&by_prefix));
-    assert_eq!(found.iter().filter(|it| it.contains("so that the writer can move")).count(), 1, "{found:?}");
+    assert_eq!(
+        found.iter().filter(|it| it.contains("so that the producer can move")).count(),
+        1,
+        "{found:?}"
+    );
     let writes = Acl { operation: Operation::Write, ..allow("app", TOPIC) };
     let here = |world: &World| SortedSet::from_iter(world.image.security().acls.iter().cloned());
     assert_eq!(here(&world), [by_prefix.clone(), writes.clone()].into_iter().collect());

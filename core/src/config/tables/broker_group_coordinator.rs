@@ -7,9 +7,9 @@ definitions! {
     GROUP_COORDINATOR:
 
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Whether the broker creates the topic for the dead letters of a share group when it is needed.";
+        "Whether the broker creates the dead-letter topic of a share group when it is needed.";
     "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), Valid::Any, Medium, ReadOnly, Implemented,
-        "How the names of topics for dead letters begin. Empty allows any name.";
+        "How the names of dead-letter topics begin. Empty allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
         Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group. \

@@ -57,7 +57,7 @@ definitions! {
          leaders. It counts as well again once its disk has answered promptly for as long.";
     "highwater.log.step.bytes", Int, Some("1048576"), Valid::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
         "Bytes of a log that the broker handles in one step when it loads a coordinator, recovers, writes \
-         a compacted segment, counts a lag or reads dead letters. Lower it only to test such steps.";
+         a compacted segment, counts a lag or reads dead-letter records. Lower it only to test such steps.";
     "highwater.metadata.spare.bytes", Int, Some("262144"), Valid::AtLeast(1024), Low, ReadOnly, Implemented,
         "Bytes that are reserved for the metadata log, so that topics can be deleted on a full disk.";
     "highwater.scrub.bytes.per.second", Long, Some("4194304"),
@@ -128,7 +128,7 @@ definitions! {
     "log.flush.offset.checkpoint.interval.ms", Int, Some("60000"),
         Valid::AtLeast(0), High, ReadOnly, Implemented,
         "Milliseconds after which the broker saves again how far its logs are flushed. After a crash \
-         it checks the records behind that point, so a shorter interval makes the next start faster.";
+         it checks the records after that point, so a shorter interval makes the next start faster.";
     "log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"),
         Valid::Any, High, ReadOnly, Implemented,
         "Flush interval in milliseconds where log.flush.interval.ms is not set. Here it is a deadline \

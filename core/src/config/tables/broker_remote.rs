@@ -87,5 +87,5 @@ definitions! {
         "Start of the names of settings for the class in remote.log.storage.manager.class.name.";
     "remote.log.storage.system.enable", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
         "Whether the node refuses to start without an object store. It need not be set: \
-         highwater.tiering.url turns tiering on.";
+         highwater.tiering.url turns tiered storage on.";
 }

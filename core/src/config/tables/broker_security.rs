@@ -13,10 +13,10 @@ definitions! {
         "StandardAuthorizer, with or without its Java package, turns ACLs on. Set it on every node, \
          controllers included.";
     "connection.failed.authentication.delay.ms", Int, Some("100"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
-        "Milliseconds after which a failed login is answered. They double while an address keeps failing \
+        "Milliseconds after which a failed authentication is answered. They double while an address keeps failing \
          as one user, up to 16 times as many.";
     "connections.max.reauth.ms", Long, Some("0"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which a client must log in again; 0 is never. A changed password counts for \
+        "Milliseconds after which a client must authenticate again; 0 is never. A changed password counts for \
          open connections only then.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         Valid::AtLeast(1), Low, ReadOnly, Accepted,
@@ -29,10 +29,10 @@ definitions! {
     "delegation.token.secret.key", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
         "Secret that signs delegation tokens; all nodes need the same. Without one there are no tokens.";
     "highwater.admin.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Whether the page, metrics and health are served by HTTPS. They use the ssl settings of a \
+        "Whether the web UI, metrics and health are served by HTTPS. They use the ssl settings of a \
          listener named admin.";
     "highwater.peer.login", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
-        "Logins between nodes, with username and password of sasl.jaas.config. A running cluster goes \
+        "Authentication between nodes, with username and password of sasl.jaas.config. A running cluster goes \
          from 'none' over 'accepted' and 'preferred' to 'required'. If it is not set, Kafka's settings \
          for controllers and between brokers decide.";
     "highwater.peer.tls", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
@@ -48,16 +48,16 @@ definitions! {
         "Whether the schema registry is served by HTTPS. It uses the ssl settings of a listener named \
          schemas.";
     "principal.builder.class", Class, None, Valid::Any, Medium, PerBroker, Refused,
-        "Java class that turns a login or certificate into the name of a user. This broker runs no \
+        "Java class that turns SASL credentials or a certificate into the name of a user. This broker runs no \
          Java plug-ins.";
     "sasl.client.callback.handler.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
-        "Java class that supplies credentials when a broker logs in to another by SASL.";
+        "Java class that supplies credentials when a broker authenticates to another by SASL.";
     "sasl.enabled.mechanisms", List, Some("GSSAPI"), Valid::Any, Medium, PerBroker, Implemented,
-        "Mechanisms by which clients log in: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A SASL \
+        "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A SASL \
          listener needs this setting, because there is no GSSAPI here.";
     "sasl.jaas.config", Password, None, Valid::Any, Medium, PerBroker, Implemented,
         "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN. With username and \
-         password a node logs in to the others.";
+         password a node authenticates to the others.";
     "sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), Valid::Any, Medium, PerBroker, Accepted,
         "Path of the kinit program for Kerberos.";
     "sasl.kerberos.min.time.before.relogin", Long, Some("60000"), Valid::Any, Medium, PerBroker, Accepted,
@@ -161,10 +161,10 @@ definitions! {
     "sasl.server.callback.handler.class", Class, None, Valid::Any, Medium, ReadOnly, Accepted,
         "Java class that checks the credentials of SASL clients.";
     "sasl.server.max.receive.size", Int, Some("524288"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Bytes that a client may send in one message before its SASL login is complete.";
+        "Bytes that a client may send in one message before its SASL authentication is complete.";
     "security.inter.broker.protocol", String, Some("PLAINTEXT"),
         Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Implemented,
-        "Whether nodes speak TLS and log in among themselves; see highwater.peer.tls and \
+        "Whether nodes use TLS and authenticate to each other; see highwater.peer.tls and \
          highwater.peer.login.";
     "security.providers", String, None, Valid::Any, Low, ReadOnly, Refused,
         "Java classes that supply cryptography to Kafka. This broker runs no Java plug-ins.";
@@ -203,7 +203,7 @@ definitions! {
         "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM. The content of the file decides \
          among these.";
     "ssl.principal.mapping.rules", String, Some("DEFAULT"), Valid::Any, Low, ReadOnly, Implemented,
-        "Rules that shorten the names in client certificates to user names; the first that fits wins.";
+        "Rules that shorten the names in client certificates (mTLS) to user names; the first that fits wins.";
     "ssl.protocol", String, Some("TLSv1.3"), Valid::Any, Medium, PerBroker, Accepted,
         "TLS version with which Kafka sets up its connections.";
     "ssl.provider", String, None, Valid::Any, Medium, PerBroker, Accepted,

@@ -13,7 +13,7 @@ definitions! {
         "Whether every topic is saved in the object store, also those that stay whole on the disk.";
     "highwater.tiering.block.bytes", Int, Some("1048576"),
         Valid::Between(1, 268_435_456), Low, ClusterWide, Implemented,
-        "Bytes of a piece that one request reads from the object store. Larger blocks need fewer \
+        "Bytes of a chunk that one request reads from the object store. Larger blocks need fewer \
          requests and more memory.";
     "highwater.tiering.ca.file", String, None, Valid::Any, Low, ClusterWide, Implemented,
         "PEM file with the certificates to trust at the object store's endpoint, instead of those of the \
@@ -29,7 +29,7 @@ definitions! {
         "Key of a service account for Google Cloud Storage: the path of its JSON file, or that file's \
          text.";
     "highwater.tiering.interval.ms", Long, Some("900000"), Valid::AtLeast(1), High, ClusterWide, Implemented,
-        "Milliseconds after which new records are uploaded even if they do not fill a piece. A restore \
+        "Milliseconds after which new records are uploaded even if they do not fill a chunk. A restore \
          loses the records that were not uploaded.";
     "highwater.tiering.kms.key.id", String, None, Valid::Any, Medium, ClusterWide, Implemented,
         "Id, alias or ARN of the KMS key with which S3 encrypts each new object. Without it, the \
@@ -40,13 +40,13 @@ definitions! {
          change.";
     "highwater.tiering.page.entries", Int, Some("128"),
         Valid::Between(2, 4096), Low, ClusterWide, Implemented,
-        "Entries in one page of a partition's list of pieces.";
+        "Entries in one page of a partition's manifest, which lists its chunks.";
     "highwater.tiering.path.style", Boolean, None, Valid::Any, Low, ClusterWide, Implemented,
         "Whether requests to S3 name the bucket in the path rather than in the host. If it is not set, \
          they do so at an endpoint of your own, and for a bucket whose name has a dot.";
     "highwater.tiering.piece.bytes", Int, Some("16777216"),
         Valid::Between(1, 268_435_456), Medium, ClusterWide, Implemented,
-        "Bytes of records that a leader collects for one object. Larger pieces need fewer requests \
+        "Bytes of records that a leader collects for one chunk (a piece) in the object store. Larger chunks need fewer requests \
          and more memory.";
     "highwater.tiering.proxy", Password, None, Valid::Any, Medium, ClusterWide, Implemented,
         "HTTP proxy through which the node reaches the object store: http://HOST:PORT, or \
@@ -67,11 +67,11 @@ definitions! {
         "Milliseconds for which a node that stops in order, or the deletion of a topic, waits for \
          the backup to become current. A deletion waits 5 seconds at most.";
     "highwater.tiering.storage.class", String, None, Valid::Any, Low, ClusterWide, Implemented,
-        "Storage class of new pieces, such as STANDARD_IA; at Azure their access tier. Archive classes \
+        "Storage class of new chunks, such as STANDARD_IA; at Azure their access tier. Archive classes \
          are refused, because their objects cannot be read at once.";
     "highwater.tiering.upload.memory.bytes", Long, Some("50331648"),
         Valid::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Bytes of memory for the pieces that a node is uploading.";
+        "Bytes of memory for the chunks that a node is uploading.";
     "highwater.tiering.url", String, None, Valid::Any, High, ClusterWide, Implemented,
         "The cluster's object store: file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
          az://CONTAINER/PREFIX. With it, topics can be tiered, and the cluster saves its metadata there.";

@@ -14,13 +14,13 @@ definitions! {
     "consumer.session.timeout.ms", Int, Some("45000"), Valid::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), Valid::Any, Medium, ClusterWide, Implemented,
-        "Whether a dead letter of a share group holds the record itself, with its key, headers and \
+        "Whether a dead-letter record of a share group holds the original record, with its key, headers and \
          time. Otherwise it only says which record it was.";
     "errors.deadletterqueue.topic.name", String, Some(""), Valid::Any, Medium, ClusterWide, Implemented,
         "Topic for the records that a share group gives up on. Empty drops them.";
     "highwater.deadletterqueue.rate.max", Int, Some("0"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Dead letters of one partition in a minute from which on a share group pauses there, so that a \
-         broken database does not turn a whole topic into dead letters. 0 never pauses.";
+        "Dead-letter records per minute and partition at which a share group pauses that partition, so \
+         that a broken database does not send a whole topic to the dead-letter queue. 0 never pauses.";
     "highwater.retry.delay.factor", Double, Some("2.0"), Valid::Any, Medium, ClusterWide, Implemented,
         "By how much each pause between two deliveries of a record grows to the next, from 1 on.";
     "highwater.retry.delay.max.ms", Long, Some("3600000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,

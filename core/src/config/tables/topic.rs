@@ -27,8 +27,8 @@ definitions! {
         "Milliseconds for which a compacted topic still shows that a key was deleted. Raise it if \
          consumers may be away for longer.";
     "errors.deadletterqueue.group.enable", Boolean, Some("false"), Valid::Any, Medium, ClusterWide, Implemented,
-        "Whether share groups may write their dead letters to this topic. Topics that the broker \
-         creates for that have it.";
+        "Whether share groups may use this topic as a dead-letter queue. It is on for the dead-letter \
+         topics that the broker creates.";
     "file.delete.delay.ms", Long, Some("60000"), Valid::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which the files of deleted segments stay on the disk, so that running reads \
          can finish.";

@@ -27,7 +27,9 @@ fn check_dead_letters(layers: &Layers<'_>, settings: &ConfigMap) -> Result<(), S
         return Ok(());
     };
     if topic.starts_with("__") {
-        return Err(format!("{NAME}={topic} is no name for a topic of dead letters: it begins with '__'"));
+        return Err(format!(
+            "{NAME}={topic} is not a valid name for a dead-letter topic: it begins with '__'"
+        ));
     }
     topic_name::validate(topic).map_err(|error| format!("{NAME}={topic}: {error}"))?;
     let prefix = BROKER.definition(PREFIX).and_then(|definition| layers.broker(definition).text);

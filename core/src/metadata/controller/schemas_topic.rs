@@ -24,7 +24,7 @@ pub(super) fn check_deletion(topic: TopicId) -> Result<(), ApiError> {
     }
     let message = format!(
         "{SCHEMAS_TOPIC} cannot be deleted: records need its schemas, and their ids would be given again. If its replicas are \
-         lost, `highwater cluster elect {SCHEMAS_TOPIC} --unclean` shows the way back."
+         lost, `highwater cluster elect {SCHEMAS_TOPIC} --unclean` shows how to recover."
     );
     Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }

@@ -112,8 +112,8 @@ pub enum SweepError {
 impl fmt::Display for SweepError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Overtaken => f.write_str("another cluster has claimed the store"),
-            Self::Contested => f.write_str("a second cluster has run with the same claim"),
+            Self::Overtaken => f.write_str("another cluster has taken ownership of the store"),
+            Self::Contested => f.write_str("a second cluster has run with the same ownership marker"),
             Self::Store(error) => error.fmt(f),
             Self::Basis(error) => error.fmt(f),
             Self::ForeignBasis(name) => write!(f, "another cluster has written the backup {name}"),

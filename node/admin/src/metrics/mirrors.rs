@@ -21,7 +21,7 @@ impl Page<'_> {
         self.by_mirror_topic("highwater_mirror_lag_records", help, &mirrors, |topic| topic.lag.records)?;
         let help = "Offsets that the source deleted before they were copied";
         self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
-        let help = "Offsets at the source behind those at which a topic was promoted or failed over";
+        let help = "Offsets at the source after those at which a topic was promoted or failed over";
         self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
             Some(topic.source_grown)
         })

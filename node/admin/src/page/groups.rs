@@ -34,7 +34,7 @@ pub(super) struct Groups {
 /// Takes the next look, while the node runs.
 pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Option<Groups> {
     let client = viewer.upgrade()?.client();
-    let tell = |error| tracing::debug!(%error, "groups for the page");
+    let tell = |error| tracing::debug!(%error, "groups for the web UI");
     let listed = match client {
         Ok(client) => listing(&client, None, tell).await.map_err(|error| error.to_string()),
         Err(why) => Err(why),

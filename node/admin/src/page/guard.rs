@@ -65,23 +65,23 @@ impl Denial {
     pub(super) fn why(&self) -> String {
         match self {
             Self::Unprotected => {
-                "Other machines can reach this port, so the page needs a password: set highwater.admin.password \
+                "Other machines can reach this port, so the web UI needs a password: set highwater.admin.password \
                  (HIGHWATER_ADMIN_PASSWORD). Metrics and health need none.\n"
             }
             Self::Password => {
-                "The page needs the password in highwater.admin.password; any user name will do. A proxy that asks for \
+                "The web UI needs the password in highwater.admin.password; any user name will do. A proxy that asks for \
                  passwords of its own must send this one on, as Authorization: Bearer PASSWORD.\n"
             }
             Self::Host => {
-                "Without a password the page answers only to localhost and 127.0.0.1: set highwater.admin.password to use \
+                "Without a password the web UI answers only to localhost and 127.0.0.1: set highwater.admin.password to use \
                  another name.\n"
             }
-            Self::Origin => "The page does not answer to pages of other sites.\n",
+            Self::Origin => "The web UI does not answer to pages of other sites.\n",
             Self::PassedOn(trace) => {
                 return format!(
                     "A proxy has passed this request on: {trace}.\nWhoever reaches the proxy would read every record, so the \
-                     page needs a password here: set highwater.admin.password (HIGHWATER_ADMIN_PASSWORD) and restart the \
-                     node.\nA browser on the node's own machine needs none if it goes to the page directly.\n"
+                     web UI needs a password here: set highwater.admin.password (HIGHWATER_ADMIN_PASSWORD) and restart the \
+                     node.\nA browser on the node's own machine needs none if it goes to the web UI directly.\n"
                 );
             }
         }
@@ -110,7 +110,10 @@ impl Guard {
         let now = Instant::ZERO + self.started.elapsed();
         let mut guesses = self.guesses.lock();
         if is_wrong && let Some(suppressed) = guesses.notices.are_due(now, from) {
-            tracing::warn!(suppressed, "login failed at the page: the password from {from} is wrong");
+            tracing::warn!(
+                suppressed,
+                "authentication failed at the web UI: the password from {from} is wrong"
+            );
         }
         WRONG_PASSWORD_DELAY * guesses.attempts.delays(now, from, "", is_wrong)
     }

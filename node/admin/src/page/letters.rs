@@ -112,7 +112,7 @@ impl View for Letters {
                 self.memory = None;
                 if self.seen.replace((0, SortedMap::new())).is_none() {
                     let note = format!(
-                        "Topic {} does not exist yet: the first letter creates it.",
+                        "Topic {} does not exist yet: the first dead-letter record creates it.",
                         self.asked.topic
                     );
                     return Ok(Look { letters: Vec::new(), next: None, notes: vec![note] });
@@ -152,7 +152,7 @@ pub(super) struct Chosen {
 /// Sends letters back, and says what became of them.
 pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, String> {
     if chosen.all != chosen.letters.is_empty() {
-        return Err("name letters, or all of them".to_owned());
+        return Err("name dead-letter records, or all of them".to_owned());
     }
     let client = viewer.client()?;
     // Whoever closes the page does not stop it halfway.

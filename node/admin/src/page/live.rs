@@ -40,7 +40,7 @@ pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
     }
     let (events, reader) = mpsc::channel::<Event>(2);
     // Polled by the connection's own task, a panic would not be contained.
-    tokio::spawn(contained("a view of the page", async move {
+    tokio::spawn(contained("a view of the web UI", async move {
         let mut shown = String::new();
         loop {
             let look = tokio::select! {

@@ -101,7 +101,7 @@ async fn watch(guard: Guard, request: Request, next: Next) -> Response {
         refused => refused,
     };
     match seen {
-        Ok(()) => contained("the page", next.run(request)).await,
+        Ok(()) => contained("the web UI", next.run(request)).await,
         Err(refusal) => {
             let mut response = (refusal.status(), refusal.why()).into_response();
             if refusal == Denial::Password {

@@ -66,7 +66,7 @@ pub(super) fn trace<B>(request: &Request<B>, our_port: u16) -> Option<String> {
     let port = host.parse::<Authority>().ok().map(|host| host.port_u16().unwrap_or(80));
     if port.is_some_and(|port| port != our_port) {
         return Some(format!(
-            "it was sent to {host}, and the page listens at port {our_port} (a tunnel needs the same port at both ends: \
+            "it was sent to {host}, and the web UI listens at port {our_port} (a tunnel needs the same port at both ends: \
              ssh -L {our_port}:127.0.0.1:{our_port})"
         ));
     }

@@ -72,7 +72,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         loop {
             let begun = Instant::now();
             let last = self.work.lock().last.clone();
-            let made = tokio::spawn(contained("a view of the page", (self.make)(last)));
+            let made = tokio::spawn(contained("a view of the web UI", (self.make)(last)));
             // Whoever looks misses one that panics, and the log has it.
             if let Ok(made) = made.await {
                 let Some(made) = made.map(Arc::new) else { return };

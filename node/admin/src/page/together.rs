@@ -38,7 +38,7 @@ fn merged(views: Router, asked: Vec<(String, String)>) -> Response {
     let (events, reader) = mpsc::channel(names.len());
     for (id, name) in names.into_iter().enumerate() {
         let (views, events) = (views.clone(), events.clone());
-        tokio::spawn(contained("a view of the page", async move {
+        tokio::spawn(contained("a view of the web UI", async move {
             tokio::select! {
                 biased;
                 () = events.closed() => {}

@@ -73,7 +73,7 @@ fn check_rights<'a>(
             check(
                 Alter,
                 Resource::CLUSTER,
-                " A setting of TLS or SASL needs it, since it decides who can log in.",
+                " A setting of TLS or SASL needs it, since it decides who can authenticate.",
             )?;
         }
         // Backups of the metadata have every user's credentials.

@@ -183,7 +183,7 @@ impl Access {
 
 /// Why something is refused, for an answer that has room for it.
 pub(super) fn lacks(operation: Operation, on: &str) -> String {
-    format!("The user lacks the right {} on {on}.", operation.word())
+    format!("The user lacks the {} permission on {on}.", operation.word())
 }
 
 /// What every request may use.

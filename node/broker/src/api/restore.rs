@@ -107,7 +107,7 @@ fn read(call: &Call<'_>, request: &RestoreRequest) -> Result<Restoration, Restor
         let acls = restoration.acls_beside(&call.metadata().image().security().acls);
         if ![Alter, AlterConfigs].into_iter().all(|operation| rights.would_allow_on_cluster(&acls, operation))
         {
-            let why = "The ACLs of the backup would take this user's rights on the cluster away. Restore as a user of \
+            let why = "The ACLs of the backup would take this user's permissions on the cluster away. Restore as a user of \
                        super.users, or first allow this user alter and alter-configs on the cluster.";
             return Err(RestoreResponse::refused(ErrorCode::PolicyViolation, why.to_owned()));
         }

@@ -67,7 +67,7 @@ impl fmt::Display for DoorRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { port, address, who, rights, .. } = self;
         let tls = if self.has_tls { "with" } else { "without" };
-        write!(f, "{port} at {address}, {tls} TLS: {who}; rights: {rights}")
+        write!(f, "{port} at {address}, {tls} TLS: {who}; permissions: {rights}")
     }
 }
 
@@ -163,13 +163,15 @@ impl Doors {
 fn how_to_close(port: &Port) -> String {
     match port {
         Port::Clients(_) => {
-            format!("give it SASL or ssl.client.auth=required, or use ACLs that leave {ANONYMOUS} no rights")
+            format!(
+                "give it SASL or ssl.client.auth=required, or use ACLs that leave {ANONYMOUS} no permissions"
+            )
         }
         Port::Nodes => {
             format!("whoever reaches it may do everything: set {TLS}=required or {LOGIN}=required")
         }
         Port::Page | Port::Metrics => "set highwater.admin.password".to_owned(),
-        Port::Schemas => format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no rights"),
+        Port::Schemas => format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no permissions"),
     }
 }
 
@@ -179,8 +181,10 @@ fn proof_of_clients(settings: ListenerSettings<'_>) -> Option<String> {
     let needs_certificate = protocol.has_tls && settings.client_auth() == ClientAuth::Required;
     let mechanisms = Vec::from_iter(settings.mechanisms().map(|mechanism| mechanism.name())).join(", ");
     match (protocol.has_sasl, needs_certificate) {
-        (true, true) => Some(format!("clients with a trusted certificate and a login ({mechanisms})")),
-        (true, false) => Some(format!("clients with a login ({mechanisms})")),
+        (true, true) => {
+            Some(format!("clients with a trusted certificate and SASL credentials ({mechanisms})"))
+        }
+        (true, false) => Some(format!("clients with SASL credentials ({mechanisms})")),
         (false, true) => Some("clients with a trusted certificate".to_owned()),
         (false, false) => None,
     }
@@ -237,7 +241,7 @@ fn door_of_users(
 fn node_door(config: &NodeConfig, nodes: &NodeDoor) -> DoorRow {
     let who = match (nodes.login, &nodes.account, nodes.tls) {
         (Demand::Required, Some(account), _) => {
-            format!("nodes that log in as {} or as a super user", account.user)
+            format!("nodes that authenticate as {} or as a super user", account.user)
         }
         (Demand::Required, None, _) => {
             "no other node, since the JAAS settings have no username and password".to_owned()

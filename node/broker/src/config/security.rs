@@ -76,7 +76,7 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
         let entry =
             ListenerSettings::fixed(&config.fixed, &nodes.login_listener).own_name("sasl.jaas.config");
         warnings.push(format!(
-            "nodes are to log in to each other by SASL, but this one has no account, so it cannot join others: set \
+            "nodes must authenticate to each other by SASL, but this one has no account, so it cannot join others: set \
              {entry}=org.apache.kafka.common.security.plain.PlainLoginModule required username=\"NAME\" \
              password=\"PASSWORD\"; on all nodes"
         ));

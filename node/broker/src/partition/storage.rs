@@ -163,11 +163,11 @@ impl Storage {
         let records = before.0 - end.0;
         let why = match reason {
             CutReason::Diverged { .. } => "the leader's log parts from it there",
-            CutReason::BehindLogStart => "the leader's log begins behind its end",
+            CutReason::BehindLogStart => "the leader's log begins after its end",
             CutReason::BeyondLogEnd => "the leader's log ends before it",
             CutReason::WithinBatch => "the leader's log begins inside of a batch",
             CutReason::BehindStore => "it goes on at the end of what the object store has",
-            CutReason::SourceStartsLater => "the log of the mirror's source begins behind its end",
+            CutReason::SourceStartsLater => "the log of the mirror's source begins after its end",
             CutReason::Ordered => "`highwater mirror resume --truncate` has asked for that",
         };
         tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was cut: {why}");

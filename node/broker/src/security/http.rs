@@ -94,9 +94,9 @@ impl NodeSecurity {
             self.counters.logins_failed.fetch_add(1, Relaxed);
             let due = self.refusals.lock().are_due(self.view.clock().mono(), format!("login from {host}"));
             if let Some(suppressed) = due {
-                tracing::warn!(suppressed, user = %quoted(claimed), "login failed at the schema registry from {host}: {why}");
+                tracing::warn!(suppressed, user = %quoted(claimed), "authentication failed at the schema registry from {host}: {why}");
             }
-            Problem::new(Code::Unauthenticated, format!("The login has failed: {why}."))
+            Problem::new(Code::Unauthenticated, format!("Authentication failed: {why}."))
         })
     }
 

@@ -106,16 +106,16 @@ impl Session {
         let who = || quoted(self.proven().map_or("", |proven| &proven.principal));
         let why = match self.stage {
             Stage::Open(_) if self.standing.as_ref().is_some_and(|standing| standing.is_revoked()) => {
-                format!("the account with which {} has logged in was removed", who())
+                format!("the account with which {} has authenticated was removed", who())
             }
             Stage::Open(Some(end)) if end <= received_at => {
-                format!("the session of {} has expired, and the client has not logged in again", who())
+                format!("the session of {} has expired, and the client has not authenticated again", who())
             }
             Stage::Open(_) => return None,
             Stage::New => format!(
-                "{request} came without a login, and this listener has SASL: check the client's security.protocol"
+                "{request} came without authentication, and this listener has SASL: check the client's security.protocol"
             ),
-            Stage::Proving(_) | Stage::Over => format!("{request} came before the login was complete"),
+            Stage::Proving(_) | Stage::Over => format!("{request} came before authentication was complete"),
         };
         self.stage = Stage::Over;
         Some(Reply::close(why))
@@ -135,14 +135,14 @@ impl Session {
             None => {
                 self.security.counters.logins_failed.fetch_add(1, Relaxed);
                 let why = format!(
-                    "login failed: the client asks for the mechanism {}, and can have {}",
+                    "authentication failed: the client asks for the mechanism {}, and can have {}",
                     quoted(&wanted),
                     names.join(", ")
                 );
                 answer(ErrorCode::UnsupportedSaslMechanism).then_close(why)
             }
             Some(_) if header.version == 0 && self.proven.is_some() => answer(ErrorCode::IllegalSaslState)
-                .then_close("a second login needs version 1 of SaslHandshake"),
+                .then_close("re-authentication needs version 1 of SaslHandshake"),
             Some(Mechanism::Scram(_)) if !self.security.is_informed() => Reply::close(UNINFORMED),
             // Clients connect again after a closed connection. A refused login would end them.
             Some(Mechanism::OAuthBearer) if self.lacks_oauth_keys() => {
@@ -219,7 +219,7 @@ impl Session {
             limits.into_iter().flatten().filter(|ms| *ms > 0).min().map(|ms| ms.min(SESSION_MS_MAX));
         self.stage =
             Stage::Open(lifetime_ms.map(|ms| now.mono + delay + Duration::from_millis(ms.unsigned_abs())));
-        tracing::debug!(peer = %self.conn.peer, principal = proven.principal, mechanism = mechanism.name(), "logged in");
+        tracing::debug!(peer = %self.conn.peer, principal = proven.principal, mechanism = mechanism.name(), "authenticated");
         let reply = self.say(header, proven.message.clone(), lifetime_ms.unwrap_or(0));
         let account = Account::of(mechanism, &listener, &exchange.user, proven.is_token);
         self.standing = account.map(|account| security.enter(account));
@@ -249,10 +249,10 @@ impl Session {
         } else {
             format!(" for user {}", quoted(&exchange.user))
         };
-        let why = format!("login failed{user} by {mechanism}: {}", failure.cause);
+        let why = format!("authentication failed{user} by {mechanism}: {}", failure.cause);
         let told = refusal(
             ErrorCode::SaslAuthenticationFailed,
-            format!("the login by {mechanism} has failed: {}", failure.told),
+            format!("authentication by {mechanism} has failed: {}", failure.told),
         );
         // Version 0 has no way to say no.
         if self.phase.is_bare { Reply::close(why) } else { reply(header, &told).then_close(why) }

@@ -78,7 +78,7 @@ impl Rights {
         let NodeSecurity { view, counters, refusals, .. } = &*self.security;
         counters.access_denials.fetch_add(1, Relaxed);
         let what = format!(
-            "{} at {} lacks the right {} on {resource}",
+            "{} at {} lacks the {} permission on {resource}",
             self.principal.escape_debug(),
             self.host,
             operation.word()

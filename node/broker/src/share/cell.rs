@@ -585,8 +585,8 @@ impl ShareCell {
                 partition,
                 records,
                 suppressed,
-                "records that were given up again are dead letters already: they stay in this topic, and no further letter \
-                 is written about them"
+                "records that were given up again are dead-letter records already: they stay in this topic, and no further \
+                 dead-letter record is written about them"
             );
         }
     }

@@ -91,7 +91,7 @@ impl fmt::Display for Unwritten {
                 };
                 write!(
                     f,
-                    "topic {topic} is compacted and takes no letter without a key, but {why}; set \
+                    "topic {topic} is compacted and takes no dead-letter record without a key, but {why}; set \
                      cleanup.policy=delete for that topic"
                 )
             }
@@ -107,7 +107,10 @@ impl fmt::Display for Unwritten {
             }
             Self::Refused(topic, code) => write!(f, "topic {topic} has not stored them ({})", code.name()),
             Self::TooLarge(topic) => {
-                write!(f, "a letter is larger than max.message.bytes or segment.bytes of topic {topic}")
+                write!(
+                    f,
+                    "a dead-letter record is larger than max.message.bytes or segment.bytes of topic {topic}"
+                )
             }
             Self::Deposed => f.write_str("another broker leads the partition"),
             Self::Failed(why) => f.write_str(why),

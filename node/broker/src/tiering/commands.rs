@@ -160,7 +160,7 @@ async fn take_store(
     owner: Owner,
 ) -> Result<Answer, Refusal> {
     let Standing::Ours(_) = claim::claim(store, generation, &owner, duties.clock().timestamp()).await? else {
-        return Err("another cluster has just claimed the store".into());
+        return Err("another cluster has just taken ownership of the store".into());
     };
     Receipt::default().write(store, &Receipt::name(generation)).await?;
     duties

@@ -49,7 +49,7 @@ const SHORTFALLS_MAX: usize = 100;
 /// How long a node that stops tries to release the lease.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
-const HELD_BACK: &str = "the backup lacks the records behind open transactions";
+const HELD_BACK: &str = "the backup lacks the records after open transactions";
 
 /// What brokers are to upload.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -277,6 +277,6 @@ impl Uploads {
         if matches!(failure, Failure::Object { .. }) {
             self.shell.bucket.count_damage();
         }
-        tracing::error!(%topic, partition = number, "tiering cannot go on, and is tried again: {failure}");
+        tracing::error!(%topic, partition = number, "the upload to tiered storage failed, and is tried again: {failure}");
     }
 }

@@ -120,7 +120,7 @@ impl Source {
     pub(super) async fn note_hidden_groups(&self, catalog: &mut Catalog) -> Result<(), SourceError> {
         if matches!(self.acls_named(Some(UNUSED_TOPIC)).await?, Acls::Denied) {
             let sentence = "The source hides the groups that the mirror's user may not describe, because that user lacks the \
-                            right describe on the cluster. `highwater mirror verify` as a user who sees all names them.";
+                            describe permission on the cluster. `highwater mirror verify` as a user who sees all names them.";
             catalog.findings.push(Finding::new(Verdict::Note, sentence));
         }
         Ok(())
@@ -166,8 +166,8 @@ impl Source {
             if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
             {
                 return Err(SourceError::Unusable(failed(&format!(
-                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its readers and the \
-                     mirror. Allow them to read it first, or stop the writers and leave --fence out."
+                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its consumers and the \
+                     mirror. Allow them to read it first, or stop the producers and leave --fence out."
                 ))));
             }
         }
@@ -180,7 +180,7 @@ impl Source {
         Err(match result.error_code {
             ErrorCode::SecurityDisabled => SourceError::Unusable(failed("the source has no authorizer")),
             ErrorCode::ClusterAuthorizationFailed => {
-                SourceError::Denied(failed("the mirror's user lacks the right alter on that cluster"))
+                SourceError::Denied(failed("the mirror's user lacks the alter permission on that cluster"))
             }
             code => super::explain(
                 "Writes at the source cannot be denied",

@@ -27,14 +27,14 @@ const GROUPS_LISTED_SINCE: i16 = 1;
 
 fn lacks(right: &str, topic: &str) -> Finding {
     let sentence = format!(
-        "The mirror's user lacks the right {right} on the topic {topic} at the source; --exclude-topics leaves a topic out."
+        "The mirror's user lacks the {right} permission on the topic {topic} at the source; --exclude-topics leaves a topic out."
     );
     Finding::new(Verdict::Differs, sentence).about([topic])
 }
 
 pub(super) fn lacks_on_cluster(right: &str, what: &str) -> Finding {
     let sentence = format!(
-        "The mirror's user lacks the right {right} on the source cluster, to read its {what}. With --no-acls, ACLs and \
+        "The mirror's user lacks the {right} permission on the source cluster, to read its {what}. With --no-acls, ACLs and \
          quotas stay behind."
     );
     Finding::new(Verdict::Unknown, sentence)
@@ -209,8 +209,8 @@ impl Source {
         match listed.error_code {
             ErrorCode::None => {}
             ErrorCode::ClusterAuthorizationFailed => {
-                let sentence = "Settings of groups stay behind, if there are any: the mirror's user lacks the right \
-                                describe-configs on the source cluster.";
+                let sentence = "Settings of groups stay behind, if there are any: the mirror's user lacks the \
+                                describe-configs permission on the source cluster.";
                 catalog.findings.push(Finding::new(Verdict::Note, sentence));
                 return Ok(());
             }
@@ -228,7 +228,7 @@ impl Source {
         for (id, result) in self.describe(resource_type::GROUP, &ids).await? {
             if result.error_code.is_error() {
                 let sentence = format!(
-                    "The settings of the group {id} cannot be read: {}. The mirror's user needs the right describe-configs on \
+                    "The settings of the group {id} cannot be read: {}. The mirror's user needs the describe-configs permission on \
                      it at the source; --exclude-groups leaves a group out.",
                     result.error_code
                 );

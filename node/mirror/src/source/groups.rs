@@ -264,7 +264,7 @@ impl Found {
             let ids = listed(&Vec::from_iter(ids));
             let sentence = if code == ErrorCode::GroupAuthorizationFailed {
                 format!(
-                    "The mirror's user lacks the right describe on the group {ids} at the source; --exclude-groups leaves a group out."
+                    "The mirror's user lacks the describe permission on the group {ids} at the source; --exclude-groups leaves a group out."
                 )
             } else {
                 format!("The offsets of the group {ids} cannot be read: {code}.")

@@ -73,7 +73,7 @@ impl Work {
         text.push('\n');
         if self.letters_due > 0 {
             let records = count(self.letters_due as u64, "record is", "records are");
-            text.push_str(&format!("{records} given up, and the dead letters are not stored yet\n"));
+            text.push_str(&format!("{records} given up, and the dead-letter records are not stored yet\n"));
         }
         if let Some(seconds) = self.paused_seconds {
             let left = duration(Some(seconds));
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(
             work.lines(),
             "1 record in flight, the oldest for 1 min 5 s; 2 records wait for another attempt, the next in 3.0 s\n\
-             1 record is given up, and the dead letters are not stored yet\n\
+             1 record is given up, and the dead-letter records are not stored yet\n\
              it pauses for 40.0 s more, because it gave up too many records\n"
         );
         let bar = "#".repeat(BAR_MAX);

@@ -145,8 +145,8 @@ impl Memory {
     }
 }
 
-const UNREADABLE: &str = "which letters were sent back cannot be read";
-const UNWRITTEN: &str = "which letters are sent back cannot be remembered";
+const UNREADABLE: &str = "which dead-letter records were sent back cannot be read";
+const UNWRITTEN: &str = "which dead-letter records are sent back cannot be remembered";
 
 fn lane() -> Lane {
     Lane { topic: REDRIVES_TOPIC.into(), partition: PartitionIndex(0) }

@@ -20,13 +20,13 @@ use std::sync::Arc;
 /// Which letters are meant. All flags must fit.
 #[derive(Debug, Default, Args)]
 pub struct Selection {
-    /// Only letters of this group
+    /// Only dead-letter records of this group
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
     /// Only records that come from this topic
     #[arg(long, value_name = "TOPIC")]
     from_topic: Option<String>,
-    /// Only the letter at this place in the topic of dead letters; may be repeated
+    /// Only the record at this place in the dead-letter topic; may be repeated
     #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_place)]
     places: Vec<(i32, i64)>,
     /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
@@ -38,7 +38,7 @@ pub struct Selection {
     /// Only records with this header, and with this value if one is given
     #[arg(short = 'H', long, value_name = "NAME[=VALUE]")]
     header: Option<String>,
-    /// Only letters with this text in their reason
+    /// Only dead-letter records with this text in their reason
     #[arg(long, value_name = "TEXT")]
     message: Option<String>,
 }
@@ -195,7 +195,7 @@ pub(crate) async fn places_of(cluster: &Client, topic: &str) -> Result<Vec<Place
 pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>, CliError> {
     cluster.topic(topic).await.map_err(|error| match error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(
-            "there is no topic {topic}: the first dead letter creates it\n  `highwater dlq list` shows which groups keep any"
+            "there is no topic {topic}: the first dead-letter record creates it\n  `highwater dlq list` shows which groups have a dead-letter queue"
         )),
         error => CliError::call(format!("topic {topic}"), &error),
     })
@@ -250,7 +250,8 @@ impl<'a> Reading<'a> {
             return Ok(None);
         }
         let records = self.consumer.poll().await;
-        let mut records = records.map_err(|error| CliError::call("dead letters cannot be read", &error))?;
+        let mut records =
+            records.map_err(|error| CliError::call("dead-letter records cannot be read", &error))?;
         records.retain(|record| self.left.get(&record.lane).is_some_and(|end| record.offset.0 < *end));
         let count = records.len();
         let mut letters: Vec<_> = records.iter().filter_map(Letter::read).collect();

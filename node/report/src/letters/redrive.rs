@@ -34,7 +34,7 @@ pub struct Redrive {
     pub topic: String,
     #[command(flatten)]
     selection: Selection,
-    /// Send back letters again that were sent back before
+    /// Also send back dead-letter records that were sent back before
     #[arg(long)]
     all: bool,
     /// Only say what would be sent back
@@ -254,7 +254,11 @@ impl Run<'_> {
             if self.way.tells && !std::mem::replace(&mut is_told, true) {
                 note(format!(
                     "another redrive has {}: waiting until it is done, or has been silent for {} seconds",
-                    count(self.taken.len() as u64, "of these letters", "of these letters"),
+                    count(
+                        self.taken.len() as u64,
+                        "of these dead-letter records",
+                        "of these dead-letter records"
+                    ),
                     CLAIM_MS / 1000
                 ));
             }
@@ -297,27 +301,29 @@ impl Redriven {
             text.push_str(&format!("  {partition}: {records}\n"));
         }
         for Failure { partition, why, letters, first } in &self.failed {
-            let letters = count(*letters, "letter", "letters");
+            let letters = count(*letters, "dead-letter record", "dead-letter records");
             text.push_str(&format!(
                 "{letters} of {partition} did not go back, the first at {first}: {why}\n"
             ));
         }
         if self.skipped > 0 {
-            let letters = count(self.skipped, "letter was", "letters were");
+            let letters = count(self.skipped, "dead-letter record was", "dead-letter records were");
             text.push_str(&format!("{letters} sent back before: --all sends them again\n"));
         }
         if self.repeated > 0 {
-            let letters = count(self.repeated, "letter is", "letters are");
-            text.push_str(&format!("{letters} about a record that went back with its first letter\n"));
+            let letters = count(self.repeated, "dead-letter record is", "dead-letter records are");
+            text.push_str(&format!(
+                "{letters} about a record that went back with its first dead-letter record\n"
+            ));
         }
         if self.given_up > 0 {
             let records = count(self.given_up, "record stays", "records stay");
             text.push_str(&format!("{records}: sent back {} times before\n", args.redrives_max));
         }
         if self.empty > 0 {
-            let letters = count(self.empty, "letter has", "letters have");
+            let letters = count(self.empty, "dead-letter record has", "dead-letter records have");
             text.push_str(&format!(
-                "{letters} no record: errors.deadletterqueue.copy.record.enable was false\n"
+                "{letters} no copy of the original record: errors.deadletterqueue.copy.record.enable was false\n"
             ));
         }
         text

@@ -60,8 +60,10 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
             resource,
         );
         let verdict = if decision.allows() { "has" } else { "lacks" };
-        human +=
-            &format!("{principal} {verdict} the right {} on {resource}\n  {decision}\n", operation.word());
+        human += &format!(
+            "{principal} {verdict} the {} permission on {resource}\n  {decision}\n",
+            operation.word()
+        );
         decisions.push(json!({
             "principal": principal,
             "operation": operation.word(),

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 /// What to do with rules.
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {
-    /// Give a user a right
+    /// Give a user a permission
     #[command(after_help = "Examples:
   highwater acl allow --user ada --operation write --topic orders
   highwater acl allow --user bob --operation read --topic orders --group billing

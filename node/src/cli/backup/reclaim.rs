@@ -116,13 +116,14 @@ fn describe(found: &Ownership, was_reclaimed: bool) -> String {
         return "This cluster has its store. Nothing is changed.".to_owned();
     }
     let owner = match (&found.claim, found.held_by) {
-        (None, _) => "The store has no claim. If it is a directory, make sure that it is mounted.".to_owned(),
+        (None, _) => "The store has no ownership marker. If it is a directory, make sure that it is mounted."
+            .to_owned(),
         (Some((_, id)), Some(node)) => {
             format!("Node {node} of another running cluster, with the id {id}, holds the lease on the store.")
         }
         (Some((_, id)), None) => {
             format!(
-                "A second cluster has used the store, or these disks have gone back in time. Its newest claim has the id {id}."
+                "A second cluster has used the store, or these disks have gone back in time. Its newest ownership marker has the id {id}."
             )
         }
     };

@@ -46,7 +46,7 @@ pub(super) enum DemoCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater demo riders
-      prints the address of a page: a map, three nodes to kill, and counters of what was lost
+      prints the address of the demo's web UI: a map, three nodes to kill, and counters of what was lost
   highwater demo riders --kill-every 10 --for 300
       kills the nodes in turn for five minutes, then says what became of every record; exit code 1 if any was lost
 
@@ -114,7 +114,7 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     output.print(&Ready { page, bootstrap }, |ready| {
         format!("ready page={} bootstrap={}\n", ready.page, ready.bootstrap)
     })?;
-    note("open the page in a browser; Ctrl-C ends the demo and leaves nothing");
+    note("open that address in a browser; Ctrl-C ends the demo and leaves nothing");
     let killing = async {
         match args.kill_every {
             Some(seconds) => kill_in_turn(&demo.nodes, Duration::from_secs(seconds)).await,

@@ -54,7 +54,7 @@ pub(super) async fn serve(demo: Arc<Demo>, wish: u16) -> Result<SocketAddr, CliE
         Ok(listener) => Ok(listener),
         Err(_) => TcpListener::bind(("127.0.0.1", 0)).await,
     };
-    let failed = |error| CliError::new(format!("the page cannot be served on 127.0.0.1: {error}"));
+    let failed = |error| CliError::new(format!("the demo's web UI cannot be served on 127.0.0.1: {error}"));
     let listener = listener.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     tokio::spawn(watch_leaders(Arc::downgrade(&demo)));

@@ -56,9 +56,9 @@ pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliErro
         }
         output.print(&Listing { groups }, |listing| {
             if listing.groups.is_empty() {
-                return format!("no group has dead letters: {LETTERS_TOPIC} of a group turns them on");
+                return format!("no group has a dead-letter queue: {LETTERS_TOPIC} of a group turns it on");
             }
-            let mut table = table(["GROUP", "TOPIC", "LETTERS", "NOT SENT BACK"]);
+            let mut table = table(["GROUP", "TOPIC", "RECORDS", "NOT SENT BACK"]);
             align_right(&mut table, &[2, 3]);
             for group in &listing.groups {
                 let or_dash = |n: Option<i64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());

@@ -21,12 +21,12 @@ Examples:
   highwater dlq redrive dlq.billing --rate 100"
 )]
 pub(super) enum DlqCommand {
-    /// List the groups with dead letters, and how many they have
+    /// List the groups with a dead-letter queue, and how many records each has
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Print dead letters with where they come from, and why they were given up
+    /// Print dead-letter records with where they come from, and why they were given up
     Show(show::ShowArgs),
-    /// Send dead letters back to the partitions that they come from
+    /// Redrive dead-letter records: send them back to the partitions that they come from
     Redrive(redrive::RedriveArgs),
 }
 

@@ -14,9 +14,9 @@ use highwater_report::letters::redrive::Redrive;
 them again, not only the group that gave them up. They get the time of their sending; the header __dlq.timestamp has \
 the time that they had at first.
 
-A letter goes back once, however many redrives there are; --all sends it again. A letter that cannot go back, as its \
+A dead-letter record goes back once, however many redrives there are; --all sends it again. One that cannot go back, because its \
 topic was deleted, stays and is named, and the others go back. A record that was sent back counts that in the header __dlq.redrives, and \
-stays among the dead letters after --redrives-max times.
+stays in the dead-letter queue after --redrives-max times.
 
 Examples:
   highwater dlq redrive dlq.billing --dry-run
@@ -38,12 +38,12 @@ pub(in crate::cli) fn run(args: &RedriveArgs, output: Output) -> Result<(), CliE
         let bar = progress(None, "{spinner} {human_pos} records back, {per_sec}");
         let sum = redrive.run(&cluster, Some(bar)).await?;
         if sum.others > 0 {
-            note(format!("{} records of {} are no dead letters", sum.others, redrive.topic));
+            note(format!("{} records of {} are not dead-letter records", sum.others, redrive.topic));
         }
         output.print(&sum, |sum| sum.text(redrive))?;
         match sum.failed.is_empty() {
             true => Ok(()),
-            false => Err(CliError::new("some letters did not go back").told()),
+            false => Err(CliError::new("some dead-letter records did not go back").told()),
         }
     })
 }

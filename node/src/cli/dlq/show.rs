@@ -21,7 +21,7 @@ use std::io::{self, Write};
   highwater dlq show dlq.billing --since '1h ago'
   highwater dlq show dlq.billing --message rejected --json | jq .value")]
 pub(in crate::cli) struct ShowArgs {
-    /// Name of the topic with the dead letters
+    /// Name of the dead-letter topic
     #[arg(value_name = "TOPIC")]
     topic: String,
     #[command(flatten)]
@@ -124,10 +124,10 @@ pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliErro
         }
         let others = reading.others;
         if others > 0 {
-            note(format!("{others} records of {} are no dead letters", args.topic));
+            note(format!("{others} records of {} are not dead-letter records", args.topic));
         }
         if shown == 0 {
-            note("there are no such dead letters");
+            note("there are no such dead-letter records");
         }
         Ok(out.flush()?)
     })

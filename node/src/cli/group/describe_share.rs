@@ -19,7 +19,7 @@ pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
         out.push_str(&format!("{letters} in {topic}{hint}\n"));
     }
     if let Some(why) = &sharing.dead_letter_topic_unknown {
-        out.push_str(&format!("whether it keeps dead letters is unknown: {why}\n"));
+        out.push_str(&format!("whether it has a dead-letter queue is unknown: {why}\n"));
     }
     if !group.partitions.is_empty() {
         let headings = [

@@ -14,10 +14,10 @@ pub(super) struct TargetArgs {
     /// Move to the first record in the log
     #[arg(long, group = "target")]
     to_earliest: bool,
-    /// Move behind the last record in the log
+    /// Move past the last record in the log
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// Stay at the committed offset; without one, move behind the last record
+    /// Stay at the committed offset; without one, move past the last record
     #[arg(long, group = "target")]
     to_current: bool,
     /// Move to this offset

@@ -51,7 +51,7 @@ impl Walk {
         }
         if left < HEADER_BYTES as u64 {
             return Ok(Next::Fault(format!(
-                "the file ends inside a batch, {left} bytes behind its beginning"
+                "the file ends inside a batch, {left} bytes after its beginning"
             )));
         }
         let mut bytes = vec![0; HEADER_BYTES];

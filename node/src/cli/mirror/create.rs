@@ -96,7 +96,7 @@ impl CreateArgs {
             Some("none") => mirror.schemas_url = None,
             Some(url) if url.contains('@') => {
                 return Err(CliError::usage(
-                    "--schemas: `mirror status` shows this address, so it takes no login\n  write \
+                    "--schemas: `mirror status` shows this address, so it takes no credentials\n  write \
                      basic.auth.user.info=USER:PASSWORD into the file of --source-config",
                 ));
             }

@@ -35,7 +35,7 @@ while the clusters differ in a way that only you can mend. With TOPIC, only what
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// First deny writes at the source by an ACL; the mirror's user needs the right alter on that cluster
+    /// First deny writes at the source by an ACL; the mirror's user needs the alter permission on that cluster
     #[arg(long)]
     fence: bool,
     /// Give up after this time

@@ -33,7 +33,7 @@ pub(super) struct SelectionArgs {
     /// Tier the copied topics here, except compacted ones, so that old records need not fit on the disks
     #[arg(long)]
     tiered: bool,
-    /// Leave ACLs and quotas behind
+    /// Do not copy ACLs and quotas
     #[arg(long)]
     no_acls: bool,
     /// Copy ACLs and quotas again, after --no-acls

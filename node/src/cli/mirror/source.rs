@@ -71,7 +71,7 @@ impl SourceArgs {
             // The message about a wrong address would repeat the password.
             (Some(from), _) if from.contains('@') => {
                 return Err(CliError::usage(
-                    "--from takes HOST:PORT; the login belongs into --source-config",
+                    "--from takes HOST:PORT; the credentials belong in --source-config",
                 ));
             }
             (None, Some(servers)) if servers.contains('@') => {

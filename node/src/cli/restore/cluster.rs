@@ -133,14 +133,15 @@ async fn wait_for_nodes(client: &Client) -> Result<(), CliError> {
 
 async fn take_over(source: &Source, client: &Client, generation: u32, owner: &Owner) -> Result<(), CliError> {
     let claiming = claim::claim(&*source.store, generation, owner, now());
-    match source.ask("writing the claim", claiming).await? {
+    match source.ask("writing the ownership marker", claiming).await? {
         Standing::Ours(claim) => target::survey_with_claim(client, source, &claim).await.map(drop),
         Standing::Foreign(other) => Err(CliError::new(format!(
             "nothing is restored, because the cluster {} has just taken {} over",
             other.owner.cluster_id, source.url
         ))),
-        Standing::Unclaimed => {
-            Err(CliError::new(format!("nothing is restored, because {} does not keep the claim", source.url)))
-        }
+        Standing::Unclaimed => Err(CliError::new(format!(
+            "nothing is restored, because {} does not keep the ownership marker",
+            source.url
+        ))),
     }
 }

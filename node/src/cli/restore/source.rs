@@ -101,7 +101,7 @@ impl Source {
 
     /// The claim of the cluster that has the store now.
     pub(super) async fn claim(&self) -> Result<Claim, CliError> {
-        let newest = self.ask("reading the claims", claim::newest(&*self.store, None)).await?;
+        let newest = self.ask("reading the ownership markers", claim::newest(&*self.store, None)).await?;
         newest.ok_or_else(|| {
             CliError::new(format!(
                 "no cluster has ever written to {}\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix",
@@ -164,7 +164,7 @@ impl Source {
             Some((oldest, newest)) => {
                 format!("its backups reach from {} to {}", datetime::format(oldest), datetime::format(newest))
             }
-            None => "the cluster that claimed it has not written one".to_owned(),
+            None => "the cluster that owns it has not written one".to_owned(),
         };
         CliError::new(format!("{} has {what}{when}\n  {kept}", self.url))
     }

@@ -78,12 +78,12 @@ pub(super) async fn survey_with_claim(
                 }
                 (_, None) => {
                     return Err(CliError::new(format!(
-                        "this cluster cannot read a claim in its store {url}\n  the log of its active controller says why"
+                        "this cluster cannot read an ownership marker in its store {url}\n  the log of its active controller says why"
                     )));
                 }
                 (_, Some(_)) => {
                     return Err(CliError::new(format!(
-                        "this cluster's store {url} has another claim than {0}\n  \
+                        "this cluster's store {url} has a different ownership marker than {0}\n  \
                          the nodes need the old cluster's store: start them with empty data directories and \
                          highwater.tiering.url={0}; or copy from it with --read-only",
                         source.url
@@ -92,7 +92,8 @@ pub(super) async fn survey_with_claim(
             }
         }
     };
-    telling(|| "the cluster has not read the newest claim in its store yet".to_owned(), looking).await
+    telling(|| "the cluster has not read the newest ownership marker in its store yet".to_owned(), looking)
+        .await
 }
 
 /// Whether waiting is of no use: a claim never changes, so the same generation with another owner lies in another store.

@@ -19,7 +19,7 @@ const LEVEL: &str = "compatibilityLevel";
       holds for all subjects without a level of their own
 
 BACKWARD: the new schema reads old records. FORWARD: the old schema reads new records. FULL: both. NONE: anything goes. The first \
-three compare with the latest version, and with _TRANSITIVE behind them with all versions.")]
+three compare with the latest version, and with _TRANSITIVE after them with all versions.")]
 pub(in crate::cli) struct LevelArgs {
     /// Name of the subject, or a context such as :.test: [default: the whole registry]
     subject: Option<String>,
@@ -54,7 +54,7 @@ pub(in crate::cli) struct ModeArgs {
 /// Takes `full-transitive` for `FULL_TRANSITIVE`.
 pub(super) fn parse_level(text: &str) -> Result<Level, String> {
     text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
-        "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE behind them"
+        "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them"
             .to_owned()
     })
 }

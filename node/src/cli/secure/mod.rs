@@ -103,7 +103,7 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
     };
     let password = folder.keep(
         "admin.password",
-        "the password of the super user admin, and of the page",
+        "the password of the super user admin, and of the web UI",
         &format!("{}\n", random_text()),
     )?;
     for (id, at) in (1..).zip(&args.nodes) {

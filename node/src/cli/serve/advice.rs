@@ -68,7 +68,7 @@ fn ownership(path: &Path) -> String {
              give the data directory to user {own}, or choose another with --data-dir"
         ),
         _ => {
-            "give this user the right to write there, or choose another directory with --data-dir".to_owned()
+            "give this user permission to write there, or choose another directory with --data-dir".to_owned()
         }
     }
 }

@@ -156,7 +156,7 @@ async fn bind_admin(
         AdminListener::At(at) => {
             let failed = |error| {
                 let why = NoPort(error);
-                CliError::new(format!("the page, metrics and health cannot be served on {at}: {why}"))
+                CliError::new(format!("the web UI, metrics and health cannot be served on {at}: {why}"))
             };
             listen(&at, SocketOptions::default()).await.map(Some).map_err(failed)
         }
@@ -230,7 +230,7 @@ pub(super) fn log_doors(
         doors.bound(&Port::Schemas, address);
     }
     for door in &doors.rows {
-        tracing::info!("door: {door}");
+        tracing::info!("port: {door}");
     }
     doors
 }
@@ -247,11 +247,11 @@ async fn usual(clients: Option<SocketAddr>, wish: Option<u16>) -> Option<TcpList
         let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         match TcpListen::bind(at, SocketOptions::default()).await {
             Ok(listener) => return Some(listener),
-            Err(error) => tracing::debug!(%error, port, "the page"),
+            Err(error) => tracing::debug!(%error, port, "the web UI"),
         }
     }
     tracing::warn!(
-        "no port of 127.0.0.1 can be had for the page, metrics and health; --admin HOST:PORT names another address"
+        "no port of 127.0.0.1 can be had for the web UI, metrics and health; --admin HOST:PORT names another address"
     );
     None
 }

@@ -46,16 +46,16 @@ const FIRST_LIMIT: Duration = Duration::from_secs(3600);
   highwater test -- pytest tests/
       runs the tests against a fresh broker
   highwater test --nodes 3 --seeds 0..50 -- pytest tests/orders
-      runs them fifty times with troubles, and removes the troubles that a failure does not need
+      runs them fifty times with faults, and removes the faults that a failure does not need
   highwater test --replay highwater-test/seed-7.toml -- pytest tests/orders
-      runs them with those troubles again
+      runs them with those faults again
   highwater test --seeds 0..50 --env BROKERS --service 'python billing.py' -- pytest
       also runs a service, and kills it between two of its requests
 
 The command finds the cluster in HIGHWATER_BOOTSTRAP, KAFKA_BOOTSTRAP_SERVERS, SPRING_KAFKA_BOOTSTRAP_SERVERS and KAFKA_BROKERS.
 Its schema registry is at SCHEMA_REGISTRY_URL.
 The file highwater-test.toml of your project can hold defaults for the flags.
-The exit code is the command's. With --seeds it is 1 if a run fails, or if no seed causes a trouble.")]
+The exit code is the command's. With --seeds it is 1 if a run fails, or if no seed causes a fault.")]
 pub(super) struct TestArgs {
     /// How many nodes the cluster has [default: 1, or as the replay file says]
     #[arg(long, value_name = "N")]
@@ -63,7 +63,7 @@ pub(super) struct TestArgs {
     /// The id of the first node [default: 1]
     #[arg(long, value_name = "ID")]
     first_node_id: Option<i32>,
-    /// The port of the first node, such as 9092; the others take the ports behind it [default: free ports]
+    /// The port of the first node, such as 9092; the others take the ports after it [default: free ports]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Create this topic before the command starts; may be repeated
@@ -72,40 +72,40 @@ pub(super) struct TestArgs {
     /// Give the command the cluster's address in this variable, too. A template may have {bootstrap}, {host} and {port}; may be repeated
     #[arg(long = "env", value_name = "NAME[=TEMPLATE]", value_parser = Variable::parse)]
     variables: Vec<Variable>,
-    /// Run this shell command beside the test. Troubles may kill it, and it starts again; may be repeated
+    /// Run this shell command beside the test. Faults may kill it, and it starts again; may be repeated
     #[arg(long = "service", value_name = "COMMAND", value_parser = ServiceCommand::parse)]
     services: Vec<ServiceCommand>,
-    /// Demand TLS of clients, with a certificate made for this run
+    /// Require TLS of clients, with a certificate made for this run
     #[arg(long)]
     tls: bool,
-    /// Demand this login of clients, by PLAIN or SCRAM
-    #[arg(long, value_name = "USER:PASSWORD", value_parser = secured::account)]
+    /// Require clients to authenticate with these credentials, by PLAIN or SCRAM
+    #[arg(long, visible_alias = "credentials", value_name = "USER:PASSWORD", value_parser = secured::account)]
     login: Option<Account>,
     /// Serve the web UI of the cluster, and print its address
-    #[arg(long, conflicts_with = "seeds")]
+    #[arg(long, visible_alias = "web-ui", conflicts_with = "seeds")]
     page: bool,
     /// Keep the cluster and its web UI after a failure, until you press Enter
     #[arg(long, conflicts_with_all = ["seeds", "serve"])]
     keep_open: bool,
-    /// Run once with the troubles of each seed from A to before B, or of one seed
+    /// Run once with the faults of each seed from A to before B, or of one seed
     #[arg(long, alias = "seed", value_name = "A..B", value_parser = values::seeds, conflicts_with = "replay")]
     seeds: Option<Range<u64>>,
-    /// Draw no trouble of this kind, such as refuse-for-good or more-partitions; may be repeated
+    /// Inject no fault of this kind, such as refuse-for-good or more-partitions; may be repeated
     #[arg(long, value_name = "KIND", value_parser = values::kind, value_delimiter = ',', requires = "seeds")]
     without: Vec<String>,
     /// Try all seeds, also after one has failed
     #[arg(long, requires = "seeds")]
     keep_going: bool,
-    /// Save a failure with all its troubles, and do not replay it
+    /// Save a failure with all its faults, and do not replay it
     #[arg(long, requires = "seeds")]
     no_shrink: bool,
-    /// Run with the troubles of this file
+    /// Run with the faults of this file
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
     /// Run so many seeds at a time; the command must share no files or ports between its runs [default: 1]
     #[arg(short, long, value_name = "N", requires = "seeds")]
     jobs: Option<NonZeroUsize>,
-    /// A run that takes longer fails, such as 90s, or none [default: 1 hour; for a seed and its replay, 2 minutes and 10 times the run without troubles]
+    /// A run that takes longer fails, such as 90s, or none [default: 1 hour; for a seed and its replay, 2 minutes and 10 times the run without faults]
     #[arg(long, value_name = "TIME", value_parser = values::limit)]
     timeout: Option<Limit>,
     /// Write the timeline of runs that pass, too

@@ -25,13 +25,13 @@ const FAILURES_MAX: u32 = 3;
 
 pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
     let args = trials.args;
-    note("running the command without troubles to learn what it does, and then again to see what is random");
+    note("running the command without faults to learn what it does, and then again to see what is random");
     let plain = match run_without_troubles(trials, base)? {
         Ok(plain) => plain,
         Err(failure) => {
-            note("the command fails without any trouble, so no seed is tried");
+            note("the command fails without any fault, so no seed is tried");
             let mut verdict = Verdict::of(args, &failure, None, "timeline")?;
-            verdict.cases = vec![Case::of("without troubles", &verdict, failure.took)];
+            verdict.cases = vec![Case::of("without faults", &verdict, failure.took)];
             return Ok(verdict);
         }
     };
@@ -86,17 +86,17 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
     }
     if !trials.args.services.is_empty() && !survey.has_service() {
         note(
-            "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no trouble can kill one",
+            "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no fault can kill one",
         );
     }
     if survey.have_tests_overlapped {
         note(
-            "tests share the cluster at the same time, so troubles are spread over the run and not over its tests",
+            "tests share the cluster at the same time, so faults are spread over the run and not over its tests",
         );
     }
     if survey.is_incomplete {
         note(
-            "the run has more tests, topics or groups than a cluster counts, so the last ones get no troubles",
+            "the run has more tests, topics or groups than a cluster counts, so the last ones get no faults",
         );
     }
     Ok(())
@@ -213,7 +213,7 @@ impl Sweep<'_> {
             let name = format!("seed {seed}");
             if verdict.passed && met.is_empty() {
                 seeds_without_trouble.push(seed);
-                cases.push(Case::skipped(&name, "no trouble happened", took));
+                cases.push(Case::skipped(&name, "no fault happened", took));
                 continue;
             }
             cases.push(Case::of(&name, &verdict, took));

@@ -29,7 +29,7 @@ impl Shrinker<'_> {
             return Ok(failure);
         }
         if failure.troubles.len() > 1 {
-            note(format!("looking for troubles of seed {} that the failure does not need", self.seed));
+            note(format!("looking for faults of seed {} that the failure does not need", self.seed));
             let (tests, all) = (failure.failed_tests.clone(), failure.troubles.clone());
             let mut still_fails = |fewer: Vec<Fault>| {
                 let Some(trial) = self.fails_twice(&fewer, &tests)? else { return Ok(None) };
@@ -101,8 +101,8 @@ fn fewest<T: Clone, E>(
 pub(super) fn tell(what: &str, trial: &Trial) {
     let outcome = if trial.has_passed() { "passes" } else { "fails" };
     let troubles = match trial.all_troubles().len() {
-        0 => "without meeting a trouble".to_owned(),
-        many => format!("with {}", count(many as u64, "trouble", "troubles")),
+        0 => "without meeting a fault".to_owned(),
+        many => format!("with {}", count(many as u64, "fault", "faults")),
     };
     note(format!("{what} {outcome} {troubles} ({:.1} s)", trial.took.as_secs_f32()));
 }

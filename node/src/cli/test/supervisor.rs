@@ -80,7 +80,7 @@ impl Supervisor<'_> {
         drop(family);
         self.service.died();
         match end {
-            None => self.tell("is killed by a trouble, and starts again"),
+            None => self.tell("is killed by a fault, and starts again"),
             Some(end) if end.code() == 0 => return Ok(false),
             Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
             Some(end) => {

@@ -37,10 +37,10 @@ impl Reach {
     fn write(&self, f: &mut fmt::Formatter<'_>, one: &str, many: &str) -> fmt::Result {
         let (all, missed) = (count(self.all as u64, one, many), &self.without_trouble);
         if missed.is_empty() {
-            return if self.all == 0 { Ok(()) } else { writeln!(f, "  {all} met troubles.") };
+            return if self.all == 0 { Ok(()) } else { writeln!(f, "  {all} met faults.") };
         }
         let shown: Vec<_> = missed.iter().take(NAMES_SHOWN).map(|name| plain(name)).collect();
-        write!(f, "  {} of {all} met no trouble: {}", missed.len(), shown.join(", "))?;
+        write!(f, "  {} of {all} met no fault: {}", missed.len(), shown.join(", "))?;
         match missed.len() - shown.len() {
             0 => writeln!(f, "."),
             more => writeln!(f, " and {more} more (--json lists all)."),
@@ -79,13 +79,13 @@ impl fmt::Display for Tally {
         kinds.sort_by_key(|(_, times)| std::cmp::Reverse(**times));
         let kinds: Vec<_> = kinds.iter().map(|(kind, times)| format!("{times} {kind}")).collect();
         match self.troubles.values().sum() {
-            0 => writeln!(f, "No trouble happened.")?,
-            all => writeln!(f, "{} happened: {}.", count(all, "trouble", "troubles"), kinds.join(", "))?,
+            0 => writeln!(f, "No fault happened.")?,
+            all => writeln!(f, "{} happened: {}.", count(all, "fault", "faults"), kinds.join(", "))?,
         }
         self.tests.write(f, "test", "tests")?;
         if self.tests_without_requests > 0 {
             let tests = count(self.tests_without_requests as u64, "other test sends", "other tests send");
-            writeln!(f, "  {tests} no request that can meet a trouble.")?;
+            writeln!(f, "  {tests} no request that can meet a fault.")?;
         }
         self.topics.write(f, "topic", "topics")?;
         self.groups.write(f, "group", "groups")

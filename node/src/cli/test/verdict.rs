@@ -145,7 +145,7 @@ impl Verdict {
             let seeds = count(idle, "other seed", "other seeds");
             writeln!(
                 f,
-                "{seeds} met no trouble, and tested nothing: the command did not send the requests of its first two runs."
+                "{seeds} met no fault, and tested nothing: the command did not send the requests of its first two runs."
             )?;
         }
         Ok(())
@@ -163,10 +163,10 @@ impl fmt::Display for Failure<'_> {
         write!(f, "\n{who} fails ({})", verdict.end.as_deref().unwrap_or_default())?;
         match verdict.troubles.len() {
             0 if verdict.seed.is_some() => {
-                writeln!(f, " although no trouble happened, so the command is flaky.")?;
+                writeln!(f, " although no fault happened, so the command is flaky.")?;
             }
             0 => writeln!(f, ".")?,
-            many => writeln!(f, " with {}:", count(many as u64, "trouble", "troubles"))?,
+            many => writeln!(f, " with {}:", count(many as u64, "fault", "faults"))?,
         }
         let (near, far): (Vec<_>, Vec<_>) =
             verdict.troubles.iter().partition(|it| verdict.is_near_failure(it));

@@ -101,7 +101,7 @@ fn human(Described { transaction, holds, groups_behind }: &Described) -> String 
     }
     out.push_str(&text(&table));
     if !groups_behind.is_empty() {
-        out.push_str(&format!("groups that are behind in these topics: {}\n", groups_behind.join(", ")));
+        out.push_str(&format!("groups with consumer lag in these topics: {}\n", groups_behind.join(", ")));
     }
     if holds.iter().any(|hold| hold.place.topic == OFFSETS_TOPIC) {
         out.push_str("it holds offsets of a group: a member that takes over those partitions waits for it\n");

@@ -18,7 +18,7 @@ pub(super) enum TxnCommand {
     List(list::ListArgs),
     /// Show who has a transaction open, since when, and what it holds up
     Describe(describe::DescribeArgs),
-    /// Abort a transaction, so that readers go on
+    /// Abort a transaction, so that consumers can continue
     Abort(abort::AbortArgs),
 }
 

@@ -31,7 +31,7 @@ impl Attempts {
         let Self { max, has_letters } = self;
         let warning = || {
             format!(
-                "group {group} keeps no dead letters: a record whose work fails {max} times is given up for good. To keep \
+                "group {group} has no dead-letter queue: a record whose work fails {max} times is given up for good. To keep \
                  such records: highwater group alter {group} --config {LETTERS_TOPIC}=dlq.{group}"
             )
         };

@@ -83,7 +83,7 @@ impl Job {
     /// Whether the program can be run is found out now, before there is a record.
     pub(super) fn new(command: &[String]) -> Result<Self, CliError> {
         let Some((program, arguments)) = command.split_first() else {
-            return Err(CliError::usage("there is no command behind --"));
+            return Err(CliError::usage("there is no command after --"));
         };
         if let Some(obstacle) = obstacle(program) {
             return Err(CliError::usage(obstacle));

@@ -1,4 +1,4 @@
-//! `highwater work`: a command for each record of a topic, with retries and dead letters.
+//! `highwater work`: a command for each record of a topic, with retries and a dead-letter queue.
 
 mod attempts;
 mod command;
@@ -44,8 +44,8 @@ gives the records back.
 After Ctrl-C, or when its service stops, `highwater work` waits for the commands that run. Another Ctrl-C ends them, and \
 their records come again.
 
-A record that comes again too often is given up, too. Given up records go to the group's dead letters, if it has \
-some: `highwater dlq --help`.
+A record that comes again too often is given up, too. Given up records go to the group's dead-letter queue, if it \
+has one: `highwater dlq --help`.
 
 Examples:
   highwater work orders --group billing -- ./bill.sh

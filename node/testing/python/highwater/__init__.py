@@ -22,7 +22,7 @@ __all__ = ["Cluster", "HighwaterError", "HighwaterWarning", "Service"]
 
 
 class HighwaterWarning(UserWarning):
-    """A test has not tested what it seems to, such as a trouble that never fired."""
+    """A test has not tested what it seems to, such as a fault that never fired."""
 
 
 def _program() -> str:
@@ -55,7 +55,7 @@ class Cluster:
     bootstrap: str
     """For `bootstrap.servers`."""
     client_settings: dict[str, str]
-    """For librdkafka: `bootstrap.servers`, and what TLS and the login need."""
+    """For librdkafka: `bootstrap.servers`, and what TLS and authentication need."""
     variables: dict[str, str]
     """The same as variables, for a process that the test starts."""
     schema_registry: str
@@ -135,7 +135,7 @@ class Cluster:
         self.trouble(request, "lose-answer", **fields)
 
     def trouble(self, request: str, effect: str, **fields: str | int) -> None:
-        """Adds any trouble. Fields: nth, times, client, group, topic, partition, ms, error."""
+        """Injects any fault. Fields: nth, times, client, group, topic, partition, ms, error."""
         self._ask("trouble", request=request, effect=effect, **fields)
 
     def expire_member(self, group: str, member: str) -> None:
@@ -155,7 +155,7 @@ class Cluster:
         env: Mapping[str, str] | None = None,
         cwd: str | os.PathLike[str] | None = None,
     ) -> Service:
-        """Runs the service under test, so that troubles can kill it. A text is a command for the shell.
+        """Runs the service under test, so that faults can kill it. A text is a command for the shell.
 
         The service finds the cluster in KAFKA_BOOTSTRAP_SERVERS, and in values of `env` that have `{bootstrap}`,
         `{host}` or `{port}`. It is started again unless it exits with code 0. It ends with the test or fixture that
@@ -166,11 +166,11 @@ class Cluster:
         return service
 
     def timeline(self) -> dict[str, Any]:
-        """What has happened so far: steps, records, findings and troubles."""
+        """What has happened so far: steps, records, findings and faults (under the key `troubles`)."""
         return dict(json.loads(self._ask("timeline")))
 
     def timeline_html(self) -> str:
-        """The same as one page."""
+        """The same as one HTML page."""
         return self._ask("timeline.html")
 
     def report_failure(self, test: str) -> str:

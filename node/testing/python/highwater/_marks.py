@@ -1,4 +1,4 @@
-"""Tells clusters where tests begin and end, so that seeds give each test troubles and the timeline has its name."""
+"""Tells clusters where tests begin and end, so that seeds give each test faults and the timeline has its name."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Marks:
         self._begin_at(url)
 
     def remove(self, url: str) -> None:
-        """A cluster that ends before its test does still has to name the troubles that never fired."""
+        """A cluster that ends before its test does still has to name the faults that never fired."""
         if url in self._urls:
             self._end_at(url)
         self.forget(url)
@@ -59,7 +59,7 @@ class Marks:
     def _end_at(self, url: str) -> None:
         if self._test is not None:
             answer = self._tell(url, self._test, "end-test", failed=self._test.has_failed)
-            self._test.warnings += [f"This trouble never fired: {trouble}" for trouble in answer.get("unmet", [])]
+            self._test.warnings += [f"This fault never fired: {trouble}" for trouble in answer.get("unmet", [])]
 
     def _tell(self, url: str, test: Test, command: str, **fields: object) -> dict[str, Any]:
         try:

@@ -118,7 +118,7 @@ class Service:
         while not self._must_stop.is_set():
             if self._must_die.wait(_LOOK_SECONDS):
                 self._end(0)
-                self._say("was killed by a trouble, and starts again")
+                self._say("was killed by a fault, and starts again")
                 self._tell("service-died")
                 self._must_die.clear()
                 self._has_died.set()
@@ -144,7 +144,7 @@ class Service:
                 answer = json.loads(ask(self._url, "service-wait", {"id": self._id}))
             except HighwaterError as error:
                 if not self._must_stop.is_set():
-                    self._say(f"can no longer be killed by troubles: {error}")
+                    self._say(f"can no longer be killed by faults: {error}")
                 return
             if answer["kill"]:
                 self._has_died.clear()

@@ -66,7 +66,7 @@ class KafkaContainer:
 
     @property
     def cluster(self) -> Cluster:
-        """The cluster behind it, which has the troubles and the timeline."""
+        """The cluster behind it, which has the faults and the timeline."""
         if self._cluster is None:
             raise HighwaterError("the KafkaContainer does not run: call start() first")
         return self._cluster

@@ -20,7 +20,7 @@ const TROUBLES_SHOWN: usize = 2;
 const FINDINGS_SHOWN: usize = 1;
 const TOOLS: &str = "<div id=tools><span id=size></span><span class='legend write'>write</span>\
     <span class='legend read'>fetch</span><span class='legend commit'>commit</span>\
-    <span class='legend injected'>trouble</span><span class='legend error'>the broker's own error</span></div>";
+    <span class='legend injected'>fault</span><span class='legend error'>the broker's own error</span></div>";
 
 pub(super) struct Page<'a> {
     pub(super) heading: &'a Heading,
@@ -171,7 +171,7 @@ impl Page<'_> {
 
     fn write_troubles(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let troubles = self.troubles();
-        writeln!(f, "<h2>Troubles</h2>")?;
+        writeln!(f, "<h2>Faults</h2>")?;
         if troubles.is_empty() {
             writeln!(f, "<p class=quiet>None is known to have happened.</p>")?;
         }

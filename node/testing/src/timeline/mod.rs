@@ -34,7 +34,7 @@ const FILE_NAME_CHARS_MAX: usize = 150;
 pub struct Timeline {
     /// The test that has failed with this cluster.
     pub failed_test: Option<String>,
-    /// The troubles of the seed or the options that happened.
+    /// The faults of the seed or the options that happened.
     pub troubles: Vec<Trouble>,
     /// What the steps prove. Those of failed tests come first, and among them the gravest.
     pub findings: Vec<Finding>,
@@ -142,7 +142,7 @@ impl Timeline {
 
     /// Saves the page under the name of a failed test, and returns what to print.
     ///
-    /// `troubles` has a sentence for each trouble that happened. If it is empty, the timeline's own troubles are told.
+    /// `troubles` has a sentence for each fault that happened. If it is empty, the timeline's own faults are told.
     pub(crate) fn report(mut self, test: &str, details: &Details, troubles: &[String]) -> String {
         let safe = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
         let name: String =

@@ -1,4 +1,4 @@
-//! A trouble with all that replay files can say. [`Trouble`] and [`Effect`] keep the shape of their release.
+//! A fault with all that replay files can say. [`Trouble`] and [`Effect`] keep the shape of their release.
 
 use super::{Effect, Request, Trouble, is_one, one};
 use crate::Error;
@@ -38,7 +38,7 @@ pub enum FaultEffect {
     KillNode,
     /// See [`Effect::Rebalance`]. After a fetch, the group drops the member that has just got the records.
     Rebalance,
-    /// The request waits, and is then refused once. The requests behind it overtake its retry.
+    /// The request waits, and is then refused once. The requests after it overtake its retry.
     RefuseLate,
     /// For a while, fetches bring no records of the chosen partitions. Other partitions go on.
     Hold,
@@ -316,7 +316,7 @@ impl Fault {
     /// The sentence that tells a user that it never fired.
     #[doc(hidden)]
     pub fn as_unmet(&self) -> String {
-        format!("no client sent the request for this trouble: {self}")
+        format!("no client sent the request for this fault: {self}")
     }
 
     /// The group that it chooses, or else the topic, such as `orders-* #3`.

@@ -1,4 +1,4 @@
-//! A trouble hangs on a request of a client, never on a time. So it comes back in the next run.
+//! A fault is tied to a client's request, never to a time. So it comes back in the next run.
 
 pub(crate) mod draws;
 pub(crate) mod fault;
@@ -10,7 +10,7 @@ use fault::Fault;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The requests that can meet a trouble, by Kafka's names.
+/// The requests that can meet a fault, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Request {
     /// Writes records.

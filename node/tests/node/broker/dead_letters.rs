@@ -68,10 +68,10 @@ async fn a_record_that_always_fails_goes_to_the_dead_letters_and_comes_back() {
     let mended = ["work", "orders", "--group", "billing", "--idle", "2", "--", "grep", "-q", "poison"];
     let (_, told) = highwater(&broker, &mended);
     assert!(told.contains("1 record is done; 0 came back"), "{told}");
-    assert!(!told.contains("keeps no dead letters"), "{told}");
+    assert!(!told.contains("has no dead-letter queue"), "{told}");
     let (_, told) =
         highwater(&broker, &["work", "orders", "--group", "forgetful", "--idle", "1", "--", "true"]);
-    assert!(told.contains("group forgetful keeps no dead letters"), "{told}");
+    assert!(told.contains("group forgetful has no dead-letter queue"), "{told}");
     broker.stop_cleanly();
 }
 
@@ -95,7 +95,7 @@ async fn a_letter_goes_back_once_whoever_picked_it() {
     let redrive = |more: &[&str]| highwater(&broker, &[&["dlq", "redrive", "dlq.billing"], more].concat()).1;
     assert!(redrive(&["--at", "0:1"]).contains("1 record went back"));
     let again = redrive(&["--at", "0:1"]);
-    assert!(again.contains("0 records went back\n1 letter was sent back before"), "{again}");
+    assert!(again.contains("0 records went back\n1 dead-letter record was sent back before"), "{again}");
     let (_, told) = highwater(&broker, &["dlq", "show", "dlq.billing"]);
     assert_eq!((told.matches("(sent back)").count(), told.contains("0:1 (sent back)")), (1, true), "{told}");
     assert!(highwater(&broker, &["dlq", "list"]).1.contains("NOT SENT BACK"));
@@ -148,7 +148,9 @@ async fn a_letter_that_is_too_large_holds_up_no_other() {
     }
     let log = broker.stop_cleanly();
     assert!(
-        log.contains("a letter is larger than max.message.bytes or segment.bytes of topic dlq.own"),
+        log.contains(
+            "a dead-letter record is larger than max.message.bytes or segment.bytes of topic dlq.own"
+        ),
         "{log}"
     );
 }

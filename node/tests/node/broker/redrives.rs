@@ -117,7 +117,7 @@ async fn a_letter_that_cannot_go_back_stays_and_the_others_go_once() {
     for back in ["3 records went back", "0 records went back"] {
         let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
         assert_eq!((code, told.contains(back)), (Some(1), true), "{told}");
-        assert!(told.contains("3 letters of returns-0 did not go back"), "{told}");
+        assert!(told.contains("3 dead-letter records of returns-0 did not go back"), "{told}");
         assert!(told.contains("no such topic"), "{told}");
     }
     assert_eq!(copies(&client, "orders", 3).await, [2; 3]);
@@ -237,7 +237,7 @@ async fn a_group_that_works_on_its_own_letters_comes_to_an_end() {
     let told = letters(&broker, 2).await;
     let reasons: Vec<_> = told.iter().map(|letter| (&letter["from_topic"], &letter["reason"])).collect();
     assert_eq!(reasons, [(&"orders".into(), &"no price".into()), (&"orders".into(), &"no customer".into())]);
-    broker.says("are dead letters already: they stay in this topic");
+    broker.says("are dead-letter records already: they stay in this topic");
     assert_eq!(letters(&broker, 2).await.len(), 2, "and no third");
     let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
     assert_eq!((code, told.contains("1 record went back")), (Some(0), true), "{told}");
@@ -281,7 +281,7 @@ async fn a_letter_without_a_key_waits_before_a_compacted_topic_and_holds_up_no_o
     client.produce("orders", 0, batch.build().bytes().clone()).await.expect("an answer");
     reject(&broker, "orders", 3, &FailureReason::default()).await;
     broker.says(
-        "topic dlq.billing is compacted and takes no letter without a key, but their records have none",
+        "topic dlq.billing is compacted and takes no dead-letter record without a key, but their records have none",
     );
     assert_eq!(letters(&broker, 2).await.len(), 2);
     highwater(&broker, &["topic", "alter", LETTERS, "--config", "cleanup.policy=delete"]);

@@ -69,7 +69,7 @@ fn a_client_is_heard_beside_a_crowd_that_does_not_authenticate() {
     client.write_all(b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff").expect("it is open");
     client.read_exact(&mut [0; 8]).expect("an answer");
     assert!(
-        !broker.log().contains("has not logged in within"),
+        !broker.log().contains("has not authenticated within"),
         "it did not have to wait for the crowd's time limit"
     );
     has_kept_its_files(broker);

@@ -42,7 +42,10 @@ const JOBS: Subjects = &[
         "allow.everyone. super.users highwater.sasl. \
          authorizer. connection.failed. connections.max.reauth. delegation. principal. sasl. security. ssl.",
     ),
-    ("Tiering and backups", "highwater.tiering. remote. log.local. log.remote. rsm. follower.fetch.last."),
+    (
+        "Tiered storage and backups",
+        "highwater.tiering. remote. log.local. log.remote. rsm. follower.fetch.last.",
+    ),
 ];
 
 const INTRODUCTION: &str = "

@@ -51,7 +51,7 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
     for verb in ["check", "create old"] {
         let with = |name| format!("mirror {verb} --source-config {}", file(name));
         said += &new.says(&with("wrong"), 1, "password");
-        said += &new.says(&with("right"), 1, "lacks the right read on the topic orders");
+        said += &new.says(&with("right"), 1, "lacks the read permission on the topic orders");
     }
     old.done("acl allow --user copier --operation read --topic orders");
     let right = format!("--source-config {}", file("right"));
@@ -69,7 +69,7 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
         1,
         "does not see these groups: hidden",
     );
-    said += &new.says("mirror promote old --fence", 1, "lacks the right alter");
+    said += &new.says("mirror promote old --fence", 1, "lacks the alter permission");
     assert_eq!(new.done("consume orders"), numbers(0..5));
 
     said += &[new.done("mirror status --json"), on_the_page(&target), target.page("/metrics").1].concat();

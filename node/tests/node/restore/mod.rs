@@ -178,7 +178,7 @@ fn the_same_user_logs_in_and_only_an_administrator_restores() {
     let before = site.objects();
     site.refused(&at, &by("bob", "restore URL"), "CLUSTER_AUTHORIZATION_FAILED");
     site.done(&at, &by("admin", "acl allow -u bob -o alter-configs --cluster"));
-    site.refused(&at, &by("bob", "restore URL"), "lacks the right alter on the cluster");
+    site.refused(&at, &by("bob", "restore URL"), "lacks the alter permission on the cluster");
     assert_eq!(site.objects(), before, "a refused restore claims nothing");
 
     site.done(&at, &by("admin", "restore URL"));

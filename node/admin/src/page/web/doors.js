@@ -15,11 +15,11 @@ function row(door) {
 
 /** @param {{ doors: Door[], warnings: string[] }} table */
 export function doors(table) {
-  const headings = ["Door", "Address", "TLS", "Who gets in", "Rights"];
+  const headings = ["Listener", "Address", "TLS", "Who can connect", "Permissions"];
   return h(
     "section",
     { id: "doors" },
-    h("h2", null, "Doors of this node"),
+    h("h2", null, "Listeners of this node"),
     table.warnings.map((warning) => h("p", { class: "problem" }, warning)),
     h(
       "div",

@@ -50,7 +50,7 @@ function render(look) {
       "section",
       { class: "charts" },
       chart("Time behind", look.history, [{ name: "now", at: 2 }], duration),
-      chart("Records behind", look.history, [{ name: "now", at: 1 }], short),
+      chart("Consumer lag in records", look.history, [{ name: "now", at: 1 }], short),
     ),
     changes(look),
     h("section", { id: "members" }, h("h2", null, "Who owns what"), members.length > 0 ? table(["Member", "Host", "#Partitions", ""], members) : h("p", { class: "quiet" }, "It has no members now.")),
@@ -58,7 +58,7 @@ function render(look) {
       "section",
       null,
       h("h2", null, "Partitions"),
-      table(["Partition", "#Committed", "#High watermark", "#Records behind", "#Time behind", "Owner"], partitions),
+      table(["Partition", "#Committed", "#High watermark", "#Lag", "#Time behind", "Owner"], partitions),
       more > 0 && h("p", { class: "quiet" }, `These are the latest; ${number(more)} more are in the command's answer.`),
     ),
   ];

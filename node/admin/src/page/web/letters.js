@@ -27,7 +27,7 @@ function row(letter, choose) {
   const { content, unfold } = unfolding(record);
   const from = `${letter.from_topic}-${letter.from_partition} at ${letter.from_offset}`;
   const again = letter.redrives > 0 ? `, sent back ${letter.redrives === 1 ? "once" : `${letter.redrives} times`} before` : "";
-  const box = h("input", { type: "checkbox", disabled: letter.is_sent_back, "aria-label": `Choose the letter of ${from}`, onchange: () => choose(place, box.checked) });
+  const box = h("input", { type: "checkbox", disabled: letter.is_sent_back, "aria-label": `Choose the dead-letter record of ${from}`, onchange: () => choose(place, box.checked) });
   return h(
     "div",
     { class: "letter", "data-place": place },
@@ -138,7 +138,7 @@ export function openLetters(main, topic, params) {
     const sentBack = look.letters.filter((/** @type {any} */ letter) => letter.is_sent_back).length;
     show(
       status,
-      look.letters.length === 0 ? "No dead letters here." : `${number(look.letters.length)} letters${sentBack > 0 ? `, ${number(sentBack)} of them sent back` : ""}`,
+      look.letters.length === 0 ? "No dead-letter records here." : `${number(look.letters.length)} dead-letter records${sentBack > 0 ? `, ${number(sentBack)} of them sent back` : ""}`,
       look.next && " · ",
       look.next && h("button", { type: "button", onclick: () => begin(look.next) }, "Read on"),
       look.notes.map((/** @type {string} */ note) => ` · ${note}`),
@@ -175,11 +175,11 @@ export function openLetters(main, topic, params) {
     begin(undefined);
   };
   main.append(
-    h("div", { class: "tools" }, h("h1", null, "Dead letters in ", topic), group && h("a", { class: "button", href: `#/group/${encodeURIComponent(group)}` }, `Group ${group}`)),
+    h("div", { class: "tools" }, h("h1", null, "Dead-letter records in ", topic), group && h("a", { class: "button", href: `#/group/${encodeURIComponent(group)}` }, `Group ${group}`)),
     h(
       "form",
       { class: "tools", onsubmit: submit },
-      h("label", null, h("span", null, "Letters"), from),
+      h("label", null, h("span", null, "Records"), from),
       h("label", null, h("span", null, "Text"), contains),
       h("button", { type: "submit" }, "Show"),
     ),
@@ -187,7 +187,7 @@ export function openLetters(main, topic, params) {
   );
   if (about.may_write) main.append(h("div", { class: "tools", id: "redrive" }, h("label", { class: "each" }, each, " All shown"), back, everything), outcome);
   main.append(list);
-  if (!about.may_write) main.append(h("p", { class: "quiet" }, "This page only reads. The second command sends letters back, and so does the page of a node that runs with --admin-write."));
+  if (!about.may_write) main.append(h("p", { class: "quiet" }, "This web UI is read-only. The second command redrives the records, and so does the web UI of a node that runs with --admin-write."));
   main.append(where);
   render();
   begin(undefined);

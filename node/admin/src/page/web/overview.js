@@ -40,7 +40,7 @@ function nodeRow(node, look) {
   return h(
     "tr",
     { "data-key": node.id },
-    h("th", { scope: "row" }, node.id, node.id === look.node && h("span", { class: "quiet" }, " (this page)")),
+    h("th", { scope: "row" }, node.id, node.id === look.node && h("span", { class: "quiet" }, " (this node)")),
     h("td", null, nodeState(node)),
     h("td", null, role.join(", ")),
     h("td", null, node.address ?? "–", node.rack && h("span", { class: "quiet" }, ` rack ${node.rack}`)),
@@ -151,9 +151,9 @@ function render(look, doorTable) {
     h(
       "section",
       { id: "late" },
-      h("h2", null, "Groups that are behind"),
+      h("h2", null, "Consumer lag"),
       isStale(look) && h("p", { class: "quiet" }, "As the node last heard of them; it may not know how they are now."),
-      look.late_groups.length === 0 ? h("p", { class: "quiet" }, "No group with members is behind.") : h("ul", { class: "plain" }, look.late_groups.map(late)),
+      look.late_groups.length === 0 ? h("p", { class: "quiet" }, "No group with members has lag.") : h("ul", { class: "plain" }, look.late_groups.map(late)),
       otherGroups(look),
       command("group", "list"),
     ),

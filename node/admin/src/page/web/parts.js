@@ -21,7 +21,7 @@ export function staleness({ stale_seconds: seconds }) {
  */
 export function behind({ lag, lag_seconds: seconds, partitions }) {
   if (partitions?.every((partition) => partition.committed_offset === null)) return "It has committed nothing yet";
-  if (lag === null) return "How far it is behind is unknown";
+  if (lag === null) return "Its lag is unknown";
   const records = `${counted(lag, "record")} behind`;
   return seconds === null ? records : `${duration(seconds)} and ${records}`;
 }

@@ -174,7 +174,7 @@ export function unfolding(record) {
  * @type {Record<string, [string, string, string]>}
  */
 const TRANSACTIONS = {
-  open: ["tag warn", "open transaction", "Its transaction was open when the page read it. With read_committed, consumers get it only after a commit."],
+  open: ["tag warn", "open transaction", "Its transaction was open when the web UI read it. With read_committed, consumers get it only after a commit."],
   aborted: ["tag bad", "aborted", "Its transaction was aborted. With read_committed, consumers never get it."],
   unknown: ["tag", "unknown if committed", "The partition's leader did not tell in time whether it belongs to a transaction."],
 };

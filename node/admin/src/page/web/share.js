@@ -22,12 +22,12 @@ function histogram(attempts) {
 
 /** @param {any} look */
 function deadLetters({ group, share }) {
-  if (share.dead_letter_topic_unknown) return h("p", { class: "quiet" }, `Whether it keeps dead letters is unknown: ${share.dead_letter_topic_unknown}`);
+  if (share.dead_letter_topic_unknown) return h("p", { class: "quiet" }, `Whether it has a dead-letter queue is unknown: ${share.dead_letter_topic_unknown}`);
   if (share.dead_letter_topic === null) {
-    return h("p", { class: "quiet" }, "It keeps no dead letters: records that it gives up are gone. The setting errors.deadletterqueue.topic.name changes that.");
+    return h("p", { class: "quiet" }, "It has no dead-letter queue: records that it gives up are gone. The setting errors.deadletterqueue.topic.name changes that.");
   }
   const href = `#/letters/${encodeURIComponent(share.dead_letter_topic)}?${new URLSearchParams({ group })}`;
-  return h("p", null, h("a", { class: "button", href, id: "letters" }, "See the dead letters"), h("span", { class: "quiet" }, ` in ${share.dead_letter_topic}`));
+  return h("p", null, h("a", { class: "button", href, id: "letters" }, "See the dead-letter records"), h("span", { class: "quiet" }, ` in ${share.dead_letter_topic}`));
 }
 
 /** @param {any} look */
@@ -49,7 +49,7 @@ export function renderShare(look) {
   return [
     h("p", null, h("span", { class: look.state === "Stable" ? "tag good" : "tag" }, look.state), ` ${behind(look)}, coordinated by node ${look.coordinator}`),
     share.paused_seconds !== null && h("p", { class: "problem" }, `It gave up too many records, and gets no more of them for ${duration(share.paused_seconds)}.`),
-    share.letters_due > 0 && h("p", { class: "problem" }, `${number(share.letters_due)} records are given up, and their dead letters are not stored yet. The log of the broker says why.`),
+    share.letters_due > 0 && h("p", { class: "problem" }, `${number(share.letters_due)} records are given up, and their dead-letter records are not stored yet. The log of the broker says why.`),
     h(
       "section",
       { class: "figures", id: "work" },
@@ -64,7 +64,7 @@ export function renderShare(look) {
       "section",
       { class: "charts" },
       chart("Time behind", look.history, [{ name: "now", at: 2 }], duration),
-      chart("Records behind", look.history, [{ name: "now", at: 1 }], short),
+      chart("Consumer lag in records", look.history, [{ name: "now", at: 1 }], short),
     ),
     h(
       "section",
@@ -77,7 +77,7 @@ export function renderShare(look) {
       "section",
       { id: "partitions" },
       h("h2", null, "Partitions"),
-      table(["Partition", "#Done below", "#Records behind", "#Time behind", "#In flight", "#Oldest", "#Retrying", "#Next retry"], partitions),
+      table(["Partition", "#Done below", "#Lag", "#Time behind", "#In flight", "#Oldest", "#Retrying", "#Next retry"], partitions),
       more > 0 && h("p", { class: "quiet" }, `These are the latest; ${number(more)} more are in the command's answer.`),
     ),
   ];

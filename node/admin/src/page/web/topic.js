@@ -110,7 +110,7 @@ export function openTopic(main, name) {
       h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)}${look.object_store ? " on disk" : ""} · ${counted(look.total, "partition")}`),
       look.object_store && storeSummary(look.object_store),
       h("p", { class: "chips" }, look.groups.length > 0 ? look.groups.map(reader) : h("span", { class: "quiet" }, "No group has read it.")),
-      look.settings["errors.deadletterqueue.group.enable"] === "true" && h("p", null, h("a", { href: `#/letters/${encodeURIComponent(name)}` }, "Its dead letters"), ", with where they come from and why."),
+      look.settings["errors.deadletterqueue.group.enable"] === "true" && h("p", null, h("a", { href: `#/letters/${encodeURIComponent(name)}` }, "Its dead-letter records"), ", with where they come from and why."),
       h("p", { class: "chips" }, settings.length > 0 ? settings : h("span", { class: "quiet" }, "It has the settings of its brokers.")),
     );
     show(

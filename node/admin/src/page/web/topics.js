@@ -76,7 +76,7 @@ export function openTopics(main) {
     list.begin();
   };
   const find = h("input", { type: "search", placeholder: "Part of the name", "aria-label": "Part of the name", oninput: again });
-  const sorts = { name: "by name", rate: "by rate", size: "by size", lag: "by lag", trouble: "in trouble first" };
+  const sorts = { name: "by name", rate: "by rate", size: "by size", lag: "by lag", trouble: "unhealthy first" };
   const sort = h("select", { "aria-label": "Order", onchange: again }, Object.entries(sorts).map(([value, text]) => h("option", { value }, text)));
   const internal = h("input", { type: "checkbox", onchange: again });
   const total = h("span", { class: "quiet" });

@@ -329,9 +329,9 @@ fn explanation(code: ErrorCode, broker: BrokerId) -> Option<String> {
         ErrorCode::InvalidTopicException => "only brokers write to internal topics",
         ErrorCode::InvalidRequiredAcks => "acks is 0, 1 or -1 (all)",
         ErrorCode::TransactionalIdAuthorizationFailed => {
-            "the user lacks the right write on this transactional id"
+            "the user lacks the write permission on this transactional id"
         }
-        ErrorCode::TopicAuthorizationFailed => "the user lacks the right write on this topic",
+        ErrorCode::TopicAuthorizationFailed => "the user lacks the write permission on this topic",
         _ => return None,
     };
     Some(text.to_owned())

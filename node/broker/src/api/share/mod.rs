@@ -37,7 +37,7 @@ fn session_of(
         (group_id, member_id) if !group_id.is_empty() && !member_id.is_empty() => {
             broker
                 .check(Read, Resource::group(&group_id))
-                .map_err(|code| (code, "The user lacks the right read on this group."))?;
+                .map_err(|code| (code, "The user lacks the read permission on this group."))?;
             Ok((group_id, member_id))
         }
         _ => Err((ErrorCode::InvalidRequest, "The id of the group or of the member is missing.")),

@@ -145,7 +145,7 @@ impl Follower {
         }
         match standing {
             Standing::Ours(claim) if backup::awaits_restore(image, claim.generation) => self.wait(
-                "no backup is written: a restore has claimed the object store for this cluster, and has not ended. If \
+                "no backup is written: a restore has taken ownership of the object store for this cluster, and has not ended. If \
                  it was interrupted, run `highwater restore` again"
                     .to_owned(),
             ),
@@ -169,7 +169,7 @@ impl Follower {
                 )));
             }
             Standing::Unclaimed => self.wait(
-                "nothing is uploaded: this node finds no claim of the controller in the object store. Check that all \
+                "nothing is uploaded: this node finds no ownership marker of the controller in the object store. Check that all \
                  nodes have the same highwater.tiering.url, and that they share a file:// directory which is mounted. \
                  `highwater backup status` tells what the controller finds"
                     .to_owned(),

@@ -241,8 +241,7 @@ impl Store for Metered {
         Box::pin(async move {
             match got.await {
                 Err(error) if error.kind == StoreErrorKind::NotFound && !is_believed => {
-                    let why =
-                        "the object store has no claim: check that it is mounted, and highwater.tiering.url";
+                    let why = "the object store has no ownership marker: check that it is mounted, and highwater.tiering.url";
                     Err(StoreError::new(StoreErrorKind::Unavailable, why))
                 }
                 got => got,

@@ -126,11 +126,11 @@ function kitchen({ orders, nodes }) {
     control(
       "m",
       "orders/redrive",
-      { id: "redrive", title: "and send the dead letters back to it", class: isMending ? null : "off" },
+      { id: "redrive", title: "and send the dead-letter records back to it", class: isMending ? null : "off" },
       [isMending ? "Mend the kitchen" : "The kitchen is mended"],
       letters === 1 ? "1 dead letter" : `${number(letters)} dead letters`,
     ),
-    page && h("p", null, h("a", { href: `${page}#/group/kitchen`, target: "_blank", rel: "noreferrer" }, "The group on a node's page")),
+    page && h("p", null, h("a", { href: `${page}#/group/kitchen`, target: "_blank", rel: "noreferrer" }, "The group in a node's web UI")),
   ];
 }
 
@@ -189,7 +189,7 @@ function render(look) {
   // Nobody reads forty rows five times a second.
   if (turn++ % 5 === 0) {
     showRiders(look);
-    const page = (/** @type {any} */ { id, page: href, is_running }) => href && is_running && h("a", { href, target: "_blank", rel: "noreferrer" }, `Page of node ${id}`);
+    const page = (/** @type {any} */ { id, page: href, is_running }) => href && is_running && h("a", { href, target: "_blank", rel: "noreferrer" }, `Web UI of node ${id}`);
     show(find("nav"), look.nodes.map(page));
   }
 }

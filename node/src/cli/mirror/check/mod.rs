@@ -113,7 +113,7 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
         .extend(measured.copy_ms().into_iter().flat_map(|copy_ms| short_lived_tombstones(&catalog, copy_ms)));
     if catalog.topics.is_empty() && catalog.missing_rights.is_empty() {
         let sentence = format!(
-            "No topic matches {}, or the mirror's user lacks the right describe on those that do.",
+            "No topic matches {}, or the mirror's user lacks the describe permission on those that do.",
             mirror.topics
         );
         findings.push(Finding::new(Verdict::Differs, sentence));
@@ -239,7 +239,7 @@ fn summary(checked: &Checked) -> Vec<String> {
             users.join(", ")
         )),
         None => lines.push(
-            "SCRAM users to create: unknown without the right describe on the source cluster".to_owned(),
+            "SCRAM users to create: unknown without the describe permission on the source cluster".to_owned(),
         ),
     }
     lines

@@ -126,7 +126,8 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn unreadable(why: SourceError) -> CliError {
-    let hint = "the nodes do not hand out a mirror's login: --source-config FILE gives it to this command";
+    let hint =
+        "the nodes do not hand out a mirror's credentials: --source-config FILE gives them to this command";
     CliError::new(format!("the source cannot be read: {why}\n  {hint}"))
 }
 
@@ -181,7 +182,7 @@ fn unseen(
     let named = SortedSet::from_iter(findings.iter().flat_map(|finding| &finding.topics).chain(copies));
     let topics =
         catalog.topics.iter().filter(|topic| scope.topics.is_empty() && !named.contains(&topic.name));
-    let text = "not copied. The mirror's user may lack the right describe on it at the source.";
+    let text = "not copied. The mirror's user may lack the describe permission on it at the source.";
     let mut unseen = merged(topics.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
 
     let followed = status
@@ -196,7 +197,7 @@ fn unseen(
     let ids = Vec::from_iter(groups.iter().filter(is_unseen).map(|group| &group.id));
     if !ids.is_empty() {
         let sentence = format!(
-            "The mirror does not see these groups: {}. Give its user the right describe on them, or use --exclude-groups.",
+            "The mirror does not see these groups: {}. Give its user the describe permission on them, or use --exclude-groups.",
             listed(&ids)
         );
         unseen.push(Finding::new(Verdict::Differs, sentence));

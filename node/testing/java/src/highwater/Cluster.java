@@ -51,7 +51,7 @@ public final class Cluster implements AutoCloseable {
         return bootstrap;
     }
 
-    /** For a client: {@code bootstrap.servers}, and what TLS and the login need. The caller may change the map. */
+    /** For a client: {@code bootstrap.servers}, and what TLS and authentication need. The caller may change the map. */
     public Map<String, Object> clientSettings() {
         Map<String, Object> settings = new HashMap<>(Json.texts(ready.get("java")));
         settings.put("bootstrap.servers", bootstrap);
@@ -114,7 +114,7 @@ public final class Cluster implements AutoCloseable {
         trouble(request, "lose-answer", Map.of());
     }
 
-    /** Adds any trouble. Fields: nth, times, client, group, topic, partition, ms, error. */
+    /** Injects any fault. Fields: nth, times, client, group, topic, partition, ms, error. */
     public void trouble(String request, String effect, Map<String, ?> fields) {
         Map<String, Object> all = new HashMap<>(fields);
         all.putAll(Map.of("request", request, "effect", effect));
@@ -132,7 +132,7 @@ public final class Cluster implements AutoCloseable {
     }
 
     /**
-     * Runs the service under test, so that troubles can kill it. It finds the cluster in KAFKA_BOOTSTRAP_SERVERS, and
+     * Runs the service under test, so that faults can kill it. It finds the cluster in KAFKA_BOOTSTRAP_SERVERS, and
      * starts again unless it exits with code 0. It ends with the test or class that started it, or with the cluster.
      */
     public Service service(String... command) {
@@ -152,7 +152,7 @@ public final class Cluster implements AutoCloseable {
         return control.get("timeline");
     }
 
-    /** The same as one page. */
+    /** The same as one HTML page. */
     public String timelineHtml() {
         return control.get("timeline.html");
     }

@@ -28,7 +28,7 @@ public @interface Highwater {
     /** Whether clients must speak TLS. {@link Cluster#clientSettings} has what they need. */
     boolean tls() default false;
 
-    /** {@code user:password}, if clients must log in. {@link Cluster#clientSettings} has what they need. */
+    /** {@code user:password}, if clients must authenticate. {@link Cluster#clientSettings} has what they need. */
     String login() default "";
 
     /** Whether the cluster has the web UI, at {@link Cluster#page}. */

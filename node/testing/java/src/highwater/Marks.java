@@ -55,7 +55,7 @@ final class Marks {
         ALL.forEach(marks -> marks.end(test));
     }
 
-    /** A cluster that ends before its test does still has to name the troubles that never fired. */
+    /** A cluster that ends before its test does still has to name the faults that never fired. */
     void close() {
         begun.forEach(this::end);
         ALL.remove(this);
@@ -72,7 +72,7 @@ final class Marks {
         }
         Map<String, Object> answer = tell("end-test", test, Map.of("failed", test.hasFailed));
         for (Object trouble : (List<?>) answer.getOrDefault("unmet", List.of())) {
-            warn(test, "This trouble never fired: " + trouble);
+            warn(test, "This fault never fired: " + trouble);
         }
     }
 

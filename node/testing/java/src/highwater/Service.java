@@ -16,7 +16,7 @@ import java.util.concurrent.TimeoutException;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
-/** A service under test, which troubles may kill between two of its requests. {@link Cluster#service} starts one. */
+/** A service under test, which faults may kill between two of its requests. {@link Cluster#service} starts one. */
 public final class Service implements AutoCloseable {
     private static final List<String> BOOTSTRAP_VARIABLES = List.of(
             "HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS");
@@ -144,7 +144,7 @@ public final class Service implements AutoCloseable {
         if (mustDie.isDone()) {
             CompletableFuture<Void> hasDied = mustDie.join();
             mustDie = new CompletableFuture<>();
-            say("was killed by a trouble, and starts again");
+            say("was killed by a fault, and starts again");
             tell("service-died");
             hasDied.complete(null);
             return true;
@@ -171,7 +171,7 @@ public final class Service implements AutoCloseable {
             }
         } catch (IllegalStateException | UncheckedIOException error) {
             if (!mustStop.isDone()) {
-                say("can no longer be killed by troubles: " + error.getMessage());
+                say("can no longer be killed by faults: " + error.getMessage());
             }
         }
     }

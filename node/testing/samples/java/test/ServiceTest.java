@@ -91,7 +91,7 @@ class ServiceTest {
         } finally {
             System.setErr(usual);
         }
-        String warning = "(?s).*ServiceTest.aTroubleThatNeverFiresIsAWarning: This trouble never fired: [^\n]*odrers.*";
+        String warning = "(?s).*ServiceTest.aTroubleThatNeverFiresIsAWarning: This fault never fired: [^\n]*odrers.*";
         assertTrue(said.toString(UTF_8).matches(warning), said.toString(UTF_8));
     }
 

@@ -188,6 +188,6 @@ fn sent_after_restart<'a>(scope: &Scope<'a>, all: &[Attempt<'a>]) -> Option<Find
         "{} is stored twice, as {} and {}. The service dies between the two writes, at step {death}.",
         first.record, one.way.name, two.way.name
     );
-    let hint = "Idempotence does not outlive a producer. Readers must expect such copies, for example by an id in each record.";
+    let hint = "Idempotence does not outlive a producer. Consumers must expect such copies, for example by an id in each record.";
     Some(finding(text, hint, [first.step(), death, second.step()]))
 }

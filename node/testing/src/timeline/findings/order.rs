@@ -49,7 +49,7 @@ pub(super) fn overtaken(scope: &Scope<'_>) -> Vec<Finding> {
             (true, false) => return None,
         };
         let text = format!(
-            "The order in {} changes: {who} sends {} before {}, but it is stored behind it, as {}. Its write at step {} {}. The \
+            "The order in {} changes: {who} sends {} before {}, but it is stored after it, as {}. Its write at step {} {}. The \
              retry comes at step {}.",
             late.place,
             late.record,

@@ -79,7 +79,7 @@ impl<'a> Repeat<'_, 'a> {
             )
         } else {
             format!(
-                "{AT_LEAST_ONCE} Readers of {topic} must expect copies, unless results and offsets share a transaction."
+                "{AT_LEAST_ONCE} Consumers of {topic} must expect copies, unless results and offsets share a transaction."
             )
         };
         Some(finding(text, hint, steps))

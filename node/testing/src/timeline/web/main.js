@@ -114,7 +114,7 @@ function addSection(section) {
     "summary",
     section.outcome ?? "",
     element("span", "name", shortened(section.name)),
-    section.hasTrouble && element("span", "tag bad", "trouble"),
+    section.hasTrouble && element("span", "tag bad", "fault"),
     element("span", "quiet size", size),
     element("span", "outcome", section.outcome && OUTCOMES[section.outcome]),
   );
@@ -156,7 +156,7 @@ function addTools() {
   const tools = [];
   if (troubledSteps.length > 0) {
     tools.push(
-      button("", "Next trouble", () => {
+      button("", "Next fault", () => {
         const rank = (/** @type {Step} */ step) => clusters.indexOf(step.cluster) * 2 ** 32 + step.number;
         const now = currentStep ? rank(currentStep) : 0;
         actions.goTo(troubledSteps.find((step) => rank(step) > now) ?? troubledSteps[0]);

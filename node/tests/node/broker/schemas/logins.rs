@@ -59,7 +59,7 @@ async fn users_log_in_with_their_passwords_and_keep_their_rights_on_every_node()
     }
     assert_eq!(ada.get("/subjects").await.1, json!(["orders-value"]));
     assert_eq!(ada.get("/schemas/ids/1").await.0, 403);
-    broker.says("access denied: User:ada at 127.0.0.1 lacks the right describe on topic \"payroll\"");
+    broker.says("access denied: User:ada at 127.0.0.1 lacks the describe permission on topic \"payroll\"");
 
     // The second node does not lead, and vouches for its client.
     let second = Serve::at(&dir.join("second"))
@@ -70,7 +70,7 @@ async fn users_log_in_with_their_passwords_and_keep_their_rights_on_every_node()
     let status = async |line| over_kafka(&login, port, line, &Value::Null).await.unwrap().0;
     assert_eq!([status("GET /schemas/ids/2").await, status("GET /schemas/ids/1").await], [200, 403]);
     over_kafka(&dial(dir, "client-billing"), port, "GET /subjects", &Value::Null).await.unwrap_err();
-    second.says("SchemaRegistry came without a login");
+    second.says("SchemaRegistry came without authentication");
 
     as_admin("user remove ada");
     assert_eq!(ada.get("/subjects").await.0, 401);

@@ -11,7 +11,7 @@ async fn ids_outlive_a_deletion_and_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path()).args(OPEN);
     let broker = serve.start();
-    broker.says("door: the schema registry at 127.0.0.1:");
+    broker.says("port: the schema registry at 127.0.0.1:");
     let http = Http::of(&broker);
     assert_eq!(http.get("/subjects").await, (200, json!([])));
     assert_eq!(http.send("POST /subjects/s/versions", &json!({ "schema": "{" })).await.0, 422);

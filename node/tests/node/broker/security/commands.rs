@@ -56,7 +56,7 @@ fn users_get_what_their_rules_allow_also_after_a_kill() {
     closed.run("admin", "user add ada --save .", &["ada.librdkafka.conf"]);
     closed.run("admin", "user add ada", &["--replace"]);
     closed.run("ada", "consume orders", &["TOPIC_AUTHORIZATION_FAILED"]);
-    closed.broker.says("access denied: User:ada at 127.0.0.1 lacks the right describe on topic \"orders\"; no rule allows it");
+    closed.broker.says("access denied: User:ada at 127.0.0.1 lacks the describe permission on topic \"orders\"; no rule allows it");
     closed.run("ada", "acl allow -u ada -o all -t *", &["CLUSTER_AUTHORIZATION_FAILED"]);
     closed.run(
         "admin",
@@ -86,7 +86,7 @@ fn users_get_what_their_rules_allow_also_after_a_kill() {
     );
     let worked =
         closed.run("ada", "work orders -g orderly --idle 20 -- true", &["TOPIC_AUTHORIZATION_FAILED"]);
-    assert!(!worked.contains("keeps no dead letters"), "ada cannot know that: {worked}");
+    assert!(!worked.contains("has no dead-letter queue"), "ada cannot know that: {worked}");
     closed.run("admin", "acl remove -t orders", &["removed: deny"]);
     closed.run("admin", "user remove ada", &["removed"]);
     closed.run("ada", "topic list", &["the user name or the password is wrong"]);
@@ -170,5 +170,5 @@ fn only_nodes_get_past_the_listener_for_nodes_and_forwarded_requests_keep_their_
         connection.send(&highwater_protocol::messages::DescribeQuorumRequest::default()).await
     });
     assert_eq!(answer.unwrap().error_code, highwater_protocol::ErrorCode::ClusterAuthorizationFailed);
-    closed.broker.says("User:ada at 127.0.0.1 lacks the right describe on the cluster");
+    closed.broker.says("User:ada at 127.0.0.1 lacks the describe permission on the cluster");
 }

@@ -75,7 +75,10 @@ fn nothing_is_served_before_or_behind_a_login_that_has_not_succeeded() {
     assert_eq!(answered(&[hello, ada, hello, &authenticate("\0bob\0b"), ask]), 4);
     has(
         &broker.stop_cleanly(),
-        &["login failed for user \"ada\" by PLAIN: the password is wrong", "sasl.server.max.receive.size"],
+        &[
+            "authentication failed for user \"ada\" by PLAIN: the password is wrong",
+            "sasl.server.max.receive.size",
+        ],
     );
 }
 
@@ -200,7 +203,7 @@ async fn a_first_user_is_added_once_and_loses_its_connections_when_it_is_removed
     busy.send(&request).await.unwrap_err();
     as_user(&broker, "ada", "user add eve");
     idle.send(&request).await.expect_err("a new user of that name is another one");
-    broker.says("the account with which \"User:eve\" has logged in was removed");
+    broker.says("the account with which \"User:eve\" has authenticated was removed");
 
     as_user(&broker, "ada", "user remove eve");
     broker.stop_cleanly();
@@ -215,7 +218,7 @@ async fn who_changes_logins_needs_the_right_that_changes_users() {
     assert!(!set("bob", "log.retention.ms=900000").contains("lacks"));
     let jaas = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M\trequired\tuser_ada=a;";
     for setting in [jaas, "listener.name.sasl_plaintext.ssl.truststore.location=/mine"] {
-        has(&set("bob", setting), &["lacks the right alter on the cluster"]);
+        has(&set("bob", setting), &["lacks the alter permission on the cluster"]);
     }
 
     let bob = connect(&broker, &plain("bob")).await.unwrap();

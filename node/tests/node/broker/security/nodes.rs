@@ -46,8 +46,8 @@ fn nodes_log_in_with_the_same_account_or_as_super_users() {
     let sasl = |id| node(id, "SASL_PLAINTEXT", &voter).set("super.users=User:node;User:second");
     let first = sasl(1).set(&account("node", "pw")).args(["--admin", "127.0.0.1:0"]).start();
     assert!(!is_open(&first));
-    first.says("it does not log in, and highwater.peer.login is required here");
-    first.says("without TLS: nodes that log in as node or as a super user; rights: everything");
+    first.says("it does not authenticate, and highwater.peer.login is required here");
+    first.says("without TLS: nodes that authenticate as node or as a super user; permissions: everything");
 
     let guesser = sasl(3).set(&account("node", "guess")).spawn();
     let client = sasl(4).set(&account("ada", "a")).spawn();
@@ -57,10 +57,10 @@ fn nodes_log_in_with_the_same_account_or_as_super_users() {
     let admin = first.told("admin").unwrap();
     let page = |path| http_page_at(admin.parse().unwrap(), admin, path).1;
     has(&page("/api/records?topic=orders"), &["[dependencies]"]);
-    has(&page("/api/doors"), &["the listener for nodes", "nodes that log in as node"]);
-    first.says("login failed for user \"node\": the password is wrong");
-    first.says("login failed for user \"ada\"");
-    guesser.says("it refuses our login as \"node\"");
+    has(&page("/api/doors"), &["the listener for nodes", "nodes that authenticate as node"]);
+    first.says("authentication failed for user \"node\": the password is wrong");
+    first.says("authentication failed for user \"ada\"");
+    guesser.says("it refuses our authentication as \"node\"");
     has(&first.command("topic create wide --replication-factor 3"), &["INVALID_REPLICATION_FACTOR"]);
     drop(client);
 }
@@ -97,7 +97,7 @@ fn tls_of_the_controllers_listener_holds_beside_our_own_listener_and_on_their_pa
         .args(["--admin", "127.0.0.1:0"])
         .start();
     assert!(!is_open(&controller));
-    has(&controller.page("/api/records?topic=orders").1, &["This cluster keeps strangers out"]);
+    has(&controller.page("/api/records?topic=orders").1, &["This cluster is secured"]);
 }
 
 #[test]

@@ -41,7 +41,7 @@ public class KafkaContainer extends org.testcontainers.containers.KafkaContainer
         this.image = image.asCanonicalNameString();
     }
 
-    /** The cluster behind it, which has the troubles and the timeline. */
+    /** The cluster behind it, which has the faults and the timeline. */
     public Cluster getCluster() {
         return standIn.cluster();
     }

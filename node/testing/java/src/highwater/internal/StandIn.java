@@ -107,7 +107,7 @@ public final class StandIn {
 
     public static UnsupportedOperationException noDocker() {
         return cannotWork(
-                "A call to Docker", "there is no container. getCluster() has topics, troubles and the timeline");
+                "A call to Docker", "there is no container. getCluster() has topics, faults and the timeline");
     }
 
     public static UnsupportedOperationException noFiles() {

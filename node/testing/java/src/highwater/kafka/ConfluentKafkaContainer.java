@@ -37,7 +37,7 @@ public class ConfluentKafkaContainer extends org.testcontainers.kafka.ConfluentK
         this.image = image.asCanonicalNameString();
     }
 
-    /** The cluster behind it, which has the troubles and the timeline. */
+    /** The cluster behind it, which has the faults and the timeline. */
     public Cluster getCluster() {
         return standIn.cluster();
     }
