@@ -10,7 +10,7 @@
 //!   shell ─────────────────────────────────────────▶ machine ─────────────────────────────▶ shell
 //! ```
 //!
-//! Begin with [`machine`], the one trait of all machines, and with [`replica`], the machine of a partition. The
+//! Begin with [`machine`], the trait of most machines, and with [`replica`], the machine of a partition. The
 //! others:
 //!
 //! | module | what it decides |

@@ -1,4 +1,4 @@
-//! The one shape of every state machine: a closed input enum in, effects out.
+//! The usual shape of a state machine (ARCHITECTURE.md has the others): a closed input enum in, effects out.
 
 use crate::time::{Instant, Now};
 

@@ -26,7 +26,7 @@ const BROUGHT: &[(&str, i16, &str)] = &[
     (FORMAT_FEATURE, 2, "settings of client metrics (KIP-714) are kept"),
     (FORMAT_FEATURE, 3, "ACLs, SCRAM users and delegation tokens"),
     (FORMAT_FEATURE, 4, "the schema registry"),
-    (FORMAT_FEATURE, 5, "tiering and backups in an object store"),
+    (FORMAT_FEATURE, 5, "tiered storage and backups in an object store"),
     (FORMAT_FEATURE, 6, "mirrors of other clusters"),
     (FORMAT_FEATURE, 7, "a broker whose disk is full or stalls hands over its leaders"),
     (SHARE_VERSION, 1, "share groups (KIP-932), which work on a topic as on a queue"),

@@ -36,7 +36,7 @@ use highwater_report::CliError;
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   highwater cluster nodes
-      who is there, who is fenced or drained, and what each leads and holds
+      which nodes exist, which are fenced or drained, and what each leads and holds
   highwater cluster under-replicated --wait 60
       done as soon as every replica is in sync, a failure after a minute
   highwater cluster drain 2
@@ -48,7 +48,7 @@ use highwater_report::CliError;
 pub(super) enum ClusterCommand {
     /// Who is in the cluster
     Nodes(nodes::NodesArgs),
-    /// The quorum that keeps the metadata: who leads, who votes, who is behind
+    /// The quorum that keeps the metadata: who leads, who votes, who lags
     Quorum(quorum::QuorumArgs),
     /// How leaders are spread over the brokers
     Leaders(leaders::LeadersArgs),

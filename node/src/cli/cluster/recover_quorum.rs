@@ -173,7 +173,7 @@ impl Recovery {
         let node = self.node;
         let later = match &self.last_change {
             Some(time) => format!("after {time}"),
-            None => format!("behind offset {}", self.metadata_end_offset),
+            None => format!("after offset {}", self.metadata_end_offset),
         };
         let mut losses = vec![match self.metadata_end_offset {
             0 => "All settings, users, ACLs, quotas and mirrors, and what tiered topics have only in the object store.".to_owned(),

@@ -1,7 +1,7 @@
 //! What the steps prove about records that were lost, doubled, repeated or put out of order.
 //!
 //! A finding's text says only what the broker has seen. Its hint names a mistake only if the steps rule out the harmless
-//! explanations that we know. docs/timeline.md lists the evidence of each hint.
+//! explanations that we know. docs/internals/hints.md lists the evidence of each hint.
 
 mod copies;
 mod deaths;
