@@ -2,8 +2,8 @@
 
 use crate::output::note;
 use clap::Args;
-use highwater_broker::config::text::{self, Legacy};
 use highwater_core::config::{ConfigMap, properties};
+use highwater_host::text::{self, Legacy};
 use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_report::CliError;
 use highwater_security::CLIENT_SETTINGS;
@@ -59,7 +59,7 @@ fn is_read(name: &str) -> bool {
 }
 
 /// The settings that a variable can give, too.
-pub(crate) fn client_settings() -> impl Iterator<Item = &'static str> {
+pub fn client_settings() -> impl Iterator<Item = &'static str> {
     CLIENT_SETTINGS.iter().chain(REGISTRY_SETTINGS).copied()
 }
 

@@ -1,6 +1,6 @@
 //! SIGHUP: the terminal that a command was typed into is closed.
 
-use highwater_broker::runtime::os;
+use highwater_host::os;
 use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -12,7 +12,6 @@ pub mod escapes;
 pub mod hangup;
 pub mod output;
 pub mod registry;
-pub mod settings;
 pub mod topic_configs;
 pub mod waiting;
 

@@ -1,8 +1,8 @@
 //! One call of the REST API, over a broker connection, over HTTP, or inside of a node.
 
 use crate::{RegistryError, Remote};
-use highwater_broker::mirrors::OwnRegistry;
 use highwater_client::ClientError;
+use highwater_mirror_link::schemas::OwnRegistry;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::SchemaRegistryRequest;
 use highwater_report::client::Client;

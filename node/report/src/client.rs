@@ -1,9 +1,10 @@
 //! The client with which commands and the page ask the cluster.
 
 use highwater_client::{Cluster, Dial, Login};
-use highwater_platform::InnerDial;
 use highwater_security::{SecureDial, Socket};
-use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::{fmt, io};
 
 /// The cluster that a command talks to, or a node.
 pub type Client = Cluster<Route>;
@@ -14,7 +15,22 @@ pub enum Route {
     /// Where it tells clients that it is.
     Told(SecureDial),
     /// As nodes reach each other.
-    Inner(InnerDial),
+    Inner(Arc<dyn InnerRoute>),
+}
+
+/// The dial of a node's own client. It is known only by this trait, because its type would bring the whole broker along.
+pub trait InnerRoute: fmt::Debug + Send + Sync {
+    /// As [`Dial::dial`].
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;
+}
+
+/// A connection that is being made.
+pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+
+impl<D: Dial<Stream = Socket> + fmt::Debug> InnerRoute for D {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
+        Box::pin(self.dial(host, port))
+    }
 }
 
 impl Dial for Route {
@@ -30,7 +46,7 @@ impl Dial for Route {
     async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
         match self {
             Self::Told(dial) => dial.dial(host, port).await,
-            Self::Inner(dial) => dial.dial(host, port).await,
+            Self::Inner(dial) => dial.connect(host, port).await,
         }
     }
 }

@@ -2,11 +2,11 @@
 
 mod running;
 
+use crate::cli::settings::{self, SettingsArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_broker::config::{DoorRow, Explanation, TopicSetting, explain, group_settings, topic_settings};
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{note, table, text};
-use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_platform::Keys;
 use highwater_report::CliError;
 use serde::Serialize;

@@ -2,6 +2,7 @@
 //! `highwater random-uuid`: an id for a cluster, or for a directory.
 
 use super::first_users;
+use crate::cli::settings::{self, SettingsArgs};
 use clap::{ArgGroup, Args};
 use highwater_broker::config::NodeConfig;
 use highwater_broker::controller::InitialController;
@@ -9,7 +10,6 @@ use highwater_broker::start::founding::as_no_flag;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_cli_common::Output;
-use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_core::ids::DirectoryId;
 use highwater_protocol::Uuid;
 use highwater_report::CliError;

@@ -1,11 +1,11 @@
 //! `highwater health`: for health checks that can run a program and nothing else, as in a container without a shell.
 
 use super::serve::usual_port;
+use crate::cli::settings::{self, SettingsArgs};
 use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::block_on;
-use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_platform::Keys;
 use highwater_report::CliError;
 use highwater_security::{Socket, Tls};

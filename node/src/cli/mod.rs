@@ -20,6 +20,7 @@ mod restore;
 mod schema;
 mod secure;
 pub mod serve;
+mod settings;
 mod sim;
 mod test;
 mod topic;

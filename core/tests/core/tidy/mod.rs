@@ -181,13 +181,24 @@ fn crates_that_are_not_optimised_start_no_server() {
 }
 
 #[test]
+fn the_commands_do_not_depend_on_the_broker() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node");
+    for name in ["cli-common", "cli-records", "host", "mirror", "registry-client", "report"] {
+        let manifest = fs::read_to_string(node.join(name).join("Cargo.toml")).expect("a manifest");
+        for heavy in ["highwater-broker", "highwater-platform", "highwater-admin"] {
+            assert!(!manifest.contains(heavy), "each change of the broker would rebuild {name}, by {heavy}");
+        }
+    }
+}
+
+#[test]
 fn unsafe_lives_in_one_file() {
     let crates = ["core", "net-tcp", "node", "sim"];
     let found: Vec<_> = offences(|s| production(s, &crates), &["unsafe {", "unsafe fn", "unsafe impl"])
         .into_iter()
-        .filter(|l| !l.starts_with("node/broker/src/runtime/os.rs"))
+        .filter(|l| !l.starts_with("node/host/src/os.rs"))
         .collect();
-    assert_none("unsafe belongs into node/broker/src/runtime/os.rs", &found);
+    assert_none("unsafe belongs into node/host/src/os.rs", &found);
 }
 
 #[test]
@@ -220,8 +231,10 @@ fn the_broker_is_the_same_in_both_builds() {
 fn only_the_clock_asks_the_time() {
     // The real disk waits for its file system, which no clock can hurry.
     let is_timed = |s: &Source| broker_but(s, &["runtime/clock.rs", "storage/disk/real.rs"]);
-    let found =
-        offences(is_timed, &["tokio::time", "Instant::now", "SystemTime", "thread::sleep", "Clock::wall"]);
+    let found = offences(
+        is_timed,
+        &["tokio::time", "Instant::now", "SystemTime", "thread::sleep", "Clock::wall", "wall_time"],
+    );
     assert_none("a test could not advance this time: ask the node's Clock", &found);
 }
 

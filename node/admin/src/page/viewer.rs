@@ -109,7 +109,7 @@ impl Viewer {
         let (bootstrap, route) = match &self.entrance {
             Entrance::PeerPort(port) => {
                 let dial = InnerDial::new(self.node()?.view().clone(), *port, self.keys.clone());
-                (dial.bootstrap().to_string(), Route::Inner(dial))
+                (dial.bootstrap().to_string(), Route::Inner(Arc::new(dial)))
             }
             Entrance::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
         };

@@ -9,10 +9,10 @@
 //!
 //! Listeners of controllers stay as they are. Whatever is not used is a warning, which says why.
 
-use super::address::{CLIENT_PORT, HostPort};
 use super::{Loader, effective_text};
 use highwater_core::config::list;
 use highwater_core::security::SecurityProtocol;
+use highwater_host::{CLIENT_PORT, HostPort};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";

@@ -1,7 +1,6 @@
 //! What the scripts of Kafka's container images derive from their variables: listeners, and security settings. This module derives
 //! the same. A setting that somebody has written down stays as it is.
 
-use super::address::CLIENT_PORT;
 use super::listeners::endpoints;
 use super::node_door::{broker_listeners, controller_listener};
 use super::text::{self, Legacy};
@@ -9,6 +8,7 @@ use super::{Loader, Origin, effective_text};
 use highwater_core::config::{BROKER, ConfigMap, list};
 use highwater_core::security::scram::Hash;
 use highwater_core::security::{first_users, jaas};
+use highwater_host::CLIENT_PORT;
 use std::path::Path;
 
 const ADVERTISED_VARIABLE: &str = "KAFKA_ADVERTISED_LISTENERS";

@@ -1,9 +1,9 @@
 //! `listeners` and `advertised.listeners`: where to listen, and where clients are sent to.
 
-use super::address::{CLIENT_PORT, HostPort};
 use highwater_core::config::list;
 use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
+use highwater_host::{CLIENT_PORT, HostPort};
 
 /// A place where clients connect.
 #[derive(Clone, Debug, PartialEq, Eq)]

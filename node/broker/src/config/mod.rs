@@ -4,7 +4,6 @@
 //! environment, command line. In a `.properties` file an unknown name is a warning, as in Kafka, because plug-ins'
 //! settings stand there, too; elsewhere it is an error. Nothing here follows a setting.
 
-mod address;
 mod doors;
 mod doubts;
 mod environment;
@@ -19,12 +18,11 @@ mod node_door;
 mod quorum;
 mod roles;
 mod security;
-pub mod text;
 mod toml_file;
 
-pub use address::{CLIENT_PORT, HostPort};
 pub use doors::{DoorRow, Doors, Port, SCHEMAS_LISTENER};
 pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
+pub use highwater_host::{CLIENT_PORT, HostPort, text};
 pub use listeners::Listener;
 pub use loader::Loader;
 use loader::is_known;

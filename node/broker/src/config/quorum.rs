@@ -3,11 +3,11 @@
 //! Kafka's controllers are reached at a listener of `controller.listener.names`; nodes here speak among themselves at
 //! `highwater.peer.listener`, which is the first of those listeners where it is not set itself.
 
-use super::address::HostPort;
 use super::{Roles, effective, listeners};
 use crate::controller::InitialController;
 use highwater_core::config::{ConfigMap, list};
 use highwater_core::ids::BrokerId;
+use highwater_host::HostPort;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";

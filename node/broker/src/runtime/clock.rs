@@ -165,7 +165,7 @@ impl Clock {
 
     /// The machine's wall clock, for clients and commands; before 1970 it reads 0. A node asks [`Clock::timestamp`].
     pub fn wall() -> Timestamp {
-        Timestamp(millis(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()))
+        highwater_host::wall_time()
     }
 
     /// The runtime's own instant for a deadline if no time is skipped, and a day from now at most.

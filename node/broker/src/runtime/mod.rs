@@ -6,7 +6,6 @@ pub mod clock;
 pub mod counters;
 pub mod jobs;
 pub mod latency;
-pub mod os;
 pub mod timers;
 pub mod traffic;
 pub mod turns;
@@ -37,3 +36,5 @@ pub(crate) fn uuid(random: [u64; 2]) -> [u8; 16] {
     bytes[8] = bytes[8] & 0x3f | 0x80;
     bytes
 }
+
+pub use highwater_host::os;

@@ -6,14 +6,12 @@
 
 mod batches;
 mod cell;
-mod figures;
 mod letters;
 mod states;
 
 pub(crate) use batches::{Headers as RegionHeaders, Stored};
 pub(crate) use cell::{Look, ShareCell};
-pub use figures::heard as heard_figures;
-pub(crate) use figures::told as told_figures;
+pub(crate) use highwater_core::share::told_figures;
 pub(crate) use states::ShareStates;
 
 use crate::partition::Shell;

@@ -96,7 +96,7 @@ pub(super) fn value(n: usize, seed: usize) -> Vec<u8> {
 
 fn batch(records: usize, record_bytes: usize, codec: Codec) -> Bytes {
     let mut builder = Builder::new(codec);
-    let now = highwater_broker::runtime::clock::Clock::wall();
+    let now = highwater_host::wall_time();
     for i in 0..records {
         builder.push(now, None, Some(&value(record_bytes, i)), &[]);
     }

@@ -6,11 +6,11 @@ use super::report::{Meter, Sample};
 use super::rows::{STRETCH_BYTES, followed, value};
 use super::target::Target;
 use bytes::Bytes;
-use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ProducerOptions, SendError, TransactionOptions, TransactionalProducer};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
+use highwater_host::wall_time;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_report::CliError;
 use highwater_report::client::Route;
@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
     async fn transact(&mut self, commits: bool) -> Result<Duration, SendError> {
         let mut transaction = self.producer.begin().await?;
         let record = NewRecord {
-            timestamp: Clock::wall(),
+            timestamp: wall_time(),
             key: None,
             value: Some(self.value.clone()),
             headers: Vec::new(),

@@ -5,7 +5,6 @@ mod schemas;
 
 use clap::Args;
 use format::Format;
-use highwater_broker::runtime::os;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::hangup::Hangup;
@@ -17,6 +16,7 @@ use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
+use highwater_host::os;
 use highwater_registry_client::{DecodedRecord, Decoder};
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};

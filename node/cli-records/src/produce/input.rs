@@ -1,8 +1,8 @@
 //! Reads the input on a thread of its own, because reading may block for ever.
 
 use bytes::Bytes;
-use highwater_broker::config::text::{self, Unmarked, unmarked_utf16};
 use highwater_cli_common::output::note;
+use highwater_host::text::{self, Unmarked, unmarked_utf16};
 use highwater_report::CliError;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;

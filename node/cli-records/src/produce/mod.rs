@@ -424,7 +424,7 @@ fn split(line: Bytes, from: usize, separator: &[u8]) -> (Option<Bytes>, Bytes) {
 }
 
 fn now() -> Timestamp {
-    highwater_broker::runtime::clock::Clock::wall()
+    highwater_host::wall_time()
 }
 
 /// Spreads records evenly over time.

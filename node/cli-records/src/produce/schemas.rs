@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use clap::Args;
-use highwater_broker::config::text::{self, Legacy};
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::registry::RegistryArgs;
 use highwater_core::client::producer::NewRecord;
+use highwater_host::text::{self, Legacy};
 use highwater_registry_client::{Deleted, Registry};
 use highwater_report::CliError;
 use highwater_report::client::Client;

@@ -2,8 +2,8 @@
 
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
-use highwater_broker::mirrors::{OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier};
 use highwater_core::config::ConfigMap;
+use highwater_mirror_link::schemas::{OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier};
 
 /// Makes the copier from the registry at `urls` into a node's own.
 pub fn open_registry(

@@ -5,9 +5,9 @@ use super::lag::Lag;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{self, Place};
-use highwater_broker::share::heard_figures;
 use highwater_client::ClientError;
 use highwater_core::share::ShareFigures;
+use highwater_core::share::heard_figures;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{

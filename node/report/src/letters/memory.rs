@@ -195,7 +195,7 @@ impl Pen {
     }
 
     async fn put(&self, key: Bytes, value: Option<Bytes>) -> Result<(), CliError> {
-        let timestamp = highwater_broker::runtime::clock::Clock::wall();
+        let timestamp = highwater_host::wall_time();
         let record = NewRecord { timestamp, key: Some(key), value, headers: Vec::new() };
         let written = async {
             let sent = self.producer.send(REDRIVES_TOPIC, Some(PartitionIndex(0)), record).await?;

@@ -7,13 +7,13 @@ use crate::CliError;
 use crate::client::{Client, Route};
 use crate::error::{error_text, send_error_text};
 use crate::words::{count, note};
-use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ClientError, Producer, ProducerOptions, SendError};
 use highwater_core::batch::{Codec, Compression};
 use highwater_core::client::producer::{FailureCause, NewRecord};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::share::redriven;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_host::wall_time;
 use highwater_protocol::ErrorCode;
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
@@ -150,7 +150,7 @@ impl Way {
             self.tried += 1;
             let record = NewRecord {
                 // Its old time would have retention delete it at once.
-                timestamp: Clock::wall(),
+                timestamp: wall_time(),
                 key: letter.record.key.clone(),
                 value: letter.record.value.clone(),
                 headers: redriven(letter.headers.clone(), &letter.from, letter.record_time()),

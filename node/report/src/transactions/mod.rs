@@ -6,12 +6,12 @@ pub mod marks;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::Place;
-use highwater_broker::runtime::clock::Clock;
 use highwater_client::ClientError;
 use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::transaction::Status;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
+use highwater_host::wall_time;
 use highwater_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponseTransactionState, ListTransactionsRequest,
 };
@@ -67,7 +67,7 @@ impl Transaction {
 }
 
 fn seconds_since(timestamp: i64) -> f64 {
-    Clock::wall().0.saturating_sub(timestamp).max(0) as f64 / 1000.0
+    wall_time().0.saturating_sub(timestamp).max(0) as f64 / 1000.0
 }
 
 fn open_states() -> impl Iterator<Item = &'static str> {

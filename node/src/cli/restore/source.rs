@@ -1,10 +1,10 @@
 //! The object store that a restore reads, and the one that it copies into.
 
 use super::{RestoreArgs, check_damage, telling};
+use crate::cli::settings;
 use clap::Args;
 use highwater_broker::config::Loader;
 use highwater_cli_common::output::{bytes, note};
-use highwater_cli_common::settings;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::is_internal;
 use highwater_core::metadata::restoration::Survey;

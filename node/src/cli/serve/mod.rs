@@ -17,6 +17,7 @@ mod systemd;
 pub use log_output::LogOutput;
 pub use panics::end_on_panic;
 
+use crate::cli::settings::{self, SettingsArgs};
 use advice::NoStart;
 use clap::{Args, ValueEnum};
 pub(super) use ends::Ends;
@@ -28,7 +29,6 @@ use highwater_broker::runtime::os;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError};
 use highwater_cli_common::Output;
-use highwater_cli_common::settings::{self, SettingsArgs};
 use highwater_core::transport::PeerAddress;
 use highwater_platform::{Door, Keys, SledMeta, serve_visitors, start_broker};
 use highwater_registry_client::import::open_registry;

@@ -1,7 +1,7 @@
 //! A partition of the floor: batches in files without names, and a list of where they lie.
 
-use highwater_broker::runtime::os;
 use highwater_core::batch::BatchHeader;
+use highwater_host::os;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IoSlice};

@@ -9,8 +9,8 @@ mod requests;
 mod tls;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::runtime::os;
 use highwater_core::config::BrokerConfig;
+use highwater_host::os;
 use highwater_protocol::fetch::Piece;
 use highwater_report::CliError;
 use highwater_security::{SecureDial, Tls};

@@ -52,14 +52,14 @@ pub fn read_cached_at(_fd: BorrowedFd<'_>, _buf: &mut [u8], _position: u64) -> i
 
 /// Tells the kernel to read no more of a file by this descriptor than it is asked for.
 #[cfg(target_os = "linux")]
-pub(crate) fn read_no_further(fd: BorrowedFd<'_>) -> io::Result<()> {
+pub fn read_no_further(fd: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: takes integers only.
     advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) })
 }
 
 /// Takes a range of a file out of the page cache, as far as it is on the device.
 #[cfg(target_os = "linux")]
-pub(crate) fn forget_cached(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+pub fn forget_cached(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
     // SAFETY: takes integers only.
     advise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_DONTNEED) })
@@ -76,13 +76,13 @@ fn advise(call: impl FnOnce() -> libc::c_int) -> io::Result<()> {
 
 /// Such advice exists on Linux only.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn read_no_further(_fd: BorrowedFd<'_>) -> io::Result<()> {
+pub fn read_no_further(_fd: BorrowedFd<'_>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Such advice exists on Linux only.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn forget_cached(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
+pub fn forget_cached(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -108,7 +108,7 @@ pub fn page_bytes() -> u64 {
 
 /// Starts writing a range of dirty pages to the device, without waiting until it is written. No durability follows.
 #[cfg(target_os = "linux")]
-pub(crate) fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+pub fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
     // SAFETY: takes integers only.
     check(|| unsafe { libc::sync_file_range(fd.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) })
@@ -116,13 +116,13 @@ pub(crate) fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Re
 
 /// Early writeback is a hint: elsewhere than on Linux it is nothing.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn start_writeback(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
+pub fn start_writeback(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
     Ok(())
 }
 
 /// Lets two files have each other's name, atomically.
 #[cfg(target_os = "linux")]
-pub(crate) fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
+pub fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
     let (one, other) =
         (CString::new(one.as_os_str().as_bytes())?, CString::new(other.as_os_str().as_bytes())?);
     let here = libc::AT_FDCWD;
@@ -132,7 +132,7 @@ pub(crate) fn exchange_names(one: &Path, other: &Path) -> io::Result<()> {
 
 /// Elsewhere than on Linux one file is renamed over the other.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn exchange_names(_one: &Path, _other: &Path) -> io::Result<()> {
+pub fn exchange_names(_one: &Path, _other: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -159,19 +159,19 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
 
 /// The major and the minor number of a device.
 #[cfg(target_os = "linux")]
-pub(crate) const fn device_numbers(device: u64) -> (u32, u32) {
+pub const fn device_numbers(device: u64) -> (u32, u32) {
     (libc::major(device), libc::minor(device))
 }
 
 /// Only Linux is asked about devices by their numbers.
 #[cfg(not(target_os = "linux"))]
-pub(crate) const fn device_numbers(_device: u64) -> (u32, u32) {
+pub const fn device_numbers(_device: u64) -> (u32, u32) {
     (0, 0)
 }
 
 /// An id of the mount that holds `path`, which no other mount of this boot gets. Linux has one since 6.8 (statx(2)).
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub(crate) fn unique_mount_id(path: &Path) -> Option<u64> {
+pub fn unique_mount_id(path: &Path) -> Option<u64> {
     let path = CString::new(path.as_os_str().as_bytes()).ok()?;
     let wanted = libc::STATX_MNT_ID_UNIQUE;
     // SAFETY: it consists of integers.
@@ -184,7 +184,7 @@ pub(crate) fn unique_mount_id(path: &Path) -> Option<u64> {
 
 /// Elsewhere no such id is known.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn unique_mount_id(_path: &Path) -> Option<u64> {
+pub fn unique_mount_id(_path: &Path) -> Option<u64> {
     None
 }
 

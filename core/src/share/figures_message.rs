@@ -1,11 +1,11 @@
 //! What a share group does with a partition, on its way over the wire.
 
-use highwater_core::share::ShareFigures;
+use crate::share::ShareFigures;
 use highwater_protocol::messages::{ShareAttempts, SharePartitionFigures};
 use std::time::Duration;
 
 /// The same figures in a message.
-pub(crate) fn told(figures: &ShareFigures) -> SharePartitionFigures {
+pub fn told(figures: &ShareFigures) -> SharePartitionFigures {
     let records = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
     let ms =
         |time: Option<Duration>| time.map_or(-1, |time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
@@ -46,7 +46,7 @@ pub fn heard(told: &SharePartitionFigures) -> ShareFigures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::sorted::SortedMap;
+    use crate::sorted::SortedMap;
 
     #[test]
     fn what_is_told_is_heard() {

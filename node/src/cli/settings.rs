@@ -1,10 +1,10 @@
 //! The settings of a broker on the command line, for every command that takes them: `serve`, `format`, `config explain`.
 
-use crate::client_settings::{client_settings, variable};
 use clap::Args;
 use highwater_broker::config::{Loader, NodeConfig, Origin};
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::read_owner;
+use highwater_cli_common::client_settings::{client_settings, variable};
 use highwater_core::config::BROKER;
 use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
 use highwater_report::CliError;
@@ -27,41 +27,41 @@ const OTHER_VARIABLES: &[&str] = &[
 
 /// Flags that set a broker's settings.
 #[derive(Clone, Debug, Default, Args)]
-pub struct SettingsArgs {
+pub(crate) struct SettingsArgs {
     /// Read settings from this file: Kafka's server.properties, or TOML with the same names
     #[arg(short, long, value_name = "FILE")]
-    pub config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Keep the data in this directory [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Listen for clients here [default: 127.0.0.1:9092]; port 0 takes a free one
     #[arg(long, value_name = "HOST:PORT")]
-    pub listen: Option<String>,
+    pub(crate) listen: Option<String>,
     /// Tell clients to connect here [default: where the broker listens]
     #[arg(long, value_name = "HOST:PORT")]
-    pub advertise: Option<String>,
+    pub(crate) advertise: Option<String>,
     /// Listen for other nodes of the cluster here [default: where they know this node, or at a free port of 127.0.0.1]
     #[arg(long, value_name = "HOST:PORT")]
-    pub peer_listen: Option<String>,
+    pub(crate) peer_listen: Option<String>,
     /// Serve the web UI, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
     #[arg(long, value_name = "HOST:PORT")]
-    pub admin: Option<String>,
+    pub(crate) admin: Option<String>,
     /// Let the web UI send records
     #[arg(long)]
-    pub admin_write: bool,
+    pub(crate) admin_write: bool,
     /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT")]
-    pub schemas: Option<String>,
+    pub(crate) schemas: Option<String>,
     /// The id of this node [default: the id in its data directory, or 1]
     #[arg(long, value_name = "N")]
-    pub node_id: Option<i32>,
+    pub(crate) node_id: Option<i32>,
     /// Change one setting; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
-    pub set: Vec<String>,
+    pub(crate) set: Vec<String>,
 }
 
 /// Reads settings from everywhere. A node whose id nobody sets has the one in its data directory.
-pub fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
+pub(crate) fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
     let collected = collect(args)?;
     let config = collected.clone().finish().map_err(CliError::usage)?;
     if ["node.id", "broker.id"].iter().any(|name| config.origins.contains_key(*name)) {
@@ -111,7 +111,7 @@ fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
 }
 
 /// Adds the variables of this process.
-pub fn environment(loader: Loader) -> Result<Loader, CliError> {
+pub(crate) fn environment(loader: Loader) -> Result<Loader, CliError> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
@@ -131,7 +131,7 @@ pub fn environment(loader: Loader) -> Result<Loader, CliError> {
 
 /// The id that Kafka's images give a new data directory: Apache's by `CLUSTER_ID`, Bitnami's by the other two. As there, a
 /// directory that belongs to a cluster stays in it.
-pub fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliError> {
+pub(crate) fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliError> {
     let is_of_image =
         |origin: &Origin| matches!(origin, Origin::Environment(name) if name.starts_with("KAFKA_"));
     // Without such settings CLUSTER_ID may mean any cluster.
@@ -145,7 +145,7 @@ pub fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliErr
 }
 
 /// Refuses what no cluster can be called.
-pub fn check_cluster_id(id: &str) -> Result<(), CliError> {
+pub(crate) fn check_cluster_id(id: &str) -> Result<(), CliError> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || !id.chars().all(is_good) {
         return Err(CliError::usage(format!(
@@ -156,7 +156,7 @@ pub fn check_cluster_id(id: &str) -> Result<(), CliError> {
 }
 
 /// Why `highwater serve` would not start with these settings on their data directory, if it would not.
-pub fn refused_by_directory(config: &NodeConfig) -> Option<String> {
+pub(crate) fn refused_by_directory(config: &NodeConfig) -> Option<String> {
     let owner = read_owner(&RealDisk, &config.data_dir).unwrap_or(None);
     if let Some(id) = owner.and_then(|owner| owner.node_id) {
         let (dir, own) = (config.data_dir.display(), config.node_id);
