@@ -23,8 +23,8 @@ pub use {
     highwater_broker::storage::{disk, flusher, integrity, log, region},
     highwater_broker::upkeep::{checkpoints, housekeeping},
     highwater_broker::{
-        api, config, controller, forward, node, partition, registration, registry, replicas, replication,
-        share, view,
+        api, config, controller, forward, node, partition, partition_table, registration, replicas,
+        replication, share, view,
     },
     highwater_platform as platform,
     highwater_platform::sendfile,
@@ -40,6 +40,6 @@ pub mod meta_store {
 /// The way to other nodes, and its listener on a real socket.
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peers {
-    pub use crate::platform::{Door, Visitors};
+    pub use crate::platform::{PeerListener, Visitors};
     pub use highwater_broker::peers::*;
 }

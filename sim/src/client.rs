@@ -8,7 +8,7 @@ use crate::store::RunStore;
 use crate::trace::Trace;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_client::{ClientError, ClientOptions, Connection, Login};
-use highwater_core::coordinator::registry::key_type;
+use highwater_core::coordinator::internal_topics::key_type;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant;

@@ -235,7 +235,7 @@ impl Machine {
                 .inspect(|replica, _| matches!(replica.role(), Role::Offline(Offline::Storage)))
                 .unwrap_or(true)
         };
-        self.node.as_ref().is_some_and(|node| node.registry().all().iter().any(has_failed))
+        self.node.as_ref().is_some_and(|node| node.partition_table().all().iter().any(has_failed))
     }
 
     /// The disk as the present incarnation has it.
@@ -374,7 +374,7 @@ impl Machine {
         if self.disk.is_frozen() {
             return;
         }
-        for partition in node.registry().all() {
+        for partition in node.partition_table().all() {
             if let Ok(flushed) = partition.inspect(|_, log| log.flushed_through().0) {
                 self.left.flushed.insert(key(&partition), flushed);
             }
@@ -461,7 +461,7 @@ impl Machine {
     fn look_at_logs(&mut self) {
         let Some(node) = &self.node else { return };
         self.left.logs.clear();
-        for partition in node.registry().all() {
+        for partition in node.partition_table().all() {
             match self.logs.dump(&partition) {
                 Ok(dump) => {
                     self.left.logs.insert(key(&partition), (partition.topic().to_string(), dump));
@@ -559,8 +559,8 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
         if is_damaged || is_unborn || node.image().topic_by_id(id.topic_id).is_none() {
             continue;
         }
-        let Some(partition) = node.registry().get(id) else {
-            let entry = node.registry().entry(id);
+        let Some(partition) = node.partition_table().get(id) else {
+            let entry = node.partition_table().entry(id);
             if entry.is_none() && world.hosts.len() > 1 {
                 continue; // one of several opens what it holds once it hears what that is
             }
@@ -600,7 +600,7 @@ fn after_start(world: &World, node: &Node, logs: &Logs, left: &Left) {
 /// Checks what a node holds by itself, and returns the logs that it has read. Damaged logs are left out.
 pub fn check_node(world: &World, node: &Node, logs: &Logs) -> Vec<(Arc<Partition>, Result<LogDump, String>)> {
     let mut dumps = Vec::new();
-    for partition in node.registry().all() {
+    for partition in node.partition_table().all() {
         if world.history().damaged.contains(&(node.id().0, key(&partition))) {
             continue;
         }

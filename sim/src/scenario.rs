@@ -12,7 +12,7 @@ use std::path::Path;
 /// Which simulator runs a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Tier {
+pub enum Simulator {
     /// A whole node on madsim, alone: `cargo sim`.
     Madsim,
     /// Several whole nodes on madsim: `cargo sim`.
@@ -46,7 +46,7 @@ pub struct Scenario {
     /// What it shows, for people.
     pub about: String,
     /// Where it runs.
-    pub tier: Vec<Tier>,
+    pub tier: Vec<Simulator>,
     /// Decides everything that is drawn.
     pub seed: u64,
     /// Nothing but the seed counts: a cluster of whole nodes as a sweep draws it.
@@ -167,7 +167,7 @@ impl Default for Scenario {
     fn default() -> Self {
         Self {
             about: String::new(),
-            tier: vec![Tier::Madsim],
+            tier: vec![Simulator::Madsim],
             seed: 0,
             drawn: false,
             roams: false,
@@ -240,7 +240,7 @@ impl Scenario {
             ..Workload::default()
         };
         Self {
-            tier: vec![Tier::Direct],
+            tier: vec![Simulator::Direct],
             transacts: true,
             migrates: true,
             workload: Some(workload),
@@ -312,7 +312,7 @@ impl Scenario {
         let faults = self.faults.iter().flatten();
         let names_a_stranger =
             |planned: &PlannedFault| planned.fault.nodes().any(|node| !(1..=self.nodes).contains(&node));
-        let is_whole = self.tier.iter().any(|tier| *tier != Tier::Direct);
+        let is_whole = self.tier.iter().any(|tier| *tier != Simulator::Direct);
         if is_whole && faults.clone().any(|planned| planned.fault.needs_direct_driver()) {
             return wrong(
                 "tier: logs that fail alone, and planned faults of the store, take the direct driver",
@@ -324,13 +324,13 @@ impl Scenario {
                 "tier: sharers, and operators who move leaders or add partitions, take the direct driver",
             );
         }
-        if self.tier.contains(&Tier::Madsim) && self.workload.is_some() {
+        if self.tier.contains(&Simulator::Madsim) && self.workload.is_some() {
             return wrong("workload: that of a node that is alone is drawn");
         }
         if (self.varies || self.store.is_some() || self.has_mirror) && is_whole {
             return wrong("varies, store, has_mirror: the direct driver only");
         }
-        if (self.drawn || self.roams) && self.tier != [Tier::Cluster] {
+        if (self.drawn || self.roams) && self.tier != [Simulator::Cluster] {
             return wrong("drawn, roams: whole nodes only");
         }
         if (self.shares || self.keeps || self.damages) && !self.drawn {

@@ -5,7 +5,7 @@
 #![cfg(madsim)]
 
 use highwater_sim::cluster::mirror::{MirrorPlan, run};
-use highwater_sim::scenario::{Scenario, Tier};
+use highwater_sim::scenario::{Scenario, Simulator};
 use highwater_sim::sweep::Sweep;
 use std::path::Path;
 
@@ -34,7 +34,7 @@ fn what_was_found_once_is_found_again() {
     files.sort();
     for file in files {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
-        if !scenario.tier.contains(&Tier::Mirror) {
+        if !scenario.tier.contains(&Simulator::Mirror) {
             continue;
         }
         let sound = run(&MirrorPlan { seed: scenario.seed, ..MirrorPlan::default() });

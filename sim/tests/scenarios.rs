@@ -7,7 +7,7 @@ use highwater_core::guard::Guard;
 use highwater_sim::cluster::{self, ClusterPlan};
 use highwater_sim::history::Totals;
 use highwater_sim::run::{Plan, RunResult, run};
-use highwater_sim::scenario::{Reshape, Scenario, Tier};
+use highwater_sim::scenario::{Reshape, Scenario, Simulator};
 use std::path::Path;
 
 /// How many seeds behind the named one may stand in for it.
@@ -33,7 +33,7 @@ fn only() -> Option<String> {
 }
 
 /// Every scenario of a tier, with the name of its file; or the one that is asked for, if it is of that tier.
-fn of_tier(tier: Tier) -> Vec<(String, Scenario)> {
+fn of_tier(tier: Simulator) -> Vec<(String, Scenario)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(dir).expect("the folder of scenarios");
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
@@ -60,7 +60,7 @@ fn report(file: &str, outcome: &RunResult) -> String {
 
 #[test]
 fn what_was_found_once_is_found_again() {
-    for (file, scenario) in of_tier(Tier::Madsim) {
+    for (file, scenario) in of_tier(Simulator::Madsim) {
         let sound = run(&Plan { durable: scenario.durable, ..Plan::of(scenario.seed) });
         assert_eq!(sound.complaint, None, "{}", report(&file, &sound));
         let Some(removed) = &scenario.removed else { continue };
@@ -71,7 +71,7 @@ fn what_was_found_once_is_found_again() {
 #[test]
 fn a_cluster_lives_through_what_is_told_of_it() {
     let mut failures = Vec::new();
-    for (file, scenario) in of_tier(Tier::Cluster) {
+    for (file, scenario) in of_tier(Simulator::Cluster) {
         let plan = ClusterPlan { is_printing: only().is_some(), ..ClusterPlan::of_scenario(&scenario) };
         let outcome = cluster::run(&plan);
         println!("{file}: hash {:016x}, {:?}", outcome.hash, outcome.totals);

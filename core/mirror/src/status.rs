@@ -24,7 +24,7 @@ pub struct MirrorStatus {
     /// When this controller last copied topics, settings and offsets.
     pub synced_at: Option<Timestamp>,
     /// Why it cannot do that.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<Failure>,
     /// What cannot come along, in sentences.
     pub notes: Vec<String>,
     /// The groups whose offsets follow the source.
@@ -148,21 +148,21 @@ pub enum CopyState {
     /// It was told to rest.
     Paused,
     /// It cannot fetch, and tries again by itself.
-    Waiting(Trouble),
+    Waiting(Failure),
     /// It keeps its records, and needs the operator.
     Stopped(Stop),
 }
 
 /// Something that fails for now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct Failure {
     /// When it first failed.
     pub since: Timestamp,
     /// Why it last failed.
     pub why: String,
 }
 
-impl Trouble {
+impl Failure {
     /// Notes one more failure. Returns whether it is the first.
     pub fn note(trouble: &mut Option<Self>, now: Timestamp, why: String) -> bool {
         let before = trouble.take();

@@ -8,7 +8,7 @@
 //!
 //! 1. Implement [`Coordinator`]. [`Coordinator::is_own`] names the types of its records, which no other kind on the same
 //!    topic may have. The records of other kinds never reach its `replay`.
-//! 2. Name it under its topic in [`super::registry`], with its settings in [`super::CoordinatorConfig`].
+//! 2. Name it under its topic in [`super::internal_topics`], with its settings in [`super::CoordinatorConfig`].
 //! 3. Declare each [`Question`](super::Question) with the type of its answer, and ask it:
 //!    `partition.ask(question, |answer| ...)`. Where the kind is not hosted, the answer is what [`Coordinator::refuse`]
 //!    makes of `NOT_COORDINATOR`.

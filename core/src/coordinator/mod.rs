@@ -20,15 +20,15 @@
 //! nothing of groups, and a coordinator knows nothing of logs, offsets and epochs.
 //!
 //! The kinds are [`group`] for consumer groups, [`share_state`] for what share groups have read, [`transaction`], and [`schemas`]
-//! for the schema registry. [`registry`] says on which topic each of them lives.
+//! for the schema registry. [`internal_topics`] says on which topic each of them lives.
 //! [`hosted`] has them side by side on one partition, and tells how to add a kind.
 
 pub mod group;
 pub mod hosted;
+pub mod internal_topics;
 mod logged;
 mod plan;
 mod question;
-pub mod registry;
 pub mod schemas;
 mod shard;
 pub mod share_state;
@@ -45,11 +45,11 @@ use crate::ids::{PartitionIndex, Token};
 use crate::time::Now;
 
 pub use hosted::{Answer, Asked, Coordinators, OwnAppend, Reading};
+pub use internal_topics::{CoordinatorConfig, coordinators_of};
 pub use logged::{Logged, Producer};
 pub use plan::Plan;
 pub(crate) use plan::{ReplyWhen, TimerChange};
 pub use question::Question;
-pub use registry::{CoordinatorConfig, coordinators_of};
 pub use shard::{AppendId, CoordinatorShard, Effect, Input, LoadId, Phase, ShardConfig};
 
 /// One record of an internal topic: what a coordinator decided.

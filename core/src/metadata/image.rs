@@ -12,7 +12,7 @@ use super::records::{
 };
 use super::topic_name::collision_key;
 use crate::config::{BrokerConfig, ConfigMap, Layers, ShareGroupConfig, TopicConfig};
-use crate::coordinator::registry::InternalTopic;
+use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use crate::security::Security;
 use crate::sorted::SortedMap;

@@ -11,7 +11,7 @@ use super::image::MetadataImage;
 use super::records::{BrokerState, ConfigResource, PartitionState, Record, at};
 use super::voting::vote_is_owed;
 use crate::config::ConfigMap;
-use crate::coordinator::registry::InternalTopic;
+use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId, TopicId, TopicPartition};
 use crate::quorum::recovery_slot;
 use crate::sorted::SortedMap;

@@ -1,6 +1,6 @@
 //! Which names a topic may have.
 
-use crate::coordinator::registry::InternalTopic;
+use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::TopicId;
 use std::fmt;
 

@@ -11,7 +11,7 @@
 //! | [`upload`] | what a replica uploads, downloads and deletes from its disk |
 //! | [`probe`] | trying a store before a cluster relies on it |
 //! | [`claim`], [`lease`] | whose the store is, and which running cluster writes there |
-//! | [`backup`], [`sweep`], [`control`] | backups of the metadata, deleting what no backup needs, and `highwater backup` |
+//! | [`backup`], [`garbage`], [`control`] | backups of the metadata, deleting what no backup needs, and `highwater backup` |
 //! | [`cold`] | reads of records that only the store has |
 //! | [`restore`] | the plan by which a cluster or a deleted topic comes back |
 //!
@@ -25,6 +25,7 @@ pub mod backup;
 pub mod claim;
 pub mod cold;
 pub mod control;
+pub mod garbage;
 pub mod lease;
 pub mod list;
 pub mod memory;
@@ -34,5 +35,4 @@ pub mod probe;
 pub mod restore;
 pub mod sealed;
 pub mod store;
-pub mod sweep;
 pub mod upload;

@@ -5,7 +5,7 @@ mod starting;
 use super::connection::{Watch, retry};
 use super::waits::{Awaited, Wait, Waits};
 use super::{ClientError, ClientOptions, Connection, Dial};
-use highwater_core::coordinator::registry::key_type;
+use highwater_core::coordinator::internal_topics::key_type;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{

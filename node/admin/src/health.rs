@@ -127,7 +127,7 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
             incomplete += usize::from(partition.lacks_replica());
         }
     }
-    match (leaderless, incomplete, node.registry().counts().1) {
+    match (leaderless, incomplete, node.partition_table().counts().1) {
         (0, 0, 0) => all_votes(node),
         (_, _, failed) => Err(format!(
             "restart no broker now: of {all} partitions with a replica here {leaderless} have no leader, {incomplete} \

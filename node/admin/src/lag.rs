@@ -4,7 +4,7 @@
 use highwater_broker::node::Node;
 use highwater_broker::requests::left::ask_left;
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{Left, REDRIVES_GROUP, Undone};
@@ -55,7 +55,7 @@ fn of(answers: impl Iterator<Item = (Arc<str>, Option<Left>)>) -> GroupLags {
 /// Offsets of all groups that are coordinated here.
 fn committed(node: &Node) -> Positions {
     let image = node.image();
-    let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+    let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
     let mut committed = Positions::new();
     for partition in topic.unwrap_or_default() {
         partition.inspect_coordinator(|shard, _| {
@@ -80,7 +80,7 @@ fn committed(node: &Node) -> Positions {
 /// The same of share groups, whose states are kept by another coordinator.
 fn shared(node: &Node) -> Positions {
     let image = node.image();
-    let topic = image.topic(SHARE_STATE_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+    let topic = image.topic(SHARE_STATE_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
     let mut shared = Positions::new();
     for partition in topic.unwrap_or_default() {
         // Without its log there is nothing to tell.

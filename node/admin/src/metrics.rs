@@ -14,7 +14,7 @@ use crate::{Running, Stage};
 use highwater_broker::api::NodeService;
 use highwater_broker::node::Node;
 use highwater_broker::storage::integrity::Integrity;
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::coordinator::transaction::TransactionCoordinator;
 use highwater_core::metadata::{BrokerState, leader_imbalance};
 use highwater_core::share::ShareFigures;
@@ -250,7 +250,7 @@ impl Page<'_> {
     }
 
     fn node(&mut self, node: &Node) -> fmt::Result {
-        let (online, offline) = node.registry().counts();
+        let (online, offline) = node.partition_table().counts();
         let states = [("online", online), ("offline", offline)];
         self.gauges("highwater_partitions", "Partition replicas of this node", "state", states)?;
         self.integrity(&node.shell().integrity)?;
@@ -277,7 +277,7 @@ impl Page<'_> {
     /// What leaders here see of their followers, and what goes between brokers.
     fn replication(&mut self, node: &Node) -> fmt::Result {
         let (mut leads, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
-        for view in node.registry().all().iter().filter_map(|partition| partition.leader_view()) {
+        for view in node.partition_table().all().iter().filter_map(|partition| partition.leader_view()) {
             leads += 1;
             under_replicated += usize::from(view.isr < view.replicas);
             under_min_isr += usize::from(view.isr < view.min_isr);
@@ -337,7 +337,7 @@ impl Page<'_> {
 
     fn groups(&mut self, node: &Node) -> fmt::Result {
         let image = node.image();
-        let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+        let topic = image.topic(OFFSETS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
         let mut rebalances: SortedMap<Arc<str>, u64> = SortedMap::new();
         for partition in topic.unwrap_or_default() {
             partition.inspect_coordinator(|shard, _| {
@@ -373,7 +373,8 @@ impl Page<'_> {
 
     /// The open transactions that this broker coordinates. While a coordinator loads they are unknown, and left out.
     fn transactions(&mut self, node: &Node) -> fmt::Result {
-        let topic = node.image().topic(TRANSACTIONS_TOPIC).map(|topic| node.registry().of_topic(topic.id));
+        let topic =
+            node.image().topic(TRANSACTIONS_TOPIC).map(|topic| node.partition_table().of_topic(topic.id));
         let mut started = Vec::new();
         for partition in topic.unwrap_or_default() {
             let is_known = partition.inspect_coordinators(|coordinators, _| {

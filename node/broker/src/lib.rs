@@ -20,11 +20,11 @@ pub mod node;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod partition_table;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peers;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod registration;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod registry;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod replicas;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]

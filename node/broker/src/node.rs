@@ -10,9 +10,9 @@ use crate::controller::{ControllerCell, Host};
 use crate::forward::Forwarder;
 use crate::mirrors::{self, Mirrors, NodeMirrors};
 use crate::partition::{Grown, Rolled, Shell, TransactionPost};
+use crate::partition_table::PartitionTable;
 use crate::peers::Peers;
 use crate::registration::{BrokerRegistrar, Membership, peer_address};
-use crate::registry::Registry;
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
 use crate::requests::creation::Creations;
@@ -431,8 +431,8 @@ impl Node {
     }
 
     /// The partitions of this node.
-    pub fn registry(&self) -> &Registry {
-        self.view.registry()
+    pub fn partition_table(&self) -> &PartitionTable {
+        self.view.partition_table()
     }
 
     /// The fetch sessions.
@@ -633,7 +633,7 @@ impl Node {
         self.replication.stop();
         self.schemas.stop();
         self.mirrors().stop();
-        for partition in self.registry().all() {
+        for partition in self.partition_table().all() {
             partition.resign();
         }
         self.controller.resign();
@@ -652,7 +652,7 @@ impl Node {
             // What was not even looked at cannot be called clean.
             return Ok(());
         }
-        let (_, offline) = self.registry().counts();
+        let (_, offline) = self.partition_table().counts();
         if offline > 0 {
             tracing::warn!(
                 offline,

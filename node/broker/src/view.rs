@@ -2,7 +2,7 @@
 //!
 //! Whoever needs no more of a node takes this, and not the node.
 
-use crate::registry::Registry;
+use crate::partition_table::PartitionTable;
 use crate::runtime::clock::Clock;
 use highwater_core::config::{BrokerConfig, ConfigMap, ShareGroupConfig, TopicConfig};
 use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId};
@@ -23,7 +23,7 @@ pub struct View {
     clock: Clock,
     image: RwLock<Arc<MetadataImage>>,
     broker_config: watch::Sender<Arc<BrokerConfig>>,
-    registry: Registry,
+    partition_table: PartitionTable,
     epoch: AtomicI64,
 }
 
@@ -37,7 +37,7 @@ impl View {
             clock,
             image: RwLock::new(image),
             broker_config: watch::Sender::new(broker_config),
-            registry: Registry::new(),
+            partition_table: PartitionTable::new(),
             epoch: AtomicI64::new(UNREGISTERED.0),
         }
     }
@@ -73,8 +73,8 @@ impl View {
     }
 
     /// The partitions of the node.
-    pub const fn registry(&self) -> &Registry {
-        &self.registry
+    pub const fn partition_table(&self) -> &PartitionTable {
+        &self.partition_table
     }
 
     /// The committed metadata.

@@ -9,7 +9,7 @@ use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{Answer, Command, Refusal, Scope, decode, encode};
 use highwater_mirror::plan::{self, Truncation};
-use highwater_mirror::status::{MirrorStatus, Trouble};
+use highwater_mirror::status::{Failure, MirrorStatus};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorResponse;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl Mirrors {
         let mut statuses = self.statuses(Some(name)).await?;
         for (status, why) in statuses.iter_mut().zip(failure) {
             // The round of a paused mirror may have passed since, without reading anything.
-            status.trouble.get_or_insert(Trouble { since: status.now, why: why.to_string() });
+            status.trouble.get_or_insert(Failure { since: status.now, why: why.to_string() });
         }
         Ok(described(statuses))
     }

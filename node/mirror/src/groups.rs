@@ -3,7 +3,7 @@
 use crate::syncing::Memory;
 use crate::{Mirrors, Running, interrupted};
 use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
-use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, SHARE_STATE, TopicSettings};
+use highwater_core::coordinator::internal_topics::{CoordinatorTopic, OFFSETS, SHARE_STATE, TopicSettings};
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Controller, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};

@@ -14,7 +14,7 @@ use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{Finding, Verdict, merged};
 use highwater_mirror::offsets::Movements;
 use highwater_mirror::plan;
-use highwater_mirror::status::{Reports, Trouble};
+use highwater_mirror::status::{Failure, Reports};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
 #[derive(Clone, Default)]
 pub(crate) struct Seen {
     pub(crate) synced_at: Option<Timestamp>,
-    pub(crate) trouble: Option<Trouble>,
+    pub(crate) trouble: Option<Failure>,
     /// `None` until a round has compared everything.
     pub(crate) findings: Option<Arc<[Finding]>>,
     pub(crate) copied_groups: Vec<String>,
@@ -129,7 +129,7 @@ pub(crate) async fn round(
     let mirror = &run.name;
     match failure {
         Some(why) => {
-            let is_first = Trouble::note(&mut seen.trouble, mirrors.host.now().wall, why.clone());
+            let is_first = Failure::note(&mut seen.trouble, mirrors.host.now().wall, why.clone());
             if is_first && !is_left {
                 tracing::warn!(
                     mirror,

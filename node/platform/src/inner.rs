@@ -10,8 +10,8 @@
 //! no cluster. Its name among listeners is [`PEER_LISTENER`], so the metadata send such a client from one peer port to the next.
 
 use crate::Keys;
-use crate::door::Door;
 use crate::node_login::{self, NodeLogin};
+use crate::peer_listener::PeerListener;
 use crate::sendfile::SendfileStream;
 use highwater_broker::config::Demand;
 use highwater_broker::view::View;
@@ -70,11 +70,11 @@ pub(crate) struct Junction {
 #[derive(Debug)]
 pub struct Visitors {
     arrived: mpsc::Receiver<Arrived>,
-    door: Door,
+    door: PeerListener,
 }
 
 /// Where the clients go that come to this door, and what hears of them.
-pub(crate) fn visitors(door: Door, waiting_max: usize) -> (mpsc::Sender<Arrived>, Visitors) {
+pub(crate) fn visitors(door: PeerListener, waiting_max: usize) -> (mpsc::Sender<Arrived>, Visitors) {
     let (visitors, arrived) = mpsc::channel(waiting_max);
     (visitors, Visitors { arrived, door })
 }

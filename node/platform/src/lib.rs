@@ -6,20 +6,20 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod clients;
-mod door;
 mod handshakes;
 mod inner;
 mod keys;
 mod mirrors;
 mod node_login;
+mod peer_listener;
 pub mod sendfile;
 mod sled_store;
 
 pub use clients::{serve_clients, serve_visitors, start_broker};
-pub use door::Door;
 pub use inner::InnerDial;
 pub use inner::Visitors;
 pub use keys::{Certified, Keys, TlsListen};
 pub use mirrors::open_source;
+pub use peer_listener::PeerListener;
 pub use sendfile::SendfileListen;
 pub use sled_store::SledMeta;

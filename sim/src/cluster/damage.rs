@@ -75,7 +75,7 @@ impl Cluster {
         let machine = &self.machines[at];
         let Some(node) = machine.node() else { return Vec::new() };
         let mut found = Vec::new();
-        for partition in node.registry().all() {
+        for partition in node.partition_table().all() {
             let key = (Uuid(partition.id().topic_id.0), partition.id().partition.0);
             let was_damaged = self.damaged.iter().any(|log| (log.node, log.key) == (machine.id(), key));
             if was_damaged || COMPACTED.contains(&&**partition.topic()) {
@@ -124,6 +124,6 @@ impl Cluster {
             let segment = log.segments().rfind(|segment| segment.base <= first.header.base_offset)?;
             Some(segment_path(log, segment.base) == damaged.path && damaged.byte < first.position)
         };
-        node.registry().get(truth::id_of(damaged.key))?.inspect(is_before).ok()?
+        node.partition_table().get(truth::id_of(damaged.key))?.inspect(is_before).ok()?
     }
 }

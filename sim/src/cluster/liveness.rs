@@ -72,7 +72,7 @@ impl Cluster {
     /// What a partition lacks now, or will once its leader looks who is in sync.
     fn partitions_ail(&self, image: &MetadataImage) -> Option<String> {
         let nodes = self.machines.iter().filter_map(Machine::node);
-        let led = nodes.flat_map(|node| node.registry().all());
+        let led = nodes.flat_map(|node| node.partition_table().all());
         let mut unheard = led.filter_map(|partition| {
             let name = format!("{} {}", partition.topic(), partition.id().partition);
             partition.inspect(|replica, _| check::leader_has_heard_of_all(&name, replica)).ok()?.err()
@@ -125,7 +125,7 @@ impl Cluster {
         for machine in &self.machines {
             let Some(node) = machine.node() else { continue };
             offsets.push(node.image().offset());
-            for partition in node.registry().all() {
+            for partition in node.partition_table().all() {
                 let key = (highwater_protocol::Uuid(partition.id().topic_id.0), partition.id().partition.0);
                 let end = partition.inspect(|_, log| log.settled_end().0).ok()?;
                 let (known, other) = *ends.entry(key).or_insert((end, machine.id()));
@@ -149,7 +149,7 @@ impl Cluster {
 
 /// What may be armed: a few deadlines for each partition, each peer and each of what the node itself does.
 fn armed_max(node: &Node) -> usize {
-    50 + 10 * node.registry().all().len()
+    50 + 10 * node.partition_table().all().len()
 }
 
 /// O43: with all clients gone, nobody waits any more for an answer or for news.
@@ -162,7 +162,7 @@ fn who_waits(node: &Node) -> Option<String> {
             node.shares()
         ));
     }
-    for partition in node.registry().all() {
+    for partition in node.partition_table().all() {
         let held = partition.inspect_coordinator(|shard, _| shard.held_len()).unwrap_or(0);
         let (waiting, watching) = partition.waiting();
         let followers = partition.inspect(|replica, _| match replica.role() {

@@ -7,6 +7,7 @@ mod budget;
 mod damage;
 mod days;
 mod disaster;
+mod faults;
 mod liveness;
 pub mod mirror;
 mod outcome;
@@ -14,16 +15,15 @@ mod replicas;
 mod restore;
 mod run;
 mod shrink;
-mod store_trouble;
+mod store_faults;
 mod takeover;
 mod tiers;
-mod trouble;
 mod truth;
 
 pub use disaster::Disaster;
+pub use faults::Kind;
 pub use run::{ClusterPlan, RunPart, run};
 pub use shrink::shrink;
-pub use trouble::Kind;
 
 use crate::check::quorum::QuorumView;
 use crate::client::World;

@@ -36,7 +36,7 @@ fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
             assigned += 1;
             let name = format!("{} {index}", topic.name);
             let id = TopicPartition { topic_id: topic.id, partition: *index };
-            let partition = node.registry().get(id).ok_or_else(|| format!("{name} is not open"))?;
+            let partition = node.partition_table().get(id).ok_or_else(|| format!("{name} is not open"))?;
             let leads_in = partition
                 .inspect(|replica, _| replica.leader_epoch())
                 .map_err(|broken| broken.to_string())?;
@@ -46,7 +46,7 @@ fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
             follows_settings(node, image, topic.id, &partition).map_err(|why| format!("{name} {why}"))?;
         }
     }
-    let held = node.registry().all().len();
+    let held = node.partition_table().all().len();
     if held != assigned {
         return Err(format!("it holds {held} replicas, and the metadata give it {assigned}"));
     }

@@ -10,7 +10,7 @@ use crate::workload::producer;
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::batch;
-use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::{Replica, Role};
 use highwater_core::sorted::SortedMap;
@@ -53,7 +53,7 @@ impl LogStarts {
     pub(super) fn look(&mut self, world: &World, machines: &[Machine]) {
         let (mut leaders, mut followers) = (SortedMap::new(), SortedMap::new());
         for machine in machines {
-            for partition in machine.node().into_iter().flat_map(|node| node.registry().all()) {
+            for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
                 // A broken cell is complained of elsewhere.
                 let _ = partition.inspect(|replica, _| match replica.role() {
                     Role::Leader(it) => {
@@ -85,7 +85,7 @@ impl Cluster {
     /// O36 for every replica of a compacted topic, once all of them have caught up: no deleted key is back.
     pub(super) fn judge_compacted_replicas(&self) {
         for machine in &self.machines {
-            for partition in machine.node().into_iter().flat_map(|node| node.registry().all()) {
+            for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
                 if !self.world.history().kept.contains_key(&key(&partition)) {
                     continue;
                 }
@@ -102,7 +102,7 @@ impl Cluster {
     /// O24 for the schema registry: its state is what a successor would load from the compacted log.
     pub(super) fn judge_compacted_schemas(&self) {
         let partitions =
-            self.machines.iter().filter_map(Machine::node).flat_map(|node| node.registry().all());
+            self.machines.iter().filter_map(Machine::node).flat_map(|node| node.partition_table().all());
         for partition in partitions.filter(|partition| &**partition.topic() == SCHEMAS_TOPIC) {
             let gaps = partition.inspect(|replica, log| {
                 records_of(log)

@@ -1,7 +1,7 @@
 //! One run of a cluster: a seed decides its size, its settings, its faults and what clients do.
 
-use super::store_trouble::StoreTrouble;
-use super::trouble::{KINDS, Kind, Trouble};
+use super::faults::{FaultInjector, KINDS, Kind};
+use super::store_faults::StoreOutages;
 use super::{Cluster, Disaster, liveness};
 use crate::ageing;
 use crate::client::{CLIENTS_HOST, Client, TopicInfo, World};
@@ -456,7 +456,7 @@ async fn whole_run(mut plan: ClusterPlan, shared: Shared) {
         trouble.age(ageing::draw(plan.seed, nodes, (200, trouble_ms)));
     }
     if plan.draws_store() {
-        let mut of_store = StoreTrouble::draw(store_rng, trouble_ms);
+        let mut of_store = StoreOutages::draw(store_rng, trouble_ms);
         if plan.has_low_disks && plan.has(RunPart::LowDisks) {
             of_store.lower_disks(Rng::new(plan.seed ^ LOW_DISKS), nodes, trouble_ms);
         }
@@ -508,10 +508,10 @@ async fn begin_extras(
 }
 
 /// The faults that a plan lists or has drawn.
-fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> Trouble {
+fn trouble_of(plan: &ClusterPlan, rng: Rng, reshape: &[Reshape]) -> FaultInjector {
     let mut trouble = match &plan.faults {
-        Some(faults) => Trouble::planned(rng, faults, plan.lies_in_wait),
-        None => Trouble::new(rng, plan.profile),
+        Some(faults) => FaultInjector::planned(rng, faults, plan.lies_in_wait),
+        None => FaultInjector::new(rng, plan.profile),
     };
     trouble.leave_out(|kind| !plan.has(RunPart::Fault(kind)));
     if reshape.contains(&Reshape::Voters) {

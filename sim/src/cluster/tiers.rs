@@ -46,7 +46,9 @@ impl Cluster {
         let nodes =
             self.machines.iter().filter(|machine| !machine.disk().is_frozen()).filter_map(|it| it.node());
         nodes
-            .flat_map(|node| node.registry().all().into_iter().map(|partition| (node.clone(), partition)))
+            .flat_map(|node| {
+                node.partition_table().all().into_iter().map(|partition| (node.clone(), partition))
+            })
             .collect()
     }
 

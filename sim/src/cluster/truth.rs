@@ -12,7 +12,7 @@ use crate::history::PartitionKey;
 use crate::machine::{self, Machine};
 use highwater_broker::node::Node;
 use highwater_broker::partition::Partition;
-use highwater_core::coordinator::registry::SHARE_STATE_TOPIC;
+use highwater_core::coordinator::internal_topics::SHARE_STATE_TOPIC;
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{
@@ -215,7 +215,7 @@ impl Truth {
         let mut history = world.history();
         let mut keys = SortedMap::new();
         for (machine, node) in sound(machines) {
-            for partition in node.registry().all().iter().filter(|p| &**p.topic() == COMPACTED) {
+            for partition in node.partition_table().all().iter().filter(|p| &**p.topic() == COMPACTED) {
                 keys.insert(partition.id().partition.0, key(partition));
                 let Some(view) = ReplicaView::of(machine.id(), partition) else { continue };
                 let verdict =
@@ -259,7 +259,7 @@ impl Truth {
                     continue;
                 }
                 let node = machines.iter().find(|machine| machine.id() == view.node).and_then(Machine::node);
-                let Some(partition) = node.and_then(|node| node.registry().get(id_of(*key))) else {
+                let Some(partition) = node.and_then(|node| node.partition_table().get(id_of(*key))) else {
                     continue;
                 };
                 let verdict = partition.inspect_coordinators(|coordinators, _| coordinators.audit());
@@ -276,7 +276,8 @@ impl Truth {
         let ids = || {
             topic.partitions.iter().map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index })
         };
-        for partition in sound(machines).flat_map(|(_, node)| ids().filter_map(|id| node.registry().get(id)))
+        for partition in
+            sound(machines).flat_map(|(_, node)| ids().filter_map(|id| node.partition_table().get(id)))
         {
             // A broken cell is complained of elsewhere.
             let _ = partition.inspect_coordinators(|coordinators, _| {
@@ -456,7 +457,9 @@ fn see(world: &World, machines: &[Machine]) -> SortedMap<PartitionKey, Seen> {
     let history = world.history();
     let mut seen: SortedMap<PartitionKey, Seen> = SortedMap::new();
     for (machine, node) in sound(machines) {
-        for partition in node.registry().all().iter().filter(|partition| &**partition.topic() != COMPACTED) {
+        for partition in
+            node.partition_table().all().iter().filter(|partition| &**partition.topic() != COMPACTED)
+        {
             let Some(view) = ReplicaView::of(machine.id(), partition) else { continue };
             let topic = || Seen {
                 topic: partition.topic().clone(),

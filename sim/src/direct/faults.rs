@@ -242,7 +242,7 @@ pub(crate) struct FaultPlan {
 
 /// A kind of trouble, of which one episode is drawn at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum FaultKind {
     Kill,
     PowerCut,
     Die,
@@ -260,8 +260,8 @@ enum Trouble {
 }
 
 impl Profile {
-    const fn troubles(self) -> &'static [Trouble] {
-        use Trouble::{
+    const fn fault_kinds(self) -> &'static [FaultKind] {
+        use FaultKind::{
             Bounce, CorruptLog, Die, FlushError, Isolate, Kill, LogError, OneWay, PauseClient, PauseNode,
             PowerCut, SlowDisk, SlowLinks, Stop,
         };
@@ -345,7 +345,7 @@ impl FaultPlan {
 }
 
 fn draw(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<PlannedFault> {
-    let all = scenario.profile.troubles();
+    let all = scenario.profile.fault_kinds();
     let mut kinds: Vec<_> = all.iter().copied().filter(|_| rng.happens(550)).collect();
     if kinds.is_empty() && !all.is_empty() && rng.happens(800) {
         kinds.push(*rng.pick(all));
@@ -410,7 +410,7 @@ fn damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut R
 /// Adds one episode: its begin and its end.
 fn episode(
     faults: &mut Vec<PlannedFault>,
-    trouble: Trouble,
+    trouble: FaultKind,
     at: u64,
     lasts: u64,
     node: usize,
@@ -420,68 +420,68 @@ fn episode(
     let mut plan = |at_ms, fault| faults.push(PlannedFault { at_ms, fault });
     let until = at + lasts;
     match trouble {
-        Trouble::Kill => {
+        FaultKind::Kill => {
             plan(at, Fault::Kill { node });
             plan(until, Fault::Start { node });
         }
-        Trouble::PowerCut => {
+        FaultKind::PowerCut => {
             plan(at, Fault::PowerCut { node });
             plan(until, Fault::Start { node });
         }
-        Trouble::Bounce => {
+        FaultKind::Bounce => {
             plan(at, Fault::Kill { node });
             plan(at + 1 + lasts % 50, Fault::Start { node });
         }
-        Trouble::Stop => {
+        FaultKind::Stop => {
             plan(at, Fault::Stop { node });
             // whoever cannot hand over in time is killed by an impatient operator
             plan(until + 3000, Fault::Kill { node });
             plan(until + 3010, Fault::Start { node });
         }
-        Trouble::Die => {
+        FaultKind::Die => {
             let operations = 1 + rng.below(*rng.clone().pick(&[3, 30, 300])) as u32;
             plan(at, Fault::DieAfter { node, operations, loses_power: rng.happens(500) });
             plan(until, Fault::Start { node });
         }
-        Trouble::FlushError => {
+        FaultKind::FlushError => {
             plan(at, Fault::FlushError { node });
             plan(until, Fault::Start { node });
         }
-        Trouble::LogError => {
+        FaultKind::LogError => {
             plan(at, Fault::LogError { node });
             // the operator hears of it and starts the node anew; now and then before the log has failed
             plan(until, Fault::Kill { node });
             plan(until + 10, Fault::Start { node });
         }
-        Trouble::CorruptLog => {
+        FaultKind::CorruptLog => {
             plan(at, Fault::CorruptLog { node, log: rng.below(16) as usize });
             plan(at + 1 + lasts % 500, Fault::Start { node });
         }
-        Trouble::PauseNode => {
+        FaultKind::PauseNode => {
             plan(at, Fault::Pause { node });
             plan(until, Fault::Resume { node });
         }
-        Trouble::PauseClient => {
+        FaultKind::PauseClient => {
             if clients > 0 {
                 let client = rng.below(clients as u64) as usize;
                 plan(at, Fault::PauseClient { client });
                 plan(until, Fault::ResumeClient { client });
             }
         }
-        Trouble::OneWay => {
+        FaultKind::OneWay => {
             let to = 1 + rng.below(nodes as u64) as usize;
             plan(at, Fault::Cut { from: node, to, is_cut: true });
             plan(until, Fault::Cut { from: node, to, is_cut: false });
         }
-        Trouble::Isolate => {
+        FaultKind::Isolate => {
             plan(at, Fault::Isolate { node, is_cut: true });
             plan(until, Fault::Isolate { node, is_cut: false });
         }
-        Trouble::SlowLinks => {
+        FaultKind::SlowLinks => {
             plan(at, Fault::SlowLinks { node, factor: *rng.pick(&[5, 50, 500]) });
             plan(until, Fault::SlowLinks { node, factor: 1 });
         }
-        Trouble::SlowDisk => {
+        FaultKind::SlowDisk => {
             let max_ms = *rng.pick(&[5, 50, 500]);
             plan(at, Fault::SlowDisk { node, permille: *rng.pick(&[20, 300]), max_ms });
             plan(until, Fault::SlowDisk { node, permille: 0, max_ms: 0 });

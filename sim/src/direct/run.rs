@@ -31,7 +31,7 @@ use crate::scenario::{Reshape, Scenario, ScenarioError};
 use crate::schemas;
 use crate::transactions::{ACTORS, Actor, PARTITIONS, PAYMENTS, RECEIPTS};
 use highwater_core::config::ShareBegin;
-use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::replica::Acks;
 use serde::Serialize;
 use std::panic::{AssertUnwindSafe, catch_unwind};

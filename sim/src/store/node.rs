@@ -87,7 +87,7 @@ impl NodeStore {
     fn learn_log_of(&self, name: &str) -> Option<()> {
         let (world, object) = (self.world.upgrade()?, ObjectName::parse(name)?);
         let node = world.history().nodes.get(&self.node)?.upgrade()?;
-        let partition = node.registry().get(object.partition)?;
+        let partition = node.partition_table().get(object.partition)?;
         world.store()?.learn(&world, self.node, &partition);
         Some(())
     }

@@ -7,7 +7,7 @@ use highwater_core::batch::Content;
 use highwater_core::coordinator::Coordinator;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::hosted::{records_of, replay_own};
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::ShareStateCoordinator;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;

@@ -7,7 +7,7 @@ use super::admin;
 use crate::client::{Client, To, TopicInfo};
 use crate::scenario::Reshape;
 use highwater_core::batch::{Builder, Codec};
-use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
     CreatableTopicConfig, DescribeQuorumRequest, DescribeQuorumRequestPartitionData,

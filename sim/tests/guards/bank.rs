@@ -1,7 +1,7 @@
 //! Reads from their files which guards the bug bank and the scenarios switch off. Other binaries run them.
 
 use highwater_core::guard::Guard;
-use highwater_sim::scenario::{Scenario, Tier};
+use highwater_sim::scenario::{Scenario, Simulator};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ pub(crate) fn switched_off() -> Vec<Guard> {
     for file in files(&sim.join("../scenarios"), "toml") {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         // A cluster of whole nodes runs a scenario only with all guards in place.
-        if scenario.tier.iter().any(|tier| *tier != Tier::Cluster) {
+        if scenario.tier.iter().any(|tier| *tier != Simulator::Cluster) {
             guards.extend(scenario.removed_guard().expect("it was checked when the file was read"));
         }
     }

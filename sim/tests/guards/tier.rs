@@ -6,8 +6,8 @@ use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::time::Timestamp;
 use highwater_tier::backup;
 use highwater_tier::claim::{Owner, claim};
+use highwater_tier::garbage::{Collection, CollectionError, collect};
 use highwater_tier::memory::{MemoryStore, finish};
-use highwater_tier::sweep::{Sweep, SweepError, sweep};
 use std::time::Duration;
 
 pub(crate) const PROOFS: &[Proof] = &[(a_cluster_that_was_overtaken_deletes_nothing, &[SweepHoldsClaim])];
@@ -27,10 +27,10 @@ fn a_cluster_that_was_overtaken_deletes_nothing() {
     let before = store.objects();
 
     let claim = standing.claim().expect("the store was unclaimed");
-    let swept = finish(sweep(
+    let swept = finish(collect(
         &store,
-        Sweep { claim, lease: None, now: Timestamp(1000), delay: Duration::ZERO, present: &image },
+        Collection { claim, lease: None, now: Timestamp(1000), delay: Duration::ZERO, present: &image },
     ));
     assert_eq!(store.objects(), before);
-    assert_eq!(swept, Err(SweepError::Overtaken));
+    assert_eq!(swept, Err(CollectionError::Overtaken));
 }

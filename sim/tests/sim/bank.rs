@@ -5,7 +5,7 @@
 use highwater_core::guard::Guard;
 use highwater_core::sorted::SortedSet;
 use highwater_sim::direct::{Fault, NetworkFaults, Options, PlannedFault, Profile, run, silence};
-use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
+use highwater_sim::scenario::{Reshape, Scenario, Simulator, Workload};
 use highwater_sim::tier::StoreFaults;
 use std::path::Path;
 
@@ -40,7 +40,7 @@ fn every_scenario_shows_its_bug_without_its_guard() {
     let files = std::fs::read_dir(dir).expect("the folder of scenarios").flatten().map(|entry| entry.path());
     for file in files.filter(|file| file.extension().is_some_and(|e| e == "toml")).collect::<SortedSet<_>>() {
         let mut scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
-        if let Some(guard) = scenario.removed.take().filter(|_| scenario.tier.contains(&Tier::Direct)) {
+        if let Some(guard) = scenario.removed.take().filter(|_| scenario.tier.contains(&Simulator::Direct)) {
             let expect: Vec<_> = scenario.expect.iter().map(String::as_str).collect();
             found_by(&guard, &scenario, &expect, 2000);
         }

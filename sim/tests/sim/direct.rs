@@ -6,7 +6,7 @@
 use highwater_sim::direct::{
     Fault, FetchTotals, Options, PlannedFault, Profile, RunResult, TierTotals, Verdict, run,
 };
-use highwater_sim::scenario::{Reshape, Scenario, Tier, Workload};
+use highwater_sim::scenario::{Reshape, Scenario, Simulator, Workload};
 use highwater_sim::tier::{Outage, StoreFaults};
 use std::path::Path;
 use std::process::{Command, Output};
@@ -152,7 +152,7 @@ fn every_scenario_of_the_direct_tier_holds() {
     let mut count = 0;
     for file in files {
         let mut scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
-        if !scenario.tier.contains(&Tier::Direct) {
+        if !scenario.tier.contains(&Simulator::Direct) {
             continue;
         }
         count += 1;

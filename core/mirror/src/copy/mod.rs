@@ -15,7 +15,7 @@ pub(crate) use wanted::tombstone_ms;
 pub use wanted::{Wanted, wanted};
 
 use crate::error::SourceError;
-use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
+use crate::status::{CopyState, Failure, PartitionReport, SourceLog, Stop};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
@@ -211,7 +211,7 @@ impl Copier {
                 && matches!(report.state, CopyState::Copying | CopyState::Starting)
             {
                 let why = "the partition's leader at the source has not answered yet".to_owned();
-                report.state = CopyState::Waiting(Trouble { since, why });
+                report.state = CopyState::Waiting(Failure { since, why });
             }
             reports.push(report);
         }

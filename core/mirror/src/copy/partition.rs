@@ -9,7 +9,7 @@
 use super::compare::{self, Probe, Verdict};
 use super::{BATCH_BYTES_MAX, Logs, Wanted};
 use crate::error::SourceError;
-use crate::status::{CopyState, PartitionReport, SourceLog, Stop, Trouble};
+use crate::status::{CopyState, Failure, PartitionReport, SourceLog, Stop};
 use highwater_core::batch::{self, Builder, Codec, Foreign, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
@@ -64,7 +64,7 @@ pub(super) struct Part {
     /// The epoch that our last batch has at the source, if this leader has seen it there.
     last_epoch: LeaderEpoch,
     source: Option<SourceLog>,
-    trouble: Option<Trouble>,
+    trouble: Option<Failure>,
     failures: u32,
     retry_at: Instant,
     looks: u32,
@@ -158,7 +158,7 @@ impl Part {
             self.retry_at = self.retry_at.max(now.mono + REFUSED_BACKOFF_MIN);
         }
         if self.stop().is_none() {
-            Trouble::note(&mut self.trouble, now.wall, why.to_string());
+            Failure::note(&mut self.trouble, now.wall, why.to_string());
             self.step = Step::Locate;
         }
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::questions::{Add, Addition, AdditionKind};
 use super::{TransactionReply, TransactionRequest};
 use crate::batch::{Marker, TransactionNumber};
-use crate::coordinator::registry::{OFFSETS, TRANSACTIONS};
+use crate::coordinator::internal_topics::{OFFSETS, TRANSACTIONS};
 use crate::coordinator::{Producer, Question};
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token, TopicPartition};
 use crate::metadata::MetadataImage;

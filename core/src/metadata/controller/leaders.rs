@@ -4,7 +4,7 @@
 use super::changes::BrokersAfter;
 use super::election::Election;
 use super::{Controller, Plan, PlanContext};
-use crate::coordinator::registry::SCHEMAS_TOPIC_ID;
+use crate::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use crate::coordinator::schemas::epoch_after_loss;
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SCHEMA_LOSSES};

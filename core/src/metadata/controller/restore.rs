@@ -8,7 +8,7 @@
 use super::restore_terms::{Compared, Retained, retained};
 use super::{ApiError, Controller, Plan, PlanContext, configs, drained, resource_type};
 use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
-use crate::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::Placement;
 use crate::metadata::records::{ConfigResource, PartitionState, Record, at};

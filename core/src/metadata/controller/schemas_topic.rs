@@ -2,7 +2,7 @@
 
 use super::ApiError;
 use crate::config::ConfigMap;
-use crate::coordinator::registry::{SCHEMAS_FIXED_SETTINGS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use crate::coordinator::internal_topics::{SCHEMAS_FIXED_SETTINGS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::TopicId;
 use crate::metadata::MetadataImage;
 use highwater_protocol::ErrorCode;

@@ -1,7 +1,7 @@
 //! The schema registry's topic is protected, and a user's older topic of its name is not.
 
 use super::*;
-use highwater_core::coordinator::registry::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::metadata::{FORMAT_SCHEMAS, is_closed};
 
 /// The answers to other settings, more partitions, and a deletion.

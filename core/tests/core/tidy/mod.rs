@@ -161,10 +161,10 @@ fn what_a_node_owns_does_not_know_the_node() {
 #[test]
 fn handlers_do_not_know_the_node() {
     let no_handlers =
-        ["api/mod.rs", "api/doors.rs", "api/bounds.rs", "api/oversized.rs", "api/disk_usage.rs"];
+        ["api/mod.rs", "api/authorization.rs", "api/bounds.rs", "api/oversized.rs", "api/disk_usage.rs"];
     let is_handler = |s: &Source| broker_but(s, &no_handlers) && s.path.contains("/api/");
     assert_none(
-        "handlers use the doors of their Call",
+        "handlers use the authorization checks of their Call",
         &offences(is_handler, &["crate::node", "&Node", "<Node>"]),
     );
 }

@@ -5,7 +5,7 @@ use super::torn::TransactionLog;
 use bytes::Bytes;
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
 use highwater_core::coordinator::hosted::{records_of, replay_own};
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::coordinator::share_state::{Kept, ShareKey, ShareStateCoordinator};
 use highwater_core::coordinator::{Logged, Record, ReplayError};
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};

@@ -38,7 +38,7 @@ use crate::names::ObjectName;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, list};
-use highwater_core::coordinator::registry::{SCHEMAS_TOPIC_ID, TRANSACTIONS_TOPIC};
+use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC_ID, TRANSACTIONS_TOPIC};
 use highwater_core::coordinator::schemas::epoch_after_loss;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{

@@ -4,11 +4,11 @@ use super::coordinators::Replay;
 use super::reader::{Damage, Reader};
 use super::torn::{TransactionLog, Writer};
 use super::{LoweredOffset, Options, Progress, Repairs};
+use crate::garbage::has_lost_object;
 use crate::list::{Entry, List};
 use crate::names::ObjectName;
 use crate::piece::Piece;
 use crate::store::{Store, StoreError};
-use crate::sweep::has_lost_object;
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{
     Builder, Codec, Content, Marker, TransactionNumber, ValidBatch, stamp, whole_batches,

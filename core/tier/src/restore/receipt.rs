@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 const TAG: Tag = *b"HWrc";
 
-/// See the [module](self). That of a topic is the body of its [hold](crate::sweep::Hold).
+/// See the [module](self). That of a topic is the body of its [hold](crate::garbage::Hold).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The backup; `None` where a cluster has taken its store back, and restored nothing.

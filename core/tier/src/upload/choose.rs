@@ -7,7 +7,7 @@ use super::pieces::{Upload, UploadPlan};
 use super::proposal::{Author, Proposal};
 use super::request::{has_all_uploaded_records, has_hole_from};
 use super::{DISK_PAUSE, Job, Kind, Local, Pause, Rest, Wishes, first_pending};
-use highwater_core::coordinator::registry::SCHEMAS_TOPIC_ID;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::planted;
 use highwater_core::random::SplitMix64;

@@ -1,6 +1,6 @@
 //! Claims, backups of the metadata and the sweep, on a store in memory.
 
 mod claims;
+mod garbage;
 mod metadata;
-mod sweeps;
 mod world;

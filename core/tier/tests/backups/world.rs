@@ -9,11 +9,11 @@ use highwater_core::tier::{Border, ObjectId, Pointer, PointerKind};
 use highwater_core::time::Timestamp;
 use highwater_tier::backup::{self, BackupName};
 use highwater_tier::claim::{self, Claim, Owner};
+use highwater_tier::garbage::{self, Collected, Collection, CollectionError, Hold};
 use highwater_tier::list::{Entry, List, Page};
 use highwater_tier::memory::{MemoryStore, finish};
 use highwater_tier::names::{ObjectName, TOPICS};
 use highwater_tier::store::{Listed, Pending, Store, StoreError, StoreErrorKind};
-use highwater_tier::sweep::{self, Hold, Sweep, SweepError, Swept};
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -243,14 +243,15 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn sweep(&self) -> Result<Swept, SweepError> {
+    pub(crate) fn sweep(&self) -> Result<Collected, CollectionError> {
         let claim = Claim { generation: self.generation, owner: self.owner(), at: Timestamp(0) };
-        let sweep = Sweep { claim: &claim, lease: None, now: self.now, delay: DELAY, present: &self.image };
-        finish(sweep::sweep(&*self.store, sweep))
+        let sweep =
+            Collection { claim: &claim, lease: None, now: self.now, delay: DELAY, present: &self.image };
+        finish(garbage::collect(&*self.store, sweep))
     }
 
     /// Writes a backup, and sweeps when that is old enough.
-    pub(crate) fn sweep_later(&mut self) -> Swept {
+    pub(crate) fn sweep_later(&mut self) -> Collected {
         self.back_up();
         self.wait(DELAY_MS);
         self.sweep().unwrap()

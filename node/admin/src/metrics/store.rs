@@ -64,7 +64,7 @@ impl Page<'_> {
         let (image, config) = (node.image(), node.broker_config());
         let mut bytes: SortedMap<Arc<str>, u64> = SortedMap::new();
         let mut waited_ms: SortedMap<Arc<str>, u64> = SortedMap::new();
-        let partitions = node.registry().all();
+        let partitions = node.partition_table().all();
         for partition in partitions.iter().filter(|partition| is_uploaded(partition, &image, &config.tiering))
         {
             let Some(backlog) = partition.upload_backlog() else { continue };

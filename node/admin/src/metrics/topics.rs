@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 impl Page<'_> {
     pub(super) fn topics(&mut self, node: &Node) -> fmt::Result {
-        let partitions = node.registry().all();
+        let partitions = node.partition_table().all();
         self.logs(&partitions)?;
         let help = "Bytes of record batches that producers sent to a topic on this broker";
         self.traffic("highwater_topic_produced_bytes", help, &partitions, Traffic::produced_bytes)?;

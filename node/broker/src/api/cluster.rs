@@ -2,7 +2,7 @@
 //! (57): what all of them can do.
 
 use super::Call;
-use crate::api::doors::Operation::Alter;
+use crate::api::authorization::Operation::Alter;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{Plan, answer_cluster};
 use highwater_core::security::Resource;

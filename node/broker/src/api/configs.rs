@@ -2,8 +2,8 @@
 
 use super::Call;
 use super::store_settings::{decides_store, refusal_of_topic, try_stores_then_plan};
-use crate::api::doors::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
-use crate::api::doors::{Access, lacks};
+use crate::api::authorization::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
+use crate::api::authorization::{Access, lacks};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{

@@ -3,8 +3,8 @@
 //! REQUEST_TIMED_OUT, though its records are gone.
 
 use super::{Call, Responder};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::Delete;
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::Delete;
 use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering};
 use highwater_core::ids::Offset;

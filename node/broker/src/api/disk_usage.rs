@@ -20,11 +20,11 @@ pub fn log_dir(
     include_activity: bool,
 ) -> DescribeLogDirsResult {
     let partitions: Vec<Arc<Partition>> = match topics {
-        None => node.registry().all(),
+        None => node.partition_table().all(),
         Some(topics) => topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (TopicRef::Name(&topic.topic), *index)))
-            .filter_map(|(topic, index)| node.registry().find(topic, index).ok())
+            .filter_map(|(topic, index)| node.partition_table().find(topic, index).ok())
             .collect(),
     };
     let (image, config) = (node.image(), node.broker_config());

@@ -2,7 +2,7 @@
 //! partitions.
 
 use super::Call;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::metadata::answer_reassignments;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,

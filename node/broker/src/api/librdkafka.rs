@@ -16,7 +16,7 @@ use crate::partition::Shell;
 use crate::requests::awaited_offsets::AwaitedCommit;
 use crate::requests::presence::Presence;
 use crate::runtime::timers::{Timed, Timers};
-use highwater_core::coordinator::registry::key_type;
+use highwater_core::coordinator::internal_topics::key_type;
 use highwater_core::time::Instant;
 use highwater_net_tcp::ReplyQueue;
 use highwater_protocol::RequestBody;

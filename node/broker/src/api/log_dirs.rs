@@ -2,7 +2,7 @@
 //! has one directory, so there is nowhere to move to, and where a replica lies it may stay.
 
 use super::Call;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;

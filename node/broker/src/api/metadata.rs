@@ -1,8 +1,8 @@
 //! Metadata (3) and DescribeTopicPartitions (75): which topics there are and who leads them.
 
 use super::{Call, librdkafka};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{Create, Describe};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{Create, Describe};
 use highwater_core::metadata::{
     MetadataAnswer, MetadataImage, answer_metadata, answer_topic_partitions, is_internal,
 };

@@ -3,8 +3,8 @@
 //! A mirror creates topics and ACLs, and makes the nodes connect to any address. So a change needs the rights `alter` and
 //! `alter-configs` on the cluster. The status names topics and groups, and needs `describe` on the cluster.
 
-use super::doors::Operation::{Alter, AlterConfigs, Describe};
-use super::doors::lacks;
+use super::authorization::Operation::{Alter, AlterConfigs, Describe};
+use super::authorization::lacks;
 use super::{Call, Responder};
 use crate::mirrors::Mirrors;
 use highwater_net_tcp::ApiRange;

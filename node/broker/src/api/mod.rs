@@ -3,12 +3,12 @@
 //! Handlers run on the connection's own task and never block. Whatever cannot be answered at once (a fetch that
 //! waits, a join, a commit to be made durable) keeps its [`Responder`] and is answered by whoever finishes it.
 
+mod authorization;
 mod bounds;
 mod cluster;
 mod configs;
 mod delete_records;
 mod disk_usage;
-mod doors;
 mod fetch;
 mod groups;
 mod leaders;
@@ -35,7 +35,7 @@ mod transactions;
 pub use crate::forward::Responder;
 pub use disk_usage::log_dir;
 
-use doors::Access;
+use authorization::Access;
 use oversized::OversizedBatches;
 use pace::Pace;
 

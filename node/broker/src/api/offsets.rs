@@ -4,8 +4,8 @@
 //! store has answered or its time is over (KIP-1075).
 
 use super::{Call, Responder};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{ClusterAction, Describe};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{ClusterAction, Describe};
 use crate::partition::{Partition, Unlisted, Waiter, Woken};
 use crate::requests::left::{BATCHES_ASKED_MAX, left};
 use crate::runtime::timers::Timed;

@@ -33,7 +33,7 @@ impl Sift for OversizedBatches {
             node.image().topic_config(node.id(), node.fixed(), topic).message_bytes_max
         };
         let batch_bytes_max = |topic: TopicRef<'_>, partition: i32| {
-            let found = node.registry().find(topic, partition);
+            let found = node.partition_table().find(topic, partition);
             let max = found.map_or_else(
                 |_| *default_max.get_or_init(of_new_topics),
                 |here| here.config().message_bytes_max,

@@ -1,7 +1,7 @@
 //! InitProducerId (22) and DescribeProducers (61): who produces idempotently.
 
 use super::{Call, transactions};
-use crate::api::doors::Operation::Read;
+use crate::api::authorization::Operation::Read;
 use highwater_core::metadata::validate_topic_name;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{

@@ -2,8 +2,8 @@
 //! (KIP-595, KIP-853). Served by the active controller, to which every other node forwards them.
 
 use super::Call;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::ids::{BrokerId, DirectoryId};
 use highwater_core::metadata::{Endpoint, METADATA_TOPIC};
 use highwater_core::quorum::{QuorumStatus, ReplicaStatus, Voter, VoterChangeError, VoterSet};

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas (48) and AlterClientQuotas (49) (KIP-546).
 
 use super::Call;
-use crate::api::doors::Operation::{AlterConfigs, DescribeConfigs};
+use crate::api::authorization::Operation::{AlterConfigs, DescribeConfigs};
 use highwater_core::metadata::answer_client_quotas;
 use highwater_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 

@@ -3,8 +3,8 @@
 //! It brings users, ACLs, quotas and settings, so it needs the rights `alter` and `alter-configs` on the cluster. Whoever has the
 //! first can grant themselves every other right. A look at the backups needs only `describe`.
 
-use super::doors::Operation::{Alter, AlterConfigs, Describe};
-use super::doors::{Cluster, lacks};
+use super::authorization::Operation::{Alter, AlterConfigs, Describe};
+use super::authorization::{Cluster, lacks};
 use super::{Call, Responder};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Plan;

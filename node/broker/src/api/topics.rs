@@ -2,8 +2,8 @@
 //! committed and their partitions serve.
 
 use super::Call;
-use crate::api::doors::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
-use crate::api::doors::{Access, lacks};
+use crate::api::authorization::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use crate::api::authorization::{Access, lacks};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;

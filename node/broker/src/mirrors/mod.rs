@@ -23,7 +23,7 @@ use highwater_core::batch::BatchHeader;
 use highwater_core::config::ConfigMap;
 use highwater_core::coordinator::group::questions::{AttachOffsets, CopyOffsets, MirroredOffsets};
 use highwater_core::coordinator::group::{HeldGroup, OffsetsCopied};
-use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::{Committed, MetadataImage, Plan, Record};
 use highwater_core::random::{self, SplitMix64};
@@ -122,7 +122,7 @@ impl Parts {
     }
 
     fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {
-        self.view.upgrade()?.registry().get(id)
+        self.view.upgrade()?.partition_table().get(id)
     }
 
     fn copy_share_offsets(

@@ -8,7 +8,7 @@ use crate::share::Shares;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::questions::{ShareCreate, ShareGroupDescribe};
 use highwater_core::coordinator::group::{HeldGroup, REMOVED_OFFSET};
-use highwater_core::coordinator::registry::SHARE_STATE;
+use highwater_core::coordinator::internal_topics::SHARE_STATE;
 use highwater_core::coordinator::share_state::peer::ShareQuestion;
 use highwater_core::coordinator::share_state::questions::{Delete, ReadGroup, Reset};
 use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};

@@ -106,7 +106,7 @@ impl TransactionPost {
         if let Some(transactional_id) = message.committer_of_offsets() {
             self.awaited_offsets.arrived(transactional_id);
         }
-        if let Some(partition) = self.view.upgrade().and_then(|view| view.registry().get(to)) {
+        if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(to)) {
             // A broken cell is about to get another leader.
             let _ = partition.step(|state, now| state.cell.transaction_message(now, message));
         }

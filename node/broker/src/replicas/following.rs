@@ -70,7 +70,7 @@ impl Replicas for Following<'_> {
     }
 
     fn remove(&mut self, topic: &Topic, id: TopicPartition) {
-        if let Some(entry) = self.replicas.view.registry().remove(id) {
+        if let Some(entry) = self.replicas.view.partition_table().remove(id) {
             self.elsewhere.add(&topic.name, id.partition);
             self.replicas.remove_replica(&topic.name, id, entry);
             self.replicas.shell.rolled.bell().ring();
@@ -78,20 +78,20 @@ impl Replicas for Following<'_> {
     }
 
     fn open(&mut self, topic: &Topic, id: TopicPartition) {
-        if self.replicas.view.registry().entry(id).is_none() {
+        if self.replicas.view.partition_table().entry(id).is_none() {
             let config = self.config(topic);
             self.replicas.open_replica(topic, id, &config, &mut self.opened);
         }
     }
 
     fn take_pointer(&mut self, id: TopicPartition, pointer: &Pointer) {
-        if let Some(partition) = self.replicas.view.registry().get(id) {
+        if let Some(partition) = self.replicas.view.partition_table().get(id) {
             partition.take_pointer(*pointer);
         }
     }
 
     fn take_role(&mut self, id: TopicPartition, state: &PartitionState) {
-        let Some(partition) = self.replicas.view.registry().get(id) else { return };
+        let Some(partition) = self.replicas.view.partition_table().get(id) else { return };
         let before = self.before.partition(id);
         match before.filter(|before| before.leader_epoch == state.leader_epoch) {
             None => self.roles.note(self.replicas.view.id(), state),

@@ -12,7 +12,7 @@
 
 use super::LocalReplicas;
 use super::following::{Following, OpenedSum};
-use crate::registry::Entry;
+use crate::partition_table::Entry;
 use crate::storage::log::LogError;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Replicas, Topic};
@@ -20,7 +20,7 @@ use highwater_core::metadata::{MetadataImage, Replicas, Topic};
 impl LocalReplicas {
     /// Makes those corrupt replicas anew that nobody counts on any more.
     pub(super) fn mend(&self, image: &MetadataImage) {
-        for id in self.view.registry().corrupt() {
+        for id in self.view.partition_table().corrupt() {
             let leader = image.mends_from(id, self.view.id()).filter(|_| self.membership.is_known(image));
             if let Some(leader) = leader {
                 self.make_anew(image, id, leader);
@@ -31,7 +31,7 @@ impl LocalReplicas {
     fn make_anew(&self, image: &MetadataImage, id: TopicPartition, leader: BrokerId) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         let partition = id.partition.0;
-        let open = match self.view.registry().entry(id) {
+        let open = match self.view.partition_table().entry(id) {
             Some(Entry::Corrupt(_, open)) => open,
             _ => None,
         };
@@ -59,7 +59,7 @@ impl LocalReplicas {
                      aside before, and start the node again"
                 );
                 let why = error.to_string().into();
-                return self.view.registry().insert(&topic.name, id, Entry::Offline(why));
+                return self.view.partition_table().insert(&topic.name, id, Entry::Offline(why));
             }
         }
         self.checkpoints.forget(id);
@@ -70,7 +70,7 @@ impl LocalReplicas {
     pub(super) fn open_again(&self, image: &MetadataImage, topic: &Topic, id: TopicPartition) -> bool {
         let config = self.view.topic_config(image, topic.id);
         self.open_replica(topic, id, &config, &mut OpenedSum::default());
-        if self.view.registry().get(id).is_none() {
+        if self.view.partition_table().get(id).is_none() {
             return false;
         }
         // Before the role: from then on the log may fail once more, and that is to be the last word.

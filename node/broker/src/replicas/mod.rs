@@ -6,8 +6,8 @@ mod orphans;
 mod reopening;
 
 use crate::partition::{OpenError, Opened, Opening, Shell};
+use crate::partition_table::Entry;
 use crate::registration::Membership;
-use crate::registry::Entry;
 use crate::replication::Replication;
 use crate::requests::listing::Listing;
 use crate::storage::log::{DataDir, FoundLog, LogError};
@@ -16,7 +16,7 @@ use crate::view::View;
 use following::{Following, OpenedSum};
 use highwater_core::config::TopicConfig;
 use highwater_core::coordinator::group::{DeletedTopic, GroupCoordinator, GroupRequest};
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateRequest};
 use highwater_core::coordinator::{Coordinators, coordinators_of};
 use highwater_core::ids::{TopicId, TopicPartition};
@@ -131,7 +131,7 @@ impl LocalReplicas {
                 }
             }
         }
-        let (partitions, offline) = self.view.registry().counts();
+        let (partitions, offline) = self.view.partition_table().counts();
         let OpenedSum { bytes_read, bytes_replayed, bytes_cut, indexes_rebuilt } = following.opened;
         let took_ms = u64::try_from(self.shell.clock.mono().since(begun).as_millis()).unwrap_or(u64::MAX);
         let stop = if self.data_dir.last_run().was_clean { "a clean" } else { "an unclean" };
@@ -266,9 +266,9 @@ impl LocalReplicas {
             }
         };
         let is_online = matches!(entry, Entry::Online(_));
-        self.view.registry().insert(&topic.name, id, entry);
+        self.view.partition_table().insert(&topic.name, id, entry);
         if lacks_room {
-            self.view.registry().starve(id);
+            self.view.partition_table().starve(id);
         }
         if !is_online {
             self.membership.log_failed(id);
@@ -296,7 +296,7 @@ impl LocalReplicas {
 
     /// Brokers were fenced, let in, or are about to stop: leaders propose none but the active for an ISR.
     fn tell_inactive(&self, image: &MetadataImage) {
-        for partition in self.view.registry().all() {
+        for partition in self.view.partition_table().all() {
             if let Some(state) = image.partition(partition.id())
                 && state.leader == Some(self.view.id())
                 && state.replicas.len() > 1
@@ -314,7 +314,7 @@ impl LocalReplicas {
         }
         let config = self.view.topic_config(image, id);
         let broker_config = self.view.broker_config();
-        for partition in self.view.registry().of_topic(id) {
+        for partition in self.view.partition_table().of_topic(id) {
             let _ = partition.configure(config.clone(), &broker_config);
         }
     }
@@ -323,7 +323,7 @@ impl LocalReplicas {
         let (mut deleted, mut gone) = (Vec::new(), Listing::default());
         for id in removed {
             let Some(topic) = before.topic_by_id(*id) else { continue };
-            for (id, entry) in self.view.registry().remove_topic(&topic.name, *id) {
+            for (id, entry) in self.view.partition_table().remove_topic(&topic.name, *id) {
                 gone.add(&topic.name, id.partition);
                 self.remove_replica(&topic.name, id, entry);
             }
@@ -360,7 +360,8 @@ impl LocalReplicas {
     /// Committed offsets of a deleted topic must not meet a new one of its name (OF-06).
     fn forget_offsets(&self, deleted: &[DeletedTopic]) {
         let image = self.view.image();
-        let partitions = |topic| image.topic(topic).map(|topic| self.view.registry().of_topic(topic.id));
+        let partitions =
+            |topic| image.topic(topic).map(|topic| self.view.partition_table().of_topic(topic.id));
         for partition in partitions(OFFSETS_TOPIC).into_iter().flatten() {
             partition.coordinate::<GroupCoordinator>(GroupRequest::TopicsDeleted(deleted.to_vec()), |_| {});
         }
@@ -374,7 +375,7 @@ impl LocalReplicas {
     /// Flushes and closes every log. An error leaves the directory marked as not cleanly closed.
     pub(crate) fn close(&self) -> Result<(), LogError> {
         let first_error = Mutex::new(None);
-        let partitions = self.view.registry().all();
+        let partitions = self.view.partition_table().all();
         self.checkpoints.put(partitions.iter());
         // Each flush waits for the device; side by side they share its commits.
         self.shell.workers.for_each(&partitions, |partition| {

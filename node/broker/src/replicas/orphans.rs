@@ -5,7 +5,7 @@
 //! it may have given up a replica that these metadata still count on.
 
 use super::LocalReplicas;
-use crate::registry::Entry;
+use crate::partition_table::Entry;
 use crate::storage::log::{LogError, RecoveryPoint, dir_name};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState};
@@ -65,7 +65,7 @@ impl LocalReplicas {
     }
 
     fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
-        let entry = self.view.registry().remove(id);
+        let entry = self.view.partition_table().remove(id);
         self.checkpoints.forget(id);
         self.membership.replica_removed(id);
         let Some(Entry::Online(partition) | Entry::Corrupt(_, Some(partition))) = entry else {

@@ -32,7 +32,7 @@ impl LocalReplicas {
         if has_room {
             self.reopened.lock().tried.clear();
         }
-        for id in self.view.registry().starved() {
+        for id in self.view.partition_table().starved() {
             let Some(state) = image.partition(id) else { continue };
             let is_last = state.isr.contains(&here) || state.elr.contains(&here);
             let is_noted = image.is_failed(id, here) && (!is_last || image.takes_disk_health());
@@ -48,7 +48,7 @@ impl LocalReplicas {
 
     fn reopen(&self, image: &MetadataImage, id: TopicPartition, is_last: bool) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
-        if let Some(failed) = self.view.registry().get(id) {
+        if let Some(failed) = self.view.partition_table().get(id) {
             failed.remove();
             if failed.with_log(|log| self.data_dir.abandon_log(log)).is_err() {
                 return;

@@ -254,7 +254,7 @@ impl FetcherCell {
         bytes: Option<Option<Bytes>>,
     ) -> Option<PartitionChange> {
         let partition = answer.partition;
-        let Some(replica) = hub.view().and_then(|view| view.registry().get(partition)) else {
+        let Some(replica) = hub.view().and_then(|view| view.partition_table().get(partition)) else {
             return Some(PartitionChange::Unfollow { partition });
         };
         // Records would use up the room that is kept for those that must be written. They are asked for again.

@@ -101,7 +101,7 @@ impl Proposals {
         item: AlterPartition,
         result: Result<AlteredPartition, AlterPartitionRefusal>,
     ) {
-        let Some(partition) = view.registry().get(item.partition) else { return };
+        let Some(partition) = view.partition_table().get(item.partition) else { return };
         if let Err(refusal) = &result {
             counters.isr_failures.fetch_add(1, Relaxed);
             let news = News::Refused { why: refusal.to_string() };

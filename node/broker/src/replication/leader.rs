@@ -254,7 +254,7 @@ impl Leader for Partitions<'_> {
         let is_listed =
             |replica: Arc<Partition>| throttle::is_leader_listed(self.view, &replica.config(), partition);
         self.is_throttled =
-            leading.is_limited() && self.view.registry().get(partition).is_some_and(is_listed);
+            leading.is_limited() && self.view.partition_table().get(partition).is_some_and(is_listed);
         if !self.is_throttled || throttle::is_in_sync(self.view, partition, self.session.follower) {
             return None;
         }
@@ -262,7 +262,7 @@ impl Leader for Partitions<'_> {
     }
 
     fn serve(&mut self, ask: &Ask) -> Served<Batches, Watch> {
-        let Some(replica) = self.view.registry().get(ask.partition) else {
+        let Some(replica) = self.view.partition_table().get(ask.partition) else {
             // It may be about to be opened, or gone: the follower's metadata will say.
             return Served::refused(ErrorCode::UnknownTopicId);
         };
@@ -339,7 +339,7 @@ impl Partitions<'_> {
         let bytes_max = self.view.broker_config().replica_fetch_response_bytes_max;
         if self.cold.begin(slot, answer, plan.bytes, usize::try_from(bytes_max).unwrap_or(0)) {
             let (me, answer) = (self.session.me.clone(), *answer);
-            let replica = self.view.registry().get(answer.partition);
+            let replica = self.view.partition_table().get(answer.partition);
             self.hub.cold.submit(move || {
                 let read = match plan.check() {
                     Ok(()) => plan.read().and_then(|bytes| match plan.is_void() {

@@ -245,15 +245,15 @@ impl ReplicaWatcher for Replication {
 
     fn log_damaged(&self, partition: &Arc<Partition>, why: &str) {
         if let Some(view) = self.view() {
-            view.registry().damaged(partition, why);
+            view.partition_table().damaged(partition, why);
         }
     }
 
     fn log_failed(&self, partition: TopicPartition) {
         if let Some(view) = self.view()
-            && view.registry().get(partition).is_some_and(|failed| failed.lacked_room())
+            && view.partition_table().get(partition).is_some_and(|failed| failed.lacked_room())
         {
-            view.registry().starve(partition);
+            view.partition_table().starve(partition);
         }
         if let Some(channel) = self.isr.channel() {
             channel.log_failed(partition);

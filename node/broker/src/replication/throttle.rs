@@ -109,7 +109,7 @@ pub(super) fn is_leader_listed(view: &View, config: &TopicConfig, partition: Top
 
 /// Whether a follower here counts, and may hold back, what it copies of a partition.
 pub(super) fn is_follower_listed(view: &View, partition: TopicPartition) -> bool {
-    let replica = view.registry().get(partition);
+    let replica = view.partition_table().get(partition);
     replica.is_some_and(|replica| replica.config().follower_throttled.has(partition.partition, view.id()))
 }
 

@@ -13,7 +13,7 @@ use crate::controller::ControllerCell;
 use crate::forward::{Forwarder, Heard, Raw, Responder, Unheard};
 use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
-use highwater_core::coordinator::registry::CoordinatorTopic;
+use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_core::security::NODE;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;

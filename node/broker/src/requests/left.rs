@@ -104,7 +104,7 @@ impl<F: FnOnce(Vec<Option<Left>>) + Send + 'static> LeftHere<F> {
     fn left_at(&mut self, place: usize) -> Option<Left> {
         let (at, undone) = &self.asked[place];
         let leader = self.view.image().partition(*at)?.leader;
-        let partition = self.view.registry().get(*at).filter(|_| leader == Some(self.view.id()))?;
+        let partition = self.view.partition_table().get(*at).filter(|_| leader == Some(self.view.id()))?;
         left(&partition, undone, &mut self.batches).ok().map(|(left, _)| left)
     }
 }

@@ -3,7 +3,7 @@
 use super::{Miss, PARTITION, SchemaCall, Schemas, work};
 use crate::partition::Partition;
 use highwater_core::coordinator::Question;
-use highwater_core::coordinator::registry::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
+use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
 use highwater_core::coordinator::schemas::{Catalog, Read, SchemaRefusal, Write};
 use highwater_core::metadata::{Controller, Plan};
 use highwater_core::time::Instant;
@@ -23,7 +23,7 @@ impl Schemas {
             return Err(Miss::Untried);
         }
         let answer = async {
-            match self.view.registry().get(PARTITION) {
+            match self.view.partition_table().get(PARTITION) {
                 Some(partition) => self.answer_as_leader(&partition, call, request).await,
                 None => self.answer_as_controller(call, request).await,
             }

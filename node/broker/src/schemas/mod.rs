@@ -23,7 +23,7 @@ use crate::security::{HttpCredentials, NodeSecurity};
 use crate::view::View;
 use bytes::Bytes;
 use cache::Cache;
-use highwater_core::coordinator::registry::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::coordinator::schemas::{Counts, SchemaCoordinator};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_SCHEMAS};
@@ -217,7 +217,7 @@ impl Schemas {
 
     /// How much the registry holds, if this node leads it.
     pub fn counts(&self) -> Option<Counts> {
-        let partition = self.view.registry().get(PARTITION)?;
+        let partition = self.view.partition_table().get(PARTITION)?;
         let counts = partition
             .inspect_coordinators(|all, _| Some(all.get::<SchemaCoordinator>()?.durable()?.counts()));
         counts.ok()?

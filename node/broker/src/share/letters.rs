@@ -412,7 +412,9 @@ pub(super) fn store(
     batch: Vec<u8>,
     then: impl FnOnce(Result<(), ErrorCode>) + Send + 'static,
 ) {
-    let Some(partition) = view.registry().get(at) else { return then(Err(ErrorCode::NotLeaderOrFollower)) };
+    let Some(partition) = view.partition_table().get(at) else {
+        return then(Err(ErrorCode::NotLeaderOrFollower));
+    };
     let rules =
         crate::partition::settings::batch_rules(&partition.config(), view.clock().now().wall, i16::MAX);
     let batch = match validate(batch.into(), &rules) {

@@ -172,7 +172,7 @@ impl Shares {
             cell.enter();
             return Ok(cell);
         }
-        let led = self.view.registry().find(topic, partition.partition.0)?;
+        let led = self.view.partition_table().find(topic, partition.partition.0)?;
         let config = self.view.share_group_config(group_id);
         let lock_duration = planted!(ShareLockAsConfigured, config.lock_duration / 2, config.lock_duration);
         let config = Arc::new(ShareGroupConfig { lock_duration, ..config });

@@ -16,7 +16,7 @@ use crate::runtime::cell::CellLock;
 use crate::runtime::timers::Timed;
 use crate::view::View;
 use highwater_core::coordinator::Question;
-use highwater_core::coordinator::registry::SHARE_STATE;
+use highwater_core::coordinator::internal_topics::SHARE_STATE;
 use highwater_core::coordinator::share_state::peer::{PeerReply, PeerRequest, ShareAnswer, ShareQuestion};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateReply, ShareStateRequest};
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
@@ -252,7 +252,7 @@ const fn is_coordinator_missing(answer: &Result<ShareStateReply, ErrorCode>) -> 
 /// How far a partition can be read, if this broker leads it.
 fn end_of(view: &View, at: TopicPartition) -> Option<Offset> {
     let leader = view.image().partition(at)?.leader;
-    let partition = view.registry().get(at).filter(|_| leader == Some(view.id()))?;
+    let partition = view.partition_table().get(at).filter(|_| leader == Some(view.id()))?;
     partition.watermarks().ok().map(|(high_watermark, _)| high_watermark)
 }
 
@@ -263,7 +263,7 @@ fn ask_here(
     request: ShareStateRequest,
     then: impl FnOnce(ShareStateReply) + Send + 'static,
 ) {
-    match (view.registry().get(partition), request.known(&view.image())) {
+    match (view.partition_table().get(partition), request.known(&view.image())) {
         (Some(partition), Ok(request)) => partition.coordinate::<ShareStateCoordinator>(request, then),
         (None, Ok(request)) => then(request.refused(ErrorCode::NotCoordinator)),
         (_, Err(refused)) => then(refused),

@@ -5,7 +5,7 @@ use highwater_core::metadata::{MetadataImage, Plan};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_tier::backup::{self, BackupError, BackupName, Schedule};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
-use highwater_tier::{claim, sweep};
+use highwater_tier::{claim, garbage};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -74,7 +74,7 @@ impl Writer<'_> {
         let config = self.duties.view.broker_config();
         if self.written.schedule.is_current(now, generation, &image) {
             if is_urgent
-                || now.mono.since(self.written.checked_at) >= sweep::interval(config.tiering.delete_delay)
+                || now.mono.since(self.written.checked_at) >= garbage::interval(config.tiering.delete_delay)
             {
                 self.check_last(&*store).await;
             }

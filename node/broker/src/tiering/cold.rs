@@ -138,7 +138,7 @@ pub(crate) async fn run(shell: Arc<Shell>, view: Arc<View>) {
                     tokio::spawn(cold.clone().get(store, get));
                 }
                 Effect::Answered(partition) => {
-                    if let Some(partition) = view.registry().get(partition) {
+                    if let Some(partition) = view.partition_table().get(partition) {
                         partition.store_answered();
                     }
                 }

@@ -3,9 +3,9 @@
 
 use super::backups::write_backups;
 use super::bucket::{Bucket, follow_claim};
+use super::garbage::{run_audits, run_sweeps};
 use super::leasing::hold_lease;
 use super::orders::Orders;
-use super::sweeps::{run_audits, run_sweeps};
 use crate::controller::ControllerCell;
 use crate::partition::Shell;
 use crate::runtime::clock::Clock;

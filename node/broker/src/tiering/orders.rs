@@ -20,8 +20,8 @@ use highwater_core::tier::ObjectId;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Class, Frame, FrameKind, PeerIdentity};
 use highwater_tier::control::{Answer, Gaps, Missing, Order};
+use highwater_tier::garbage;
 use highwater_tier::names::ObjectKind;
-use highwater_tier::sweep;
 use highwater_tier::upload::{Request, Rules, Shortfall};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -106,7 +106,7 @@ pub(crate) struct Orders {
     /// The last backup of which the controller has said that it is written, and whether it has everything.
     backed_up: Mutex<Option<(u64, bool)>>,
     /// What the last audit has found.
-    broken: Mutex<Vec<sweep::Broken>>,
+    broken: Mutex<Vec<garbage::Broken>>,
     pub(super) status_turn: tokio::sync::Mutex<()>,
 }
 
@@ -277,8 +277,8 @@ impl Orders {
         still_missing(image, &self.broken.lock())
     }
 
-    async fn audit(&self, image: &MetadataImage) -> Option<Vec<sweep::Broken>> {
-        let mut found = sweep::audit(&*self.duties.bucket.store()?, image).await.ok()?;
+    async fn audit(&self, image: &MetadataImage) -> Option<Vec<garbage::Broken>> {
+        let mut found = garbage::audit(&*self.duties.bucket.store()?, image).await.ok()?;
         // The sweep may have deleted a list that was replaced meanwhile.
         let now = self.duties.view.image();
         found.retain(|it| it.object.kind != ObjectKind::List || is_current(&now, it));
@@ -343,8 +343,8 @@ impl Orders {
         let view = &self.duties.view;
         let (image, config) = (view.image(), view.broker_config());
         let partitions = match &upload.topics[..] {
-            [] => view.registry().all(),
-            topics => topics.iter().flat_map(|id| view.registry().of_topic(*id)).collect(),
+            [] => view.partition_table().all(),
+            topics => topics.iter().flat_map(|id| view.partition_table().of_topic(*id)).collect(),
         };
         let broken =
             SortedMap::from_iter(upload.broken.iter().map(|(id, list, gives_up)| (*id, (*list, *gives_up))));
@@ -422,7 +422,7 @@ fn name_of(image: &MetadataImage, id: TopicPartition) -> Option<String> {
     Some(format!("{}-{}", image.topic_by_id(id.topic_id)?.name, id.partition))
 }
 
-fn still_missing(image: &MetadataImage, found: &[sweep::Broken]) -> Vec<Missing> {
+fn still_missing(image: &MetadataImage, found: &[garbage::Broken]) -> Vec<Missing> {
     let missing = found.iter().filter(|it| is_current(image, it)).filter_map(|it| {
         Some(Missing {
             partition: name_of(image, it.object.partition)?,
@@ -434,7 +434,7 @@ fn still_missing(image: &MetadataImage, found: &[sweep::Broken]) -> Vec<Missing>
 }
 
 /// Whether the metadata still have the list that names a lost object, or one that has grown from it.
-fn is_current(image: &MetadataImage, broken: &sweep::Broken) -> bool {
+fn is_current(image: &MetadataImage, broken: &garbage::Broken) -> bool {
     image.pointer(broken.object.partition).is_some_and(|now| {
         let has_grown_from_it =
             now.is_tiered() && now.start <= broken.pointer.start && now.pieces > broken.pointer.pieces;

@@ -110,7 +110,7 @@ impl Uploads {
         let image = self.view.image();
         let backs_up_all = self.view.broker_config().tiering.backs_up_all;
         for topic in image.topics() {
-            let partitions = self.view.registry().of_topic(topic.id);
+            let partitions = self.view.partition_table().of_topic(topic.id);
             let Some(first) = partitions.first() else { continue };
             let uploads = backs_up_all || topic.is_internal() || first.config().tiering.is_enabled;
             let takes_part = |partition: &&Arc<Partition>| uploads || image.pointer(partition.id()).is_some();

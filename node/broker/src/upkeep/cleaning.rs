@@ -39,7 +39,7 @@ impl Cleaner {
     pub(crate) fn clean(&mut self, house: &House) -> bool {
         let view = &house.view;
         if !self.is_busy() {
-            let partitions = view.registry().all().into_iter();
+            let partitions = view.partition_table().all().into_iter();
             let compacted = partitions.filter(|partition| partition.config().cleanup_policy.compact);
             self.waiting = compacted.map(|partition| Arc::downgrade(&partition)).collect();
         }

@@ -50,7 +50,9 @@ impl DiskWatch {
                     look_at = clock.mono() + LOOK_INTERVAL;
                     me.look_for_stall(&image, &mut stall);
                 }
-                if !me.view.registry().starved().is_empty() && !is_reopening.swap(true, Ordering::AcqRel) {
+                if !me.view.partition_table().starved().is_empty()
+                    && !is_reopening.swap(true, Ordering::AcqRel)
+                {
                     me.reopen(is_reopening.clone());
                 }
                 let fault = match (stall.is_stalled, room.has_room()) {

@@ -91,7 +91,7 @@ impl State {
         let initial = millis(config.log_initial_task_delay_ms);
         let retention_interval = millis(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
-            let partitions = house.view.registry().all();
+            let partitions = house.view.partition_table().all();
             self.outdated.retain(house, &partitions, now);
             self.clock_jumps.tell_of_hold(house, &partitions);
             self.watch_disk(house);
@@ -106,7 +106,7 @@ impl State {
         if *self.checkpoint_at.get_or_insert(now + checkpoint_interval) <= now {
             write_points(house);
             note_time(house);
-            checkpoint(house, &house.view.registry().all());
+            checkpoint(house, &house.view.partition_table().all());
             self.checkpoint_at = Some(now + checkpoint_interval);
         }
         let has_rolled = !house.shell.rolled.is_empty();

@@ -94,7 +94,7 @@ impl State {
     /// Begins a pass. Not always with the same log: a node that is often restarted comes to all of them in time.
     fn begin(&mut self, view: &View, now: Instant) {
         self.next_pass = Some(now + view.broker_config().upkeep.scrub_interval);
-        self.waiting = view.registry().all().iter().map(Arc::downgrade).collect();
+        self.waiting = view.partition_table().all().iter().map(Arc::downgrade).collect();
         if !self.waiting.is_empty() {
             let first = usize::try_from(view.clock().now().wall.0 / 1000).unwrap_or(0) % self.waiting.len();
             self.waiting.rotate_left(first);

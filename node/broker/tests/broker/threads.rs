@@ -258,7 +258,7 @@ async fn stress(dir: &Path) {
         node.until_applied(newest).await;
         assert_eq!(node.halt_reason(), None);
         assert!(
-            node.registry().all().iter().all(|partition| partition.watermarks().is_ok()),
+            node.partition_table().all().iter().all(|partition| partition.watermarks().is_ok()),
             "a step has panicked"
         );
     }

@@ -3,7 +3,7 @@
 use super::{Source, TopicEnds};
 use futures_util::future::join_all;
 use highwater_client::{ClientError, Connection};
-use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;

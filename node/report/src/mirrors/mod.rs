@@ -11,7 +11,7 @@ use highwater_core::metadata::{MirrorOptions, MirrorPhase};
 use highwater_core::time::Timestamp;
 use highwater_mirror::finding::Finding;
 use highwater_mirror::message::{Answer, Command};
-use highwater_mirror::status::{CopyState, MirrorStatus, PartitionStatus, Stop, TopicStatus, Trouble};
+use highwater_mirror::status::{CopyState, Failure, MirrorStatus, PartitionStatus, Stop, TopicStatus};
 use serde::{Serialize, Serializer};
 
 /// A mirror, with sums over its topics.
@@ -50,7 +50,7 @@ pub struct MirrorView {
     /// When topics, settings and offsets were last copied.
     pub synced_at_ms: Option<i64>,
     /// Why the controller cannot read the source.
-    pub trouble: Option<TroubleView>,
+    pub trouble: Option<FailureView>,
     /// What differs from the source or could not be compared, in sentences.
     pub notes: Vec<String>,
     /// The same with verdicts, and with what the operator has left out.
@@ -111,7 +111,7 @@ pub struct PartitionView {
     /// How many bytes this leader has copied.
     pub copied_bytes: u64,
     /// Why it waits.
-    pub trouble: Option<TroubleView>,
+    pub trouble: Option<FailureView>,
     /// Why it has stopped.
     pub stop: Option<StopView>,
 }
@@ -129,7 +129,7 @@ pub struct Lag {
 
 /// Something that fails for now, and is tried again.
 #[derive(Clone, Debug, Serialize)]
-pub struct TroubleView {
+pub struct FailureView {
     /// When it first failed.
     pub since_ms: i64,
     /// Why it last failed.
@@ -210,7 +210,7 @@ impl MirrorView {
             lag,
             now_ms: status.now.0,
             synced_at_ms: status.synced_at.map(|at| at.0),
-            trouble: status.trouble.as_ref().map(TroubleView::of),
+            trouble: status.trouble.as_ref().map(FailureView::of),
             notes: status.notes.clone(),
             findings: status.details.findings.clone().unwrap_or_default(),
             options: status.details.options.clone(),
@@ -275,7 +275,7 @@ impl PartitionView {
         match &report.state {
             // In any other state the source may have grown since it was last heard of.
             CopyState::Copying => view.lag.records = report.lag_records(),
-            CopyState::Waiting(trouble) => view.trouble = Some(TroubleView::of(trouble)),
+            CopyState::Waiting(trouble) => view.trouble = Some(FailureView::of(trouble)),
             CopyState::Stopped(stop) => view.stop = Some(StopView::of(stop)),
             CopyState::Starting | CopyState::Paused => {}
         }
@@ -292,8 +292,8 @@ pub fn promoted_end(phase: &MirrorPhase, place: usize) -> Option<i64> {
     }
 }
 
-impl TroubleView {
-    fn of(trouble: &Trouble) -> Self {
+impl FailureView {
+    fn of(trouble: &Failure) -> Self {
         Self { since_ms: trouble.since.0, why: trouble.why.clone() }
     }
 }

@@ -7,7 +7,7 @@ use crate::CliError;
 use crate::client::Client;
 use crate::offsets::Place;
 use highwater_client::ClientError;
-use highwater_core::coordinator::registry::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::transaction::Status;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;

@@ -8,7 +8,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_client::ClientError;
-use highwater_core::coordinator::registry::SCHEMAS_TOPIC;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{

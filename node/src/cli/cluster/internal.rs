@@ -7,7 +7,7 @@ use super::reassign;
 use super::spread::{Aim, Move, Places};
 use super::state::{self, Partition};
 use highwater_cli_common::output::{count, note};
-use highwater_core::coordinator::registry::CoordinatorTopic;
+use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;

@@ -1,7 +1,7 @@
 //! What an unclean election costs beyond records, and which command comes next.
 
 use super::partitions::ids;
-use highwater_core::coordinator::registry::{
+use highwater_core::coordinator::internal_topics::{
     OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
 };
 use highwater_core::coordinator::schemas::IDS_PER_LOSS;

@@ -2,7 +2,7 @@
 //!
 //! A deleted topic comes back under its old id, which the names of its objects contain. A topic that still exists, or one from
 //! another store, is copied to a new id. The sweep deletes the objects of topics that the cluster does not have, so a hold is
-//! written before anything relies on them (`highwater_tier::sweep`).
+//! written before anything relies on them (`highwater_tier::garbage`).
 
 use super::report::{Outcome, Report, note_on_copy, print_done_before};
 use super::source::Source;
@@ -16,8 +16,8 @@ use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::random::random;
 use highwater_tier::backup::BackupName;
+use highwater_tier::garbage::Hold;
 use highwater_tier::restore::{Receipt, Scope};
-use highwater_tier::sweep::Hold;
 use std::time::{Duration, Instant};
 
 /// A controller that follows a killed one has the lease within this time.

@@ -258,7 +258,10 @@ mod tests {
         let filter: tracing_subscriber::filter::Targets =
             with_moved_modules("warn,highwater::admin=debug").parse().expect("a filter");
         assert!(filter.would_enable(std::any::type_name::<crate::admin::Admin>(), &tracing::Level::DEBUG));
-        assert!(!filter.would_enable(std::any::type_name::<crate::platform::Door>(), &tracing::Level::DEBUG));
+        assert!(
+            !filter
+                .would_enable(std::any::type_name::<crate::platform::PeerListener>(), &tracing::Level::DEBUG)
+        );
     }
 
     #[test]

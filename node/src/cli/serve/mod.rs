@@ -30,7 +30,7 @@ use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError};
 use highwater_cli_common::Output;
 use highwater_core::transport::PeerAddress;
-use highwater_platform::{Door, Keys, SledMeta, serve_visitors, start_broker};
+use highwater_platform::{Keys, PeerListener, SledMeta, serve_visitors, start_broker};
 use highwater_registry_client::import::open_registry;
 use highwater_report::CliError;
 use highwater_report::random::random;
@@ -213,7 +213,8 @@ async fn serve(
     let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
-    let door = Door::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
+    let door =
+        PeerListener::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
     let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys, open_files.admin).await?;
     let schemas = SchemasPort::open(config, args.schemas_port).await?;

@@ -4,7 +4,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, note, table, text};
-use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
 use highwater_report::groups::lag::duration;

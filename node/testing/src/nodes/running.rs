@@ -4,7 +4,7 @@ use super::host::{Spawner, run_on};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_core::coordinator::group::questions::{DescribeGroups, Expire, Skip};
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use highwater_core::coordinator::schemas::{Catalog, Read};
 use highwater_core::coordinator::{Question, partition_for};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
@@ -43,7 +43,7 @@ impl Running {
     /// All in one step of the node's only thread: no heartbeat sets a deadline between the warning and the skip.
     pub(super) async fn skip(self, time: FastForward, by: Duration) -> Option<()> {
         run_on(&self.host, async move {
-            let partitions = self.node.registry().all();
+            let partitions = self.node.partition_table().all();
             for coordinator in partitions.iter().filter(|it| &**it.topic() == OFFSETS_TOPIC) {
                 coordinator.ask(Skip(by), drop);
             }
@@ -111,7 +111,8 @@ impl Running {
     ) -> Option<Q::Answer> {
         let topic = self.node.image().topic(topic)?.clone();
         let partition = partition_for(key, topic.partition_count());
-        let coordinator = self.node.registry().get(TopicPartition { topic_id: topic.id, partition })?;
+        let coordinator =
+            self.node.partition_table().get(TopicPartition { topic_id: topic.id, partition })?;
         run_on(&self.host, async move {
             let (tell, answer) = oneshot::channel();
             coordinator.ask(question, |answer| drop(tell.send(answer)));

@@ -175,7 +175,7 @@ async fn create_topic(client: &Client) -> Uuid {
 
 #[tokio::test]
 async fn every_request_passes_the_doors_of_its_line() {
-    let traced = ["env", "HIGHWATER_LOG=info,highwater_broker::api::doors=trace"];
+    let traced = ["env", "HIGHWATER_LOG=info,highwater_broker::api::authorization=trace"];
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path()).set("authorizer.class.name=StandardAuthorizer");
     let broker = serve

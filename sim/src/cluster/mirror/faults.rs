@@ -2,7 +2,7 @@
 
 use super::ledger::{Migration, Side, Stage};
 use super::{LOOSE, NODES, Pair, operator, source_operator};
-use crate::cluster::trouble::Trouble;
+use crate::cluster::faults::FaultInjector;
 use crate::cluster::{Cluster, Kind};
 use crate::direct::Profile;
 use crate::machine::End;
@@ -67,9 +67,9 @@ impl Pair {
         self.check_sound()
     }
 
-    pub(super) fn draw_trouble(&mut self) -> Trouble {
+    pub(super) fn draw_trouble(&mut self) -> FaultInjector {
         let profile = *self.rng.pick(&PROFILES);
-        Trouble::new(self.rng.fork(), profile)
+        FaultInjector::new(self.rng.fork(), profile)
     }
 
     fn start_operators(&mut self) {

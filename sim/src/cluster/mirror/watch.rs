@@ -96,7 +96,7 @@ impl Watch {
     pub(super) fn look(&mut self, migration: &Migration) {
         for side in [Side::Source, Side::Ours] {
             for (node, disk) in self.running.get(&side).cloned().unwrap_or_default() {
-                for partition in node.registry().all() {
+                for partition in node.partition_table().all() {
                     self.look_at_replica(migration, (side, &node, &disk), &partition);
                 }
             }
@@ -256,7 +256,7 @@ impl Cluster {
         let (_, led) = self.leader_of(place).ok_or_else(|| format!("{place:?} has no leader"))?;
         let mut replicas = Vec::new();
         for machine in &self.machines {
-            let partition = machine.node().and_then(|node| node.registry().get(led.id()));
+            let partition = machine.node().and_then(|node| node.partition_table().get(led.id()));
             let partition = partition.ok_or_else(|| format!("node {} lacks {place:?}", machine.id()))?;
             let log = LogReader::default().dump(&partition, machine.disk())?;
             replicas.push(ReplicaLog { node: machine.id(), log });

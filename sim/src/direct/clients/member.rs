@@ -18,7 +18,7 @@ use highwater_protocol::messages as wire;
 use std::sync::Arc;
 
 /// The topic that committed offsets are kept in.
-pub(crate) use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+pub(crate) use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 
 const PROTOCOL: &str = "sim";
 const TICK: Time = 50 * MILLI;

@@ -8,7 +8,7 @@ use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
 use crate::migrants::{Actor, Ask, Topics, View};
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
-use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::metadata::MetadataImage;
 use highwater_protocol::{Uuid, messages as wire};

@@ -9,7 +9,7 @@ use highwater_core::coordinator::group::assigned::{ConsumerAnswer, Environment, 
 use highwater_core::coordinator::group::{
     DeletedTopic, GroupCoordinator, GroupReply, GroupRequest, may_tell_offsets,
 };
-use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_protocol::messages::ConsumerGroupHeartbeatResponse;

@@ -11,7 +11,7 @@ use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
 use crate::schemas::Answer;
 use highwater_core::coordinator::Question;
-use highwater_core::coordinator::registry::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
+use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
 use highwater_core::coordinator::schemas::{Read, SchemaCoordinator, SchemaRefusal, Write};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::security::{Operation, Resource};

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The topic that the states of share groups are kept in.
-pub(crate) use highwater_core::coordinator::registry::SHARE_STATE_TOPIC;
+pub(crate) use highwater_core::coordinator::internal_topics::SHARE_STATE_TOPIC;
 
 /// The group of a run.
 const GROUP: &str = "sharers";

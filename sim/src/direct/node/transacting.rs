@@ -9,7 +9,7 @@ use highwater_core::cell::{InTransaction, Origin};
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::may_tell_offsets;
 use highwater_core::coordinator::group::questions::{StableOffsetFetch, TxnOffsetCommit};
-use highwater_core::coordinator::registry::{OFFSETS, TRANSACTIONS};
+use highwater_core::coordinator::internal_topics::{OFFSETS, TRANSACTIONS};
 use highwater_core::coordinator::transaction::questions::{
     Add, Addition, AdditionKind, Applicant, End, Init, TransactionResult,
 };

@@ -217,7 +217,7 @@ impl LateReader {
     /// The replica that is asked, and its bounds.
     fn bounds(&self, target: &Target) -> Option<(Arc<Partition>, Bounds)> {
         let node = self.client.world.history().nodes.get(&target.broker)?.upgrade()?;
-        let partition = node.registry().find(TopicRef::Id(target.topic.id), target.partition).ok()?;
+        let partition = node.partition_table().find(TopicRef::Id(target.topic.id), target.partition).ok()?;
         let bounds = partition.inspect(|replica, _| Bounds::of(replica, target.reads_committed)).ok()?;
         Some((partition, bounds))
     }

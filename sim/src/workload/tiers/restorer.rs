@@ -15,9 +15,9 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, messages as wire};
 use highwater_tier::backup::{self, Backup};
 use highwater_tier::claim::{self, Owner, Standing};
+use highwater_tier::garbage::Hold;
 use highwater_tier::restore::{self, Options, Plan, Progress, Scope};
 use highwater_tier::store::Store;
-use highwater_tier::sweep::Hold;
 use std::error::Error;
 use std::ops::Range;
 

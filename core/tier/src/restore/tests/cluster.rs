@@ -1,7 +1,7 @@
 //! What the controller of the new cluster makes of a plan.
 
 use super::*;
-use highwater_core::coordinator::registry::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::ids::BrokerEpoch;
 use highwater_core::metadata::{
     BrokerRegistration, BrokerState, Controller, FORMAT_FEATURE, FORMAT_NEWEST, PlanContext, QuotaEntity,

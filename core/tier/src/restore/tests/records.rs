@@ -4,7 +4,7 @@ use super::*;
 use crate::backup;
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
 use highwater_core::coordinator::hosted::replay_own;
-use highwater_core::coordinator::registry::OFFSETS_TOPIC;
+use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
     PartitionsSchema, TransactionLogKey, TransactionLogValue,

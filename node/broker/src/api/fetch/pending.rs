@@ -3,8 +3,8 @@
 use super::response::{self, Records, topic_ref};
 use super::unchecked::{Checking, Unchecked};
 use crate::api::Responder;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::Read;
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::Read;
 use crate::partition::{Partition, Waiter, Woken};
 use crate::requests::caller::Caller;
 use crate::requests::fetches::{Session, WaitingFetch, Watch, unwatch};

@@ -2,8 +2,8 @@
 
 use super::unchecked::Unchecked;
 use crate::api::Responder;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::Read;
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::Read;
 use crate::forward::LENGTH_BYTES;
 use crate::partition::{Fetched, Partition};
 use crate::runtime::traffic::Traffic;

@@ -4,7 +4,7 @@
 
 use super::response::{self, Records};
 use crate::api::Responder;
-use crate::api::doors::Access;
+use crate::api::authorization::Access;
 use crate::partition::Partition;
 use crate::runtime::turns::{Steps, Unfinished};
 use crate::storage::log::FileRegion;

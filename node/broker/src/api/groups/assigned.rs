@@ -2,8 +2,8 @@
 
 use super::patterns::{Stage, Subscription};
 use super::{by_partition, sort_as_asked};
-use crate::api::doors::Operation::{Describe, Read};
-use crate::api::doors::{Access, Coordinator, lacks};
+use crate::api::authorization::Operation::{Describe, Read};
+use crate::api::authorization::{Access, Coordinator, lacks};
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
 use crate::start::features::{GROUP_VERSION, STREAMS_VERSION};
@@ -13,7 +13,7 @@ use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatCont
 use highwater_core::coordinator::group::questions::{
     ConsumerDescribe, ConsumerHeartbeat, Described, StreamsDescribe, StreamsHeartbeat,
 };
-use highwater_core::coordinator::registry::OFFSETS;
+use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,

@@ -18,9 +18,9 @@ pub(super) use share_offsets::{
 };
 pub(super) use transactional::txn_offset_commit;
 
-use super::{Call, Responder, doors, transactions};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{self, ClusterAction, Delete, Describe, Read};
+use super::{Call, Responder, authorization, transactions};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{self, ClusterAction, Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::gathering::collect;
 use highwater_core::config::AssignedGroupConfig;
@@ -29,7 +29,7 @@ use highwater_core::coordinator::group::questions::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
 use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
-use highwater_core::coordinator::registry::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
+use highwater_core::coordinator::internal_topics::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
 use highwater_core::ids::TopicPartition;
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
@@ -138,9 +138,11 @@ fn coordinator(
     };
     let is_unserved = kind == key_type::TRANSACTION && !broker.serves_transactions();
     let id = match kind {
-        key_type::GROUP => broker.coordinator(Describe, &OFFSETS, &key).map(doors::Coordinator::broker),
+        key_type::GROUP => {
+            broker.coordinator(Describe, &OFFSETS, &key).map(authorization::Coordinator::broker)
+        }
         key_type::TRANSACTION if !is_unserved => {
-            broker.coordinator(Describe, &TRANSACTIONS, &key).map(doors::Coordinator::broker)
+            broker.coordinator(Describe, &TRANSACTIONS, &key).map(authorization::Coordinator::broker)
         }
         // Old clients are led here, and hear of it when they ask for a producer id.
         key_type::TRANSACTION if software == Software::Unnamed && version <= 2 => Ok(Some(broker.id())),
@@ -163,7 +165,7 @@ fn coordinator(
             return refused(
                 key,
                 code,
-                &doors::lacks(
+                &authorization::lacks(
                     Describe,
                     if kind == key_type::GROUP { "this group" } else { "this transactional id" },
                 ),
@@ -189,7 +191,7 @@ fn coordinator(
 
 /// Asks the coordinator for what only a group with a name has. One without is no coordinator's: every broker says so.
 fn ask_named<Q>(
-    coordinator: Result<doors::Coordinator<'_>, ErrorCode>,
+    coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
     question: Q,
     responder: Responder,
     finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
@@ -204,14 +206,14 @@ fn ask_named<Q>(
 
 /// Asks the coordinator of one group, and sends what `finish` makes of its answer.
 fn ask<Q>(
-    coordinator: Result<doors::Coordinator<'_>, ErrorCode>,
+    coordinator: Result<authorization::Coordinator<'_>, ErrorCode>,
     question: Q,
     responder: Responder,
     finish: impl FnOnce(Q::Answer) -> Q::Answer + Send + 'static,
 ) where
     Q: Question<Coordinator = GroupCoordinator, Answer: Message + Clone>,
 {
-    match coordinator.and_then(doors::Coordinator::here) {
+    match coordinator.and_then(authorization::Coordinator::here) {
         Err(code) => responder.send(&question.refused(code)),
         Ok(partition) => partition.ask(question, move |answer| responder.send(&finish(answer))),
     }
@@ -266,7 +268,7 @@ fn by_partition(broker: &Access, operation: Operation, groups: Vec<String>) -> B
     let mut found: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
     let mut refused = Vec::new();
     for group in groups {
-        match broker.coordinator(operation, &OFFSETS, &group).and_then(doors::Coordinator::here) {
+        match broker.coordinator(operation, &OFFSETS, &group).and_then(authorization::Coordinator::here) {
             Ok(partition) => {
                 found.entry(partition.id()).or_insert_with(|| (partition, Vec::new())).1.push(group);
             }

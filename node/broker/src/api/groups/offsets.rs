@@ -4,8 +4,8 @@
 //! each is completed from the image on the way in, and what the image does not know is refused here.
 
 use super::{Call, OFFSETS, ask, ask_named, sort_as_asked};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{Delete, Describe, Read};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::gathering::collect;
 use highwater_core::coordinator::group::may_tell_offsets;

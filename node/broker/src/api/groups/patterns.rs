@@ -2,7 +2,7 @@
 
 use super::assigned::{pass_on, refuse_consumer};
 use crate::api::Responder;
-use crate::api::doors::Access;
+use crate::api::authorization::Access;
 use crate::runtime::turns::{Steps, Unfinished};
 use highwater_core::coordinator::group::assigned::{HeartbeatContext, Matching};
 use highwater_protocol::ErrorCode;

@@ -3,8 +3,8 @@
 //! Members are known to the group's coordinator. What a group has read is kept by another one, which [`ShareStates`] finds.
 
 use super::{ask, by_partition, sort_as_asked};
-use crate::api::doors::Operation::{self, Describe, Read};
-use crate::api::doors::{Access, lacks};
+use crate::api::authorization::Operation::{self, Describe, Read};
+use crate::api::authorization::{Access, lacks};
 use crate::api::share::NOT_FINALIZED;
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
@@ -13,7 +13,7 @@ use highwater_core::coordinator::group::questions::{
     ShareCreate, ShareGroupDescribe, ShareHeartbeat, ShareMembers,
 };
 use highwater_core::coordinator::group::share::ShareContext;
-use highwater_core::coordinator::registry::{OFFSETS, SHARE_STATE};
+use highwater_core::coordinator::internal_topics::{OFFSETS, SHARE_STATE};
 use highwater_core::security::Resource;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{

@@ -3,13 +3,13 @@
 
 use super::share::{members_of, members_of_new, with_state_topic};
 use super::sort_as_asked;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{self, Describe, Read};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{self, Describe, Read};
 use crate::api::share::NOT_FINALIZED;
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
 use crate::share::told_figures;
-use highwater_core::coordinator::registry::{OFFSETS, SHARE_STATE};
+use highwater_core::coordinator::internal_topics::{OFFSETS, SHARE_STATE};
 use highwater_core::coordinator::share_state::peer::ShareQuestion;
 use highwater_core::coordinator::share_state::questions::{Delete, ReadGroup, Reset};
 use highwater_core::coordinator::share_state::{Kept, ShareKey};

@@ -3,7 +3,7 @@
 
 use super::offsets::{keep_known, with_refused};
 use super::{Call, OFFSETS};
-use crate::api::doors::Operation::Read;
+use crate::api::authorization::Operation::Read;
 use crate::api::transactions;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::questions::TxnOffsetCommit;

@@ -1,7 +1,7 @@
 //! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31).
 
 use crate::api::Call;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_core::metadata::Record;
 use highwater_core::security::{AclFilter, SecurityRecord};
 use highwater_protocol::ErrorCode;

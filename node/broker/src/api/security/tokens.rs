@@ -1,7 +1,7 @@
 //! CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and DescribeDelegationToken (41).
 
 use crate::api::Call;
-use crate::api::doors::Operation::{CreateTokens, Describe, DescribeTokens};
+use crate::api::authorization::Operation::{CreateTokens, Describe, DescribeTokens};
 use highwater_core::metadata::{TokenChange, TokenContext};
 use highwater_core::security::{ANONYMOUS, DelegationToken, Resource, ResourceType, Secret};
 use highwater_core::sorted::SortedSet;

@@ -1,7 +1,7 @@
 //! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51).
 
 use crate::api::Call;
-use crate::api::doors::Operation::{Alter, Describe};
+use crate::api::authorization::Operation::{Alter, Describe};
 use highwater_client::random_text;
 use highwater_core::security::scram::Hash;
 use highwater_core::sorted::SortedMap;

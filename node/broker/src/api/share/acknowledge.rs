@@ -4,7 +4,7 @@ use super::super::Call;
 use super::response::{Leader, endpoints, leader_of};
 use super::{RENEW_SINCE, acknowledgements, partition_of, remember, session_of};
 use crate::api::Responder;
-use crate::api::doors::Access;
+use crate::api::authorization::Access;
 
 use crate::requests::gathering::{Answer, Gathering};
 use highwater_core::ids::TopicPartition;

@@ -11,8 +11,8 @@ pub(super) use fetch::fetch;
 pub(super) use pending::Pending;
 
 use super::Call;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::Read;
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::Read;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::security::Resource;
 use highwater_core::share::{Acknowledgement, FailureReason, Kind, ShareSessionKey};

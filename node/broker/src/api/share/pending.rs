@@ -1,7 +1,7 @@
 //! The shell around a ShareFetch's cell: its lock, the cells of its partitions, its deadline and its connection.
 
 use super::response::{self, Records};
-use crate::api::doors::Access;
+use crate::api::authorization::Access;
 
 use crate::api::{Call, Responder};
 use crate::partition::Woken;

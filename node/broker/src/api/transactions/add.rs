@@ -1,11 +1,11 @@
 //! AddPartitionsToTxn (24) and AddOffsetsToTxn (25): a producer announces where its transaction will write.
 
 use super::{FENCED_SINCE, abortable, ask, code_of, may_exist, producer};
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{ClusterAction, Read, Write};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{ClusterAction, Read, Write};
 use crate::api::{Call, Responder};
 use crate::requests::gathering::collect;
-use highwater_core::coordinator::registry::{OFFSETS, TRANSACTIONS};
+use highwater_core::coordinator::internal_topics::{OFFSETS, TRANSACTIONS};
 use highwater_core::coordinator::transaction::questions::{Add, Addition, AdditionKind};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;

@@ -2,12 +2,12 @@
 
 use super::filter::send_matching;
 use super::{ask, producer};
-use crate::api::doors::Operation::{Alter, ClusterAction, Describe};
+use crate::api::authorization::Operation::{Alter, ClusterAction, Describe};
 use crate::api::{Call, Responder};
 use crate::partition::Waiter;
 use crate::requests::gathering::{Answer, Gathering, collect};
 use highwater_core::batch::{Marker, TransactionNumber};
-use highwater_core::coordinator::registry::TRANSACTIONS;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS;
 use highwater_core::coordinator::transaction::{ListFilter, questions};
 use highwater_core::guard;
 use highwater_core::ids::LeaderEpoch;

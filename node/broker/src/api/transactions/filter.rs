@@ -1,7 +1,7 @@
 //! Keeps the transactional ids that match the pattern of a ListTransactions request (KIP-1152), in turns with other patterns.
 
 use crate::api::Responder;
-use crate::api::doors::Access;
+use crate::api::authorization::Access;
 use crate::runtime::turns::{Steps, Unfinished};
 use highwater_core::coordinator::transaction::id_pattern;
 use highwater_core::pattern::Pattern;

@@ -10,11 +10,11 @@ pub(super) use add::{add_offsets, add_partitions};
 pub(super) use admin::{describe, list, write_markers};
 
 use super::Call;
-use crate::api::doors::Access;
-use crate::api::doors::Operation::{self, Write};
+use crate::api::authorization::Access;
+use crate::api::authorization::Operation::{self, Write};
 use highwater_core::batch::Marker;
 use highwater_core::cell::InTransaction;
-use highwater_core::coordinator::registry::TRANSACTIONS;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS;
 use highwater_core::coordinator::transaction::questions::{
     Applicant, End, Init, NEEDS_PRODUCER_ID, TransactionResult,
 };

@@ -8,15 +8,15 @@ use crate::direct::queue::Time;
 use highwater_core::time::Instant;
 use highwater_tier::backup::{self, BackupName, Schedule};
 use highwater_tier::claim::{self, Claim, ClaimError, Owner, Standing};
+use highwater_tier::garbage::{self, Collected, Collection, CollectionError};
 use highwater_tier::store::StoreError;
-use highwater_tier::sweep::{self, Sweep, SweepError, Swept};
 
 #[derive(Debug)]
 pub(super) enum DutyOutcome {
     Claim(Result<Standing, ClaimError>),
     /// Of a backup that began then.
     Backup(Instant, Result<BackupName, StoreError>),
-    Sweep(Result<Swept, SweepError>),
+    Sweep(Result<Collected, CollectionError>),
 }
 
 #[derive(Debug, Default)]
@@ -91,16 +91,18 @@ impl Process {
         let (present, now) = (self.meta.image().clone(), env.ageing_time());
         let delay = self.meta.disk.config.broker.tiering.delete_delay;
         let tiering = self.tiering();
-        let has_rested = env.now >= tiering.duties.swept_at + sweep::interval(delay).as_nanos() as Time;
+        let has_rested = env.now >= tiering.duties.swept_at + garbage::interval(delay).as_nanos() as Time;
         if !has_rested || std::mem::replace(&mut tiering.duties.is_sweeping, true) {
             return;
         }
         env.truth.tiers.sweeps_before(now.minus_ms(delay.as_millis() as i64));
         let store = tiering.store.clone();
         tiering.tasks.spawn(env, 0, async move {
-            let swept =
-                sweep::sweep(&*store, Sweep { claim: &claim, lease: None, now, delay, present: &present })
-                    .await;
+            let swept = garbage::collect(
+                &*store,
+                Collection { claim: &claim, lease: None, now, delay, present: &present },
+            )
+            .await;
             Outcome::Duty(DutyOutcome::Sweep(swept))
         });
     }

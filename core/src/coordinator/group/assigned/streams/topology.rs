@@ -51,7 +51,7 @@ pub(super) fn normalized(mut topology: StreamsTopology) -> Result<StreamsTopolog
     for name in topology.topics() {
         topic_name::validate(name)
             .map_err(|why| format!("The topology names a topic that cannot be: {why}"))?;
-        if crate::coordinator::registry::CoordinatorTopic::findable().any(|topic| topic.name == name) {
+        if crate::coordinator::internal_topics::CoordinatorTopic::findable().any(|topic| topic.name == name) {
             return Err(format!("A topology cannot use the cluster's own topic {name}."));
         }
     }

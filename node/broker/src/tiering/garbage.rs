@@ -1,12 +1,12 @@
-//! The active controller deletes what the store no longer needs ([`highwater_tier::sweep`]).
+//! The active controller deletes what the store no longer needs ([`highwater_tier::garbage`]).
 
 use super::duties::Duties;
 use super::orders::Orders;
 use highwater_core::time::Instant;
 use highwater_tier::backup::BackupError;
 use highwater_tier::claim::{Claim, Standing};
+use highwater_tier::garbage::{self, Collected, Collection, CollectionError};
 use highwater_tier::store::{Store, StoreErrorKind};
-use highwater_tier::sweep::{self, Sweep, SweepError, Swept};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ pub(super) async fn run_sweeps(duties: Duties) {
         };
         let delay = duties.view.broker_config().tiering.delete_delay;
         let (at, was_complete) = *last.get_or_insert((clock.mono(), false));
-        let pause = if was_complete { sweep::interval(delay) } else { sweep::interval(delay).min(SOON) };
+        let pause = if was_complete { garbage::interval(delay) } else { garbage::interval(delay).min(SOON) };
         if clock.mono().since(at) < pause {
             continue;
         }
@@ -73,13 +73,13 @@ async fn sweep_while_active(
     store: &dyn Store,
     claim: &Claim,
     delay: Duration,
-) -> Option<Result<Swept, SweepError>> {
+) -> Option<Result<Collected, CollectionError>> {
     let present = duties.view.image();
     let lease = duties.bucket.lease().filter(|lease| lease.generation == claim.generation);
     if lease.is_none() && present.takes_store_lease() {
         return None;
     }
-    let sweep = Sweep { claim, lease, now: duties.clock().ageing_time(), delay, present: &present };
+    let sweep = Collection { claim, lease, now: duties.clock().ageing_time(), delay, present: &present };
     let is_outdated = async {
         while duties.controller.is_active() && duties.view.broker_config().tiering.delete_delay == delay {
             duties.clock().sleep(TICK).await;
@@ -88,28 +88,30 @@ async fn sweep_while_active(
     tokio::select! {
         biased;
         () = is_outdated => None,
-        outcome = sweep::sweep(store, sweep) => Some(outcome),
+        outcome = garbage::collect(store, sweep) => Some(outcome),
     }
 }
 
 /// Logs what a sweep has deleted. Returns what it has left undone, unless the bucket tells of that itself.
-fn note(duties: &Duties, outcome: Result<Swept, SweepError>) -> Option<String> {
+fn note(duties: &Duties, outcome: Result<Collected, CollectionError>) -> Option<String> {
     match outcome {
-        Ok(Swept { backups, objects, bytes, skipped, first_error, .. }) => {
+        Ok(Collected { backups, objects, bytes, skipped, first_error, .. }) => {
             if objects > 0 {
                 tracing::info!(objects, bytes, backups, "deleted what the object store no longer needs");
             }
             first_error.map(|first| format!("{first} (errors in all: {skipped})"))
         }
-        Err(SweepError::Overtaken) => {
+        Err(CollectionError::Overtaken) => {
             duties.bucket.look_again();
             None
         }
-        Err(SweepError::Store(_) | SweepError::Contested) => None,
-        Err(SweepError::Basis(BackupError::Store(_, error))) if error.kind != StoreErrorKind::NotFound => {
+        Err(CollectionError::Store(_) | CollectionError::Contested) => None,
+        Err(CollectionError::Basis(BackupError::Store(_, error)))
+            if error.kind != StoreErrorKind::NotFound =>
+        {
             None
         }
-        Err(error @ (SweepError::Basis(_) | SweepError::ForeignBasis(_))) => {
+        Err(error @ (CollectionError::Basis(_) | CollectionError::ForeignBasis(_))) => {
             duties.bucket.count_damage();
             Some(error.to_string())
         }

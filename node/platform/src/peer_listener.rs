@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 /// See the [module](self).
 #[derive(Clone, Debug)]
-pub struct Door {
+pub struct PeerListener {
     bound: Arc<Mutex<Bound>>,
     /// The runtime on which connections are accepted.
     control: Handle,
@@ -32,7 +32,7 @@ struct Bound {
     address: SocketAddr,
 }
 
-impl Door {
+impl PeerListener {
     /// The door of this listener, which is a socket of the runtime `control`.
     pub fn new(listener: TcpListen, control: Handle) -> io::Result<Self> {
         let address = listener.local_addr()?;

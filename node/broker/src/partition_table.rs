@@ -1,7 +1,7 @@
 //! The partitions of this node, found by topic name or id.
 //!
 //! Read by every produce and fetch: one short read lock, two look-ups, and a clone of the `Arc`. Whoever got a
-//! partition uses it without any lock of the registry.
+//! partition uses it without any lock of the table.
 
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -11,7 +11,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::topics::TopicRef;
 use std::sync::Arc;
 
-/// A partition's place in the registry.
+/// A partition's place in the table.
 #[derive(Clone, Debug)]
 pub enum Entry {
     /// It is served.
@@ -25,7 +25,7 @@ pub enum Entry {
 
 /// All partitions of this node.
 #[derive(Debug, Default)]
-pub struct Registry {
+pub struct PartitionTable {
     inner: RwLock<Inner>,
 }
 
@@ -39,8 +39,8 @@ struct Inner {
     starved: SortedSet<TopicPartition>,
 }
 
-impl Registry {
-    /// An empty registry.
+impl PartitionTable {
+    /// An empty partition_table.
     pub fn new() -> Self {
         Self::default()
     }

@@ -1,7 +1,7 @@
 //! What goes wrong in a cluster: a random subset of the kinds in random order, several at a time, with quiet times between.
 
 use super::Cluster;
-use super::store_trouble::StoreTrouble;
+use super::store_faults::StoreOutages;
 use crate::ageing::{Ageing, Episode};
 use crate::direct::{Fault, PlannedFault, Profile};
 use crate::disk::{DiskFaults, Operation};
@@ -87,7 +87,7 @@ enum Undo {
 
 /// The faults of a run.
 #[derive(Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct FaultInjector {
     rng: Rng,
     kinds: Vec<Kind>,
     /// What a scenario says, in the order of its times; then nothing is drawn.
@@ -105,10 +105,10 @@ pub(crate) struct Trouble {
     wrong_clocks: Vec<Episode>,
     /// No operator restarts a node before this time.
     next_restart_ms: u64,
-    store: Option<StoreTrouble>,
+    store: Option<StoreOutages>,
 }
 
-impl Trouble {
+impl FaultInjector {
     /// Faults as a profile draws them.
     pub(crate) fn new(mut rng: Rng, profile: Profile) -> Self {
         let kinds = kinds(profile, &mut rng);
@@ -127,7 +127,7 @@ impl Trouble {
     }
 
     /// From now on the object store fails, too.
-    pub(super) fn fail_store(&mut self, trouble: StoreTrouble) {
+    pub(super) fn fail_store(&mut self, trouble: StoreOutages) {
         self.store = Some(trouble);
     }
 

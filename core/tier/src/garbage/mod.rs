@@ -64,7 +64,7 @@ pub fn interval(delay: Duration) -> Duration {
 
 /// What a sweep goes by.
 #[derive(Clone, Copy, Debug)]
-pub struct Sweep<'a> {
+pub struct Collection<'a> {
     /// The cluster's own claim.
     pub claim: &'a Claim,
     /// The lease that its controller holds; `None` at a level without leases.
@@ -79,7 +79,7 @@ pub struct Sweep<'a> {
 
 /// What a sweep has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Swept {
+pub struct Collected {
     /// The backup that it went by; `None` if none is old enough.
     pub basis: Option<BackupName>,
     /// How many backups it has deleted.
@@ -96,7 +96,7 @@ pub struct Swept {
 
 /// Why a sweep has ended early. The next one does the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SweepError {
+pub enum CollectionError {
     /// Another cluster has claimed the store, or another controller has taken the lease.
     Overtaken,
     /// A second cluster has run with this claim, and may need the objects.
@@ -109,7 +109,7 @@ pub enum SweepError {
     ForeignBasis(BackupName),
 }
 
-impl fmt::Display for SweepError {
+impl fmt::Display for CollectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Overtaken => f.write_str("another cluster has taken ownership of the store"),
@@ -121,31 +121,31 @@ impl fmt::Display for SweepError {
     }
 }
 
-impl std::error::Error for SweepError {}
+impl std::error::Error for CollectionError {}
 
-impl From<StoreError> for SweepError {
+impl From<StoreError> for CollectionError {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
 /// Sweeps the store once; see the [module](self).
-pub async fn sweep(store: &dyn Store, sweep: Sweep<'_>) -> Result<Swept, SweepError> {
+pub async fn collect(store: &dyn Store, sweep: Collection<'_>) -> Result<Collected, CollectionError> {
     let backups = backup::list(store).await?;
     let has_successor = backups.last().is_some_and(|newest| newest.generation > sweep.claim.generation);
     if !guard!(SweepHoldsClaim, !has_successor) {
-        return Err(SweepError::Overtaken);
+        return Err(CollectionError::Overtaken);
     }
-    let Some(name) = sweep.basis(&backups) else { return Ok(Swept::default()) };
-    let basis = backup::load(store, name).await.map_err(SweepError::Basis)?;
+    let Some(name) = sweep.basis(&backups) else { return Ok(Collected::default()) };
+    let basis = backup::load(store, name).await.map_err(CollectionError::Basis)?;
     if basis.image.store_mark() != sweep.present.store_mark() {
-        return Err(SweepError::ForeignBasis(name));
+        return Err(CollectionError::ForeignBasis(name));
     }
     // A quiet cluster writes no backups. Its last one was still true a delay ago.
     let is_quiet = sweep.present.offset() == name.offset
         && backups.last().is_some_and(|newest| newest.offset == name.offset);
     let true_until = if is_quiet { sweep.now.minus_ms(millis(sweep.delay)) } else { name.time };
-    let swept = Swept { basis: Some(name), ..Swept::default() };
+    let swept = Collected { basis: Some(name), ..Collected::default() };
     let mut run =
         Run { store, sweep, basis, true_until, topic: None, partition: None, batch: Vec::new(), swept };
     run.delete_backups(&backups).await?;
@@ -153,7 +153,7 @@ pub async fn sweep(store: &dyn Store, sweep: Sweep<'_>) -> Result<Swept, SweepEr
     Ok(run.swept)
 }
 
-impl Sweep<'_> {
+impl Collection<'_> {
     /// Chooses the basis among all backups, which come in their order.
     fn basis(&self, backups: &[BackupName]) -> Option<BackupName> {
         // A backup that looks old behind one that is young was dated by a slow clock. One from the future says nothing.
@@ -169,7 +169,7 @@ impl Sweep<'_> {
 /// A sweep that has its basis.
 struct Run<'a> {
     store: &'a dyn Store,
-    sweep: Sweep<'a>,
+    sweep: Collection<'a>,
     basis: Backup,
     /// Up to this time the metadata are known to have been those of the basis.
     true_until: Timestamp,
@@ -179,12 +179,12 @@ struct Run<'a> {
     partition: Option<(TopicPartition, Option<Named>)>,
     /// Objects that are to be deleted.
     batch: Vec<Listed>,
-    swept: Swept,
+    swept: Collected,
 }
 
 impl Run<'_> {
     /// No object may go while a backup that names it is still there, so any failure here ends the sweep.
-    async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), SweepError> {
+    async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), CollectionError> {
         let basis = self.basis.name;
         let is_misdated_copy = |name: &BackupName| {
             let is_copy = name.generation == basis.generation && name.offset == basis.offset;
@@ -201,7 +201,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn delete_objects(&mut self) -> Result<(), SweepError> {
+    async fn delete_objects(&mut self) -> Result<(), CollectionError> {
         let mut after: Option<String> = None;
         loop {
             let page = self.store.list(TOPICS, after.as_deref()).await?;
@@ -304,7 +304,7 @@ impl Run<'_> {
     }
 
     /// An object that the store refuses to delete, such as a locked one, does not keep the others.
-    async fn delete_batch(&mut self) -> Result<(), SweepError> {
+    async fn delete_batch(&mut self) -> Result<(), CollectionError> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             return Ok(());
@@ -324,19 +324,22 @@ impl Run<'_> {
     }
 
     /// Looks at the claim and the lease, and then deletes each object with a request of its own. Stores differ in how they delete many at once.
-    async fn delete_together(&self, names: &[String]) -> Result<Vec<Result<(), StoreError>>, SweepError> {
+    async fn delete_together(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<Result<(), StoreError>>, CollectionError> {
         let is_overtaken = claim::is_overtaken(self.store, self.sweep.claim.generation).await?;
         if !guard!(SweepHoldsClaim, !is_overtaken) {
-            return Err(SweepError::Overtaken);
+            return Err(CollectionError::Overtaken);
         }
         if let Some(held) = self.sweep.lease {
             let is_lost = held.is_lost(self.store).await?;
             if !guard!(SweepHoldsClaim, !is_lost) {
-                return Err(SweepError::Overtaken);
+                return Err(CollectionError::Overtaken);
             }
             let is_contested = lease::is_contested(self.store, held.generation).await?;
             if !guard!(SweepHoldsClaim, !is_contested) {
-                return Err(SweepError::Contested);
+                return Err(CollectionError::Contested);
             }
         }
         let mut requests: Vec<_> = names.iter().map(|name| (self.store.delete(name), None)).collect();

@@ -7,8 +7,8 @@ use highwater_core::random::SplitMix64;
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_tier::backup::Schedule;
 use highwater_tier::claim;
+use highwater_tier::garbage::{Collected, CollectionError, Hold};
 use highwater_tier::names::{TOPICS, partition_prefix};
-use highwater_tier::sweep::{Hold, SweepError, Swept};
 use std::time::Duration;
 
 /// A cluster whose topic 1 has had so many uploads.
@@ -61,9 +61,9 @@ fn an_overtaken_cluster_stops_after_one_batch() {
     cluster.wait(DELAY_MS);
     let before = cluster.store.names(TOPICS).len();
     cluster.store.faults.lock().written_meanwhile = Some((claim::name(1), Bytes::new()));
-    assert_eq!(cluster.sweep(), Err(SweepError::Overtaken));
+    assert_eq!(cluster.sweep(), Err(CollectionError::Overtaken));
     assert_eq!(cluster.store.names(TOPICS).len(), before - 16);
-    assert_eq!(cluster.sweep(), Err(SweepError::Overtaken));
+    assert_eq!(cluster.sweep(), Err(CollectionError::Overtaken));
     assert_eq!(cluster.store.names(TOPICS).len(), before - 16);
 }
 
@@ -104,7 +104,7 @@ fn a_backup_that_cannot_be_deleted_keeps_its_objects() {
     cluster.delete(1);
     cluster.back_up();
     cluster.wait(DELAY_MS);
-    assert!(matches!(cluster.sweep(), Err(SweepError::Store(_))));
+    assert!(matches!(cluster.sweep(), Err(CollectionError::Store(_))));
     cluster.assert_whole();
 }
 
@@ -119,7 +119,7 @@ fn a_wrong_clock_neither_hurries_nor_stops_the_sweep() {
         cluster.back_up();
     }
     cluster.now = right;
-    assert_eq!(cluster.sweep(), Ok(Swept::default()));
+    assert_eq!(cluster.sweep(), Ok(Collected::default()));
 
     cluster.sweep_later();
     cluster.assert_clean();
@@ -136,7 +136,7 @@ fn a_restored_cluster_goes_only_by_its_own_backups() {
     let mut new = Cluster::beside(&old.store, 2);
     new.claim(1);
     new.wait(2 * DELAY_MS);
-    assert_eq!(new.sweep(), Ok(Swept::default()), "the restore was interrupted");
+    assert_eq!(new.sweep(), Ok(Collected::default()), "the restore was interrupted");
     new.bring_back(1, &chosen);
     new.image.replay(&Record::Restored { generation: 1 });
     new.upload(1, false);
@@ -147,7 +147,7 @@ fn a_restored_cluster_goes_only_by_its_own_backups() {
     old.store.remove(&claim::name(1));
     old.back_up();
     old.wait(DELAY_MS);
-    assert_eq!(old.sweep(), Err(SweepError::Overtaken));
+    assert_eq!(old.sweep(), Err(CollectionError::Overtaken));
 }
 
 #[test]

@@ -17,7 +17,7 @@ enum Undo {
 
 /// The store's faults of one run.
 #[derive(Debug)]
-pub(super) struct StoreTrouble {
+pub(super) struct StoreOutages {
     rng: Rng,
     /// About half of the kinds are off in a run.
     outages: Vec<Outage>,
@@ -30,7 +30,7 @@ pub(super) struct StoreTrouble {
     low_disks: Vec<(u64, usize, bool)>,
 }
 
-impl StoreTrouble {
+impl StoreOutages {
     pub(super) fn draw(mut rng: Rng, trouble_ms: u64) -> Self {
         Self {
             outages: Outage::ALL.into_iter().filter(|_| rng.happens(500)).collect(),

@@ -1,7 +1,7 @@
 //! The doors between a handler and the node. A handler names what it does to what, and gets that much.
 //!
 //! The ACLs are checked here. The node is private to this module, so no handler reaches a partition, a group or the cluster in
-//! another way. A handler that takes the metadata checks each topic that it names. `HIGHWATER_LOG=highwater_broker::api::doors=trace`
+//! another way. A handler that takes the metadata checks each topic that it names. `HIGHWATER_LOG=highwater_broker::api::authorization=trace`
 //! logs each check.
 
 use super::log_dir;
@@ -27,7 +27,7 @@ use crate::tiering::Bucket;
 use highwater_core::config::{AssignedGroupConfig, ConfigMap, Layers};
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
 use highwater_core::coordinator::group::assigned::Environment;
-use highwater_core::coordinator::registry::{CoordinatorTopic, TopicSettings, key_type};
+use highwater_core::coordinator::internal_topics::{CoordinatorTopic, TopicSettings, key_type};
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::ConfigResource;
 use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
@@ -129,7 +129,7 @@ impl Access {
         index: i32,
     ) -> Result<Arc<Partition>, ErrorCode> {
         self.check_topic(operation, topic)?;
-        self.node.registry().find(topic, index)
+        self.node.partition_table().find(topic, index)
     }
 
     /// The metadata. The caller checks each topic that it shows or changes.
@@ -157,7 +157,7 @@ impl Access {
         let image = self.node.image();
         let Some(topic) = image.topic(kind.name) else { return Vec::new() };
         let leader = |partition: &Partition| topic.partitions.get(&partition.id().partition)?.leader;
-        let mut partitions = self.node.registry().of_topic(topic.id);
+        let mut partitions = self.node.partition_table().of_topic(topic.id);
         partitions.retain(|partition| leader(partition) == Some(self.id()));
         partitions
     }
@@ -477,7 +477,7 @@ impl Coordinator<'_> {
     pub(super) fn here(self) -> Result<Arc<Partition>, ErrorCode> {
         let id = self.partition().ok_or(ErrorCode::CoordinatorNotAvailable)?;
         // Whoever leads the partition has a replica.
-        self.node.registry().get(id).ok_or(ErrorCode::NotCoordinator)
+        self.node.partition_table().get(id).ok_or(ErrorCode::NotCoordinator)
     }
 
     pub(super) fn share_group_config(self) -> ShareGroupConfig {
