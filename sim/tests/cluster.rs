@@ -7,10 +7,10 @@
 //! what that file of `scenarios/` says, and `HIGHWATER_CLUSTER_BLIND=1` leaves out the oracles, to see what they cost.
 #![cfg(madsim)]
 
-use highwater_sim::cluster::{ClusterPlan, Disaster, RunPart, run, shrink};
 use highwater_sim::direct::Profile;
-use highwater_sim::scenario::Scenario;
-use highwater_sim::sweep::Sweep;
+use highwater_sim::shared::scenario::Scenario;
+use highwater_sim::whole::cluster::{ClusterPlan, Disaster, RunPart, run, shrink};
+use highwater_sim::whole::sweep::Sweep;
 use std::path::Path;
 
 fn number_of(variable: &str) -> Option<u64> {

@@ -4,9 +4,9 @@
 //! runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING` work as in the other sweeps.
 #![cfg(madsim)]
 
-use highwater_sim::cluster::mirror::{MirrorPlan, run};
-use highwater_sim::scenario::{Scenario, Simulator};
-use highwater_sim::sweep::Sweep;
+use highwater_sim::shared::scenario::{Scenario, Simulator};
+use highwater_sim::whole::cluster::mirror::{MirrorPlan, run};
+use highwater_sim::whole::sweep::Sweep;
 use std::path::Path;
 
 /// How many seeds behind that of a scenario may stand in for it.

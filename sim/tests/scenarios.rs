@@ -4,10 +4,10 @@
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
-use highwater_sim::cluster::{self, ClusterPlan};
-use highwater_sim::history::Totals;
-use highwater_sim::run::{Plan, RunResult, run};
-use highwater_sim::scenario::{Reshape, Scenario, Simulator};
+use highwater_sim::shared::scenario::{Reshape, Scenario, Simulator};
+use highwater_sim::whole::cluster::{self, ClusterPlan};
+use highwater_sim::whole::history::Totals;
+use highwater_sim::whole::run::{Plan, RunResult, run};
 use std::path::Path;
 
 /// How many seeds behind the named one may stand in for it.

@@ -4,9 +4,9 @@
 //! With `HIGHWATER_OFF=Guard` a guard is removed: the seeds that then fail are the ones that need it.
 #![cfg(madsim)]
 
-use highwater_sim::history::Totals;
-use highwater_sim::run::{Plan, run};
-use highwater_sim::sweep::Sweep;
+use highwater_sim::whole::history::Totals;
+use highwater_sim::whole::run::{Plan, run};
+use highwater_sim::whole::sweep::Sweep;
 
 #[test]
 fn no_oracle_complains() {

@@ -2,7 +2,7 @@
 
 use highwater_core::sorted::SortedMap;
 use highwater_sim::direct::{Options, RunResult, Verdict, run};
-use highwater_sim::scenario::{Scenario, ScenarioError};
+use highwater_sim::shared::scenario::{Scenario, ScenarioError};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;

@@ -6,7 +6,7 @@ mod report;
 use batch::{Batch, Seeds};
 use clap::{Args, Parser, Subcommand};
 use highwater_sim::direct::{Options, RunResult, Verdict, run as run_scenario, shrink};
-use highwater_sim::scenario::Scenario;
+use highwater_sim::shared::scenario::Scenario;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -4,9 +4,9 @@
 
 use super::faults::{Fault, PlannedFault, Profile};
 use super::queue::{MILLI, Time};
-use crate::rng::Rng;
-use crate::scenario::{Reshape, Scenario};
-use crate::tier::{Outage, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
+use crate::shared::rng::Rng;
+use crate::shared::scenario::{Reshape, Scenario};
+use crate::shared::tier::{Outage, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use std::ops::Range;

@@ -8,7 +8,7 @@ use super::node::{Node, Standing};
 use super::queue::{SECOND, Time};
 use super::run::TOPIC;
 use super::world::World;
-use crate::transactions::PAYMENTS;
+use crate::shared::transactions::PAYMENTS;
 use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::PartitionState;

@@ -9,7 +9,7 @@ use super::node::schemas::SchemaWork;
 use super::oracles::truth::Truth;
 use super::queue::{MICRO, MILLI, Queue, Time};
 use super::trace::Trace;
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::ageing::ClockWatch;
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::group::GroupRequest;

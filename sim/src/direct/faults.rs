@@ -3,10 +3,10 @@
 //! The whole plan exists before the run begins, so that a failing one can be made smaller fault by fault.
 
 use super::network::NetworkFaults;
-use crate::ageing::{self, Ageing, Episode};
-use crate::rng::Rng;
-use crate::scenario::Scenario;
-use crate::tier::Outage;
+use crate::shared::ageing::{self, Ageing, Episode};
+use crate::shared::rng::Rng;
+use crate::shared::scenario::Scenario;
+use crate::shared::tier::Outage;
 use serde::{Deserialize, Serialize};
 
 /// One thing that goes wrong, or stops to. Nodes are named by their ids, from 1 on; clients count from 0.

@@ -4,8 +4,8 @@
 use super::network::Place;
 use super::node::store::StoredBatch;
 use super::node::tiering::TierDue;
-use crate::schemas::Answer;
-use crate::transactions::{Ask, Told};
+use crate::shared::schemas::Answer;
+use crate::shared::transactions::{Ask, Told};
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, ValidBatch};
 use highwater_core::cell::{FetchReply, PartitionRead, ShareAnswers};

@@ -4,7 +4,7 @@
 //! order, as TCP does.
 
 use super::queue::{MICRO, MILLI, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 
 /// A place that sends and receives: nodes from 0 on, clients behind them.
 pub(crate) type Place = u16;

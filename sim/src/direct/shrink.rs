@@ -2,8 +2,8 @@
 
 use super::network::NetworkFaults;
 use super::run::{Options, RunResult, run};
-use crate::scenario::{Scenario, ScenarioError, Workload};
-use crate::tier::StoreFaults;
+use crate::shared::scenario::{Scenario, ScenarioError, Workload};
+use crate::shared::tier::StoreFaults;
 
 /// What shrinking came to.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Reads from their files which guards the bug bank and the scenarios switch off. Other binaries run them.
 
 use highwater_core::guard::Guard;
-use highwater_sim::scenario::{Scenario, Simulator};
+use highwater_sim::shared::scenario::{Scenario, Simulator};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -16,9 +16,9 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{Effect, FetchOutcome, Input, PartitionAnswer, Recovery, Replica, Settings};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_core::transport::Part;
-use highwater_sim::cluster::{ClusterPlan, run};
 use highwater_sim::direct::{Fault, PlannedFault, Profile};
-use highwater_sim::disk::SimDisk;
+use highwater_sim::shared::disk::SimDisk;
+use highwater_sim::whole::cluster::{ClusterPlan, run};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@
 use highwater_core::guard::Guard;
 use highwater_core::sorted::SortedSet;
 use highwater_sim::direct::{Fault, NetworkFaults, Options, PlannedFault, Profile, run, silence};
-use highwater_sim::scenario::{Reshape, Scenario, Simulator, Workload};
-use highwater_sim::tier::StoreFaults;
+use highwater_sim::shared::scenario::{Reshape, Scenario, Simulator, Workload};
+use highwater_sim::shared::tier::StoreFaults;
 use std::path::Path;
 
 /// Runs seeds with a guard removed until one of the expected oracles complains.

@@ -6,11 +6,11 @@
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
-use highwater_sim::cluster::{ClusterPlan, Disaster, run};
 use highwater_sim::direct::{Fault, PlannedFault, Profile};
-use highwater_sim::history::{TierTotals, Totals};
-use highwater_sim::scenario::{Reshape, Workload};
-use highwater_sim::sweep::Sweep;
+use highwater_sim::shared::scenario::{Reshape, Workload};
+use highwater_sim::whole::cluster::{ClusterPlan, Disaster, run};
+use highwater_sim::whole::history::{TierTotals, Totals};
+use highwater_sim::whole::sweep::Sweep;
 
 /// Far more than any bug needs, so that a change of the node, which shifts what seeds do, fails no test.
 const SEEDS_MAX: u64 = 300;

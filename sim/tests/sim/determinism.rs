@@ -1,8 +1,8 @@
 //! O42: a run is a function of its seed. The same seed gives the same trace twice in one process, and in another one.
 #![cfg(madsim)]
 
-use highwater_sim::cluster::{self, ClusterPlan};
-use highwater_sim::run::{Plan, run};
+use highwater_sim::whole::cluster::{self, ClusterPlan};
+use highwater_sim::whole::run::{Plan, run};
 use std::process::Command;
 
 /// Of runs of one node, and of runs of several.

@@ -6,8 +6,8 @@
 use highwater_sim::direct::{
     Fault, FetchTotals, Options, PlannedFault, Profile, RunResult, TierTotals, Verdict, run,
 };
-use highwater_sim::scenario::{Reshape, Scenario, Simulator, Workload};
-use highwater_sim::tier::{Outage, StoreFaults};
+use highwater_sim::shared::scenario::{Reshape, Scenario, Simulator, Workload};
+use highwater_sim::shared::tier::{Outage, StoreFaults};
 use std::path::Path;
 use std::process::{Command, Output};
 

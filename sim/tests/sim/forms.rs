@@ -1,10 +1,10 @@
 //! The table of what no simulated client sends, in `forms.md`. `UPDATE_DOCS=1` writes it anew.
 #![cfg(madsim)]
 
-use highwater_sim::census::Census;
-use highwater_sim::cluster::{ClusterPlan, run};
 use highwater_sim::direct::Profile;
-use highwater_sim::scenario::Reshape;
+use highwater_sim::shared::census::Census;
+use highwater_sim::shared::scenario::Reshape;
+use highwater_sim::whole::cluster::{ClusterPlan, run};
 use std::path::Path;
 
 const HEAD: &str = "| request | never sent | why not |\n| --- | --- | --- |\n";

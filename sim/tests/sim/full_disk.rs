@@ -8,7 +8,7 @@ use highwater_core::ids::{
 };
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::time::Timestamp;
-use highwater_sim::disk::{DiskFaults, SimDisk};
+use highwater_sim::shared::disk::{DiskFaults, SimDisk};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use highwater_core::ids::{
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_sim::disk::{DiskFaults, SimDisk};
+use highwater_sim::shared::disk::{DiskFaults, SimDisk};
 use proptest::prelude::*;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

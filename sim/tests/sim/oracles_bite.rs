@@ -2,7 +2,7 @@
 #![cfg(madsim)]
 
 use highwater_core::guard::Guard;
-use highwater_sim::run::{Plan, run};
+use highwater_sim::whole::run::{Plan, run};
 
 /// Runs seeds with a guard off until one of the expected oracles complains.
 fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64) {

@@ -6,8 +6,8 @@ use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     Class, Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerIdentity, SendError,
 };
-use highwater_sim::peer_net::{PeerNet, Wire};
-use highwater_sim::rng::Rng;
+use highwater_sim::shared::rng::Rng;
+use highwater_sim::whole::peer_net::{PeerNet, Wire};
 use madsim::runtime::Runtime;
 use std::future::Future;
 use std::sync::{Arc, Mutex, Weak};

@@ -224,7 +224,7 @@ fn the_broker_is_the_same_in_both_builds() {
     let found = offences(|s| broker_but(s, &[]), &["madsim"]);
     assert_none("what differs comes in by Platform or Runtime", &found);
     let found = offences(|s| production(s, &["core", "net-tcp", "node"]), &["cfg!(sim)"]);
-    assert_none("a value that the simulator changes is a setting: see sim/src/small_scale.rs", &found);
+    assert_none("a value that the simulator changes is a setting: see sim/src/shared/small_scale.rs", &found);
 }
 
 #[test]

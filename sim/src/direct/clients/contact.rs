@@ -5,7 +5,7 @@ use crate::direct::message::{Event, Message, Order, Request};
 use crate::direct::network::Place;
 use crate::direct::node::here::node_of;
 use crate::direct::queue::{MILLI, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::ids::{LeaderEpoch, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;

@@ -5,7 +5,7 @@ use crate::direct::env::Env;
 use crate::direct::message::{Appetite, FetchRequest, Request};
 use crate::direct::network::Place;
 use crate::direct::queue::Time;
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::fetch::{FetchPartition, SessionRequest};
 use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;

@@ -6,7 +6,7 @@ use crate::direct::message::{AdminRequest, Request, Response};
 use crate::direct::network::Place;
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
-use crate::migrants::{Actor, Ask, Topics, View};
+use crate::shared::migrants::{Actor, Ask, Topics, View};
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::PartitionIndex;

@@ -6,7 +6,7 @@ use crate::direct::message::{Request, Response};
 use crate::direct::network::Place;
 use crate::direct::node::schemas::PARTITION;
 use crate::direct::queue::{MILLI, Time};
-use crate::schemas::{Actor, Answer, Call};
+use crate::shared::schemas::{Actor, Answer, Call};
 
 /// Of a thousand requests, so many go to any node. That may be a deposed leader.
 const ANY_NODE_PERMILLE: u32 = 150;

@@ -1,13 +1,13 @@
 //! A simulated member of the share group: takes records, finishes with most of them, gives some back, renews some, and forgets a few.
 
 use super::contact::{Contact, REQUEST_TIMEOUT};
-use crate::check::sharing::{Exchange, Reign, Verdict};
 use crate::direct::env::Env;
 use crate::direct::message::{Appetite, Giver, Request, Response, ShareRequest, Shared};
 use crate::direct::network::Place;
 use crate::direct::oracles::locks::overlap;
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
+use crate::shared::check::sharing::{Exchange, Reign, Verdict};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{Acknowledgement, Acquired, Kind};

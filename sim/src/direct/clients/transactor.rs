@@ -6,7 +6,7 @@ use crate::direct::message::{Request, Response};
 use crate::direct::network::Place;
 use crate::direct::node::transacting::partition_of;
 use crate::direct::queue::{MILLI, Time};
-use crate::transactions::{Actor, Ask, Step, Told, UNANSWERED, What};
+use crate::shared::transactions::{Actor, Ask, Step, Told, UNANSWERED, What};
 use highwater_protocol::ErrorCode;
 
 #[derive(Debug)]

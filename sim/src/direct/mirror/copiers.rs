@@ -7,7 +7,7 @@ use crate::direct::node::cell::Cells;
 use crate::direct::node::process::Process;
 use crate::direct::node::{Node, Standing};
 use crate::direct::queue::{MILLI, SECOND, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicPartition};
 use highwater_core::metadata::PlanContext;

@@ -20,7 +20,7 @@ use super::node::Node;
 use super::node::cell::Cell;
 use super::oracles::truth::Complaint;
 use super::queue::{MILLI, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use copiers::Copiers;
 use highwater_core::ids::{Offset, Sequence};
 use operator::Operator;

@@ -6,7 +6,7 @@ use crate::direct::env::Env;
 use crate::direct::node::meta::Then;
 use crate::direct::node::{Node, Standing};
 use crate::direct::queue::{MILLI, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorPhase, PlanContext};

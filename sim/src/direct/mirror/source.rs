@@ -4,7 +4,7 @@ use super::COPIED;
 use crate::direct::env::{Env, WALL_MS_BEGIN};
 use crate::direct::node::store::whole;
 use crate::direct::queue::{MILLI, Time};
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use highwater_core::batch::{
     BatchHeader, Builder, Codec, Marker, StampedBatch, TransactionNumber, ValidBatch, stamp,
 };

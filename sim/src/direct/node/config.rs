@@ -4,11 +4,11 @@
 
 use super::directory_of;
 use super::here::broker_of;
-use crate::ageing::PRODUCER_CHECK_MS;
-use crate::migrants;
-use crate::rng::Rng;
-use crate::scenario::Scenario;
-use crate::small_scale::TRANSACTION_EPOCH_MAX;
+use crate::shared::ageing::PRODUCER_CHECK_MS;
+use crate::shared::migrants;
+use crate::shared::rng::Rng;
+use crate::shared::scenario::Scenario;
+use crate::shared::small_scale::TRANSACTION_EPOCH_MAX;
 use highwater_broker::partition::settings::{coordinator_config, replica_settings};
 use highwater_broker::replication::session_config;
 use highwater_core::config::{BROKER, BrokerConfig, ConfigMap};

@@ -9,7 +9,7 @@ use crate::direct::env::{Env, Local};
 use crate::direct::message::{Caller, Due, Response};
 use crate::direct::queue::{MILLI, Time};
 use crate::direct::run::TOPIC;
-use crate::schemas::Answer;
+use crate::shared::schemas::Answer;
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID, TopicSettings};
 use highwater_core::coordinator::schemas::{Read, SchemaCoordinator, SchemaRefusal, Write};

@@ -4,7 +4,7 @@
 //! one comparison (O6). The epoch index that a scan would give is kept up with each append (O11).
 
 use super::segments::Segments;
-use crate::rng::Rng;
+use crate::shared::rng::Rng;
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{BatchHeader, HEADER_BYTES, StampedBatch};
 use highwater_core::coordinator::Logged;

@@ -4,7 +4,7 @@ use super::cell::{Cell, Cells, Waiter, coordinate};
 use super::store::whole;
 use crate::direct::env::Env;
 use crate::direct::message::{Caller, Response};
-use crate::transactions::{Ask, COPIERS, NamedPartition, PAYMENTS, Read, TIMEOUT_MS, Told, What};
+use crate::shared::transactions::{Ask, COPIERS, NamedPartition, PAYMENTS, Read, TIMEOUT_MS, Told, What};
 use highwater_core::cell::{InTransaction, Origin};
 use highwater_core::coordinator::Question;
 use highwater_core::coordinator::group::may_tell_offsets;

@@ -2,10 +2,10 @@
 
 use super::promises;
 use super::truth::Truth;
-use crate::check::producers::{ProducerModel, is_promoted_in};
 use crate::direct::env::{Env, Hook};
 use crate::direct::mirror::has_old_records;
 use crate::direct::node::cell::Cell;
+use crate::shared::check::producers::{ProducerModel, is_promoted_in};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};

@@ -1,10 +1,10 @@
 //! O47: the lag of a group is what a reader would still get. A consumer group goes on where it has committed, a share group with
 //! what its coordinator keeps.
 
-use crate::check::sharing::left_to_members;
 use crate::direct::node::cell::Cell;
 use crate::direct::run::TOPIC;
 use crate::direct::world::World;
+use crate::shared::check::sharing::left_to_members;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
 use highwater_core::error_code::ErrorCode;

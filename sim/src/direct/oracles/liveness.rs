@@ -1,6 +1,5 @@
 //! After the faults: everything that was begun comes to an end, and everything that was acknowledged is read.
 
-use crate::check::liveness as check;
 use crate::direct::clients::{Client, member, migrant};
 use crate::direct::node::cell::Waiter;
 use crate::direct::node::here::broker_of;
@@ -8,6 +7,7 @@ use crate::direct::node::{Node, Standing};
 use crate::direct::queue::{MILLI, SECOND, Time};
 use crate::direct::run::TOPIC;
 use crate::direct::world::World;
+use crate::shared::check::liveness as check;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::Role;

@@ -1,7 +1,7 @@
 //! O32: a member keeps its records until its lock runs out, and a renewal begins the lock anew.
 
-use crate::check::sharing::{Exchange, Reign};
 use crate::direct::node::sharing::LOCK_DURATION;
+use crate::shared::check::sharing::{Exchange, Reign};
 use highwater_core::ids::{Offset, TopicPartition};
 
 /// A partition, and the first and last of some neighbouring records.

@@ -5,7 +5,7 @@ use crate::direct::env::Env;
 use crate::direct::message::Fetched;
 use crate::direct::node::cell::{Cell, Cells};
 use crate::direct::queue::{SECOND, Time};
-use crate::tier::Ledger;
+use crate::shared::tier::Ledger;
 use highwater_core::batch::{Content, Marker};
 use highwater_core::cell::Origin;
 use highwater_core::error_code::ErrorCode;

@@ -1,11 +1,11 @@
 //! The oracles of a run with a store: O13 and O70 to O75. Reads are judged in [`super::probes`].
 
 use super::truth::{Complaint, PartitionTruth, Truth};
-use crate::check::producers::ProducerModel;
 use crate::direct::node::cell::Cell;
 use crate::direct::node::store::chain;
 use crate::direct::world::World;
-use crate::tier::{Audit, Ledger, Objects, StoredList, StoredPiece, leftovers, restore_is_sound};
+use crate::shared::check::producers::ProducerModel;
+use crate::shared::tier::{Audit, Ledger, Objects, StoredList, StoredPiece, leftovers, restore_is_sound};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::retention::{RetentionLimits, SegmentSummary};

@@ -6,14 +6,14 @@
 use super::groups::Groups;
 use super::locks::Locks;
 use super::tiers::Tiers;
-use crate::check::sharing::{Ledger, Reign};
 use crate::direct::clients::migrant::topics_of;
 use crate::direct::mirror::COPIED;
 use crate::direct::node::sharing::Begins;
 use crate::direct::node::store::{Batch, CHAIN_EMPTY, SimLog, Stored, value_of, whole};
 use crate::direct::run::EXPENDABLE;
-use crate::migrants::LoggedAs;
-use crate::tier::CommittedBatch;
+use crate::shared::check::sharing::{Ledger, Reign};
+use crate::shared::migrants::LoggedAs;
+use crate::shared::tier::CommittedBatch;
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, StampedBatch};
 use highwater_core::coordinator::group::{GroupCoordinator, GroupDurable};
@@ -92,11 +92,11 @@ pub(crate) struct Truth {
     violation: Option<Violation>,
     pub(crate) partitions: SortedMap<TopicPartition, PartitionTruth>,
     pub(crate) groups: Groups,
-    pub(crate) migrants: crate::migrants::Ledger,
+    pub(crate) migrants: crate::shared::migrants::Ledger,
     /// What members of the share group had, and what became of it.
     pub(crate) shares: Ledger,
-    pub(crate) transactions: crate::transactions::Ledger,
-    pub(crate) schemas: crate::schemas::Ledger,
+    pub(crate) transactions: crate::shared::transactions::Ledger,
+    pub(crate) schemas: crate::shared::schemas::Ledger,
     pub(crate) locks: Locks,
     pub(crate) tiers: Tiers,
     /// A node that lags may still open their partitions, whose ledgers are gone.
@@ -386,8 +386,8 @@ impl PartitionTruth {
     }
 
     /// The committed batches.
-    pub(crate) fn ledger(&self) -> crate::tier::Ledger<'_> {
-        crate::tier::Ledger { batches: &self.batches, is_compacted: false }
+    pub(crate) fn ledger(&self) -> crate::shared::tier::Ledger<'_> {
+        crate::shared::tier::Ledger { batches: &self.batches, is_compacted: false }
     }
 
     /// The hash behind a batch that some replica has appended.

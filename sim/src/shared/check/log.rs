@@ -1,0 +1,237 @@
+//! Oracles over a partition's log: what a crash left of it, and what the replica derived from it.
+
+use super::dump::LogDump;
+use super::producers::{ProducerModel, is_promoted_in};
+use highwater_broker::partition::Partition;
+use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
+use highwater_core::batch::{BatchHeader, Content, HEADER_BYTES};
+use highwater_core::ids::{Offset, ProducerId, Sequence};
+use highwater_core::metadata::MetadataImage;
+use highwater_core::replica::{FetchFrom, Isolation, Producers, Replica};
+use highwater_protocol::ErrorCode;
+
+/// What a crash may have taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cut {
+    /// Nothing: the process died and the page cache stayed.
+    Nothing,
+    /// Everything that was not flushed.
+    Unflushed,
+}
+
+/// O40: after a crash the log is a prefix of what was written and covers everything that must have stayed.
+/// `flushed` is what was durable at the moment of the crash.
+pub fn log_is_a_prefix(
+    topic: &str,
+    before: &LogDump,
+    after: &LogDump,
+    cut: Cut,
+    flushed: i64,
+) -> Result<(), String> {
+    let must_reach = if cut == Cut::Nothing { before.end } else { flushed };
+    if after.end < must_reach {
+        return Err(format!(
+            "{topic}: the log ended at {} with {flushed} flushed, and ends at {} after {cut:?} was cut",
+            before.end, after.end
+        ));
+    }
+    if after.end > before.end && !before.is_tail_unknown {
+        return Err(format!("{topic}: the log ended at {} and now ends at {}", before.end, after.end));
+    }
+    let (from, to) = (before.start.max(after.start), before.end.min(after.end));
+    let (old, new) = (before.batches_within(from..to), after.batches_within(from..to));
+    if let Some((old, new)) = old.iter().zip(new).find(|(old, new)| old != new) {
+        return Err(format!("{topic}: the crash changed {:?} to {:?}", old.header, new.header));
+    }
+    if old.len() != new.len() {
+        return Err(format!(
+            "{topic}: of {} batches {} are left between {from} and {to}",
+            old.len(),
+            new.len()
+        ));
+    }
+    Ok(())
+}
+
+/// How many places of a log are read as a client would.
+const PROBES: usize = 12;
+
+/// O16: a client that reads on from any offset gets the batch that a scan of the log finds there, whatever the log remembers of
+/// earlier reads. `read` tells the first offset of what a client gets, or nothing if it is refused. Asked of a leader, which has
+/// committed what lies below `committed`.
+pub fn reads_match_scan(
+    topic: &str,
+    dump: &LogDump,
+    committed: i64,
+    read: impl Fn(Offset) -> Result<Option<Offset>, String>,
+) -> Result<(), String> {
+    let headers = dump.batches.iter().map(|batch| &batch.header);
+    let known: Vec<&BatchHeader> = headers.filter(|header| header.last_offset().0 < committed).collect();
+    // From the end to the beginning, unlike any reader.
+    for header in known.iter().rev().step_by(known.len() / PROBES + 1) {
+        let (first, last) = (header.base_offset, header.last_offset());
+        let offset = Offset(first.0.midpoint(last.0).max(dump.start));
+        match read(offset).map_err(|error| format!("{topic}: {error}"))? {
+            Some(found) if found != first => {
+                return Err(format!(
+                    "{topic}: a client that asks for offset {offset} gets {found}, and it is in the batch at {first}"
+                ));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The first offset of what a client gets that reads on from `offset`; nothing if the partition has another leader.
+pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Offset>, String> {
+    let from = FetchFrom {
+        offset,
+        current_leader_epoch: None,
+        last_fetched_epoch: None,
+        isolation: Isolation::ReadUncommitted,
+        from_follower: false,
+    };
+    match partition.fetch(from, 1, true) {
+        // The disk still has a segment that is being deleted.
+        Ok(fetched) if fetched.cold.is_some() => Ok(None),
+        Ok(fetched) => {
+            first_batch(&fetched.plan)?.map(Some).ok_or(format!("nothing is read at offset {offset}"))
+        }
+        // Retention may go on before its files do.
+        Err(ErrorCode::OffsetOutOfRange) => match partition.watermarks() {
+            Ok((_, log_start)) if log_start <= offset => Err(format!("offset {offset} is out of range")),
+            _ => Ok(None),
+        },
+        Err(_) => Ok(None),
+    }
+}
+
+fn first_batch(plan: &ReadPlan) -> Result<Option<Offset>, String> {
+    let Some(region) = plan.regions.first() else { return Ok(None) };
+    let mut bytes = [0; HEADER_BYTES];
+    let header = FileRegion { len: HEADER_BYTES, ..region.clone() };
+    header
+        .read_into(&mut bytes)
+        .map_err(|error| format!("a batch that is to be sent does not read: {error}"))?;
+    BatchHeader::parse(&bytes).map(|header| Some(header.base_offset)).map_err(|error| error.to_string())
+}
+
+/// O15: the producer state is a function of the log: what a full scan gives. Batches below the log start may still
+/// be remembered, and nothing else may. `image` is the node's.
+pub fn producers_match_scan(
+    topic: &str,
+    replica: &Replica,
+    log: &Log,
+    image: &MetadataImage,
+) -> Result<(), String> {
+    if log.pending().is_some() {
+        return Ok(()); // the replica knows of appends that wait behind the one that is owed
+    }
+    if log.poisoned().is_some() {
+        return Ok(()); // it serves nothing, and its last append is not in the log
+    }
+    let mut model = ProducerModel::default();
+    scan(log, |header, content| model.read(header, content)).map_err(|error| format!("{topic}: {error}"))?;
+    let is_promoted = is_promoted_in(image, replica.partition());
+    model
+        .compare(replica.producers(), log.log_start(), is_promoted)
+        .map_err(|what| format!("{topic}: {what}"))
+}
+
+/// O74: a replica with cold records has the producers that a scan of its whole log gives. `image` is the node's.
+pub fn producers_match_whole_log(
+    topic: &str,
+    replica: &Replica,
+    whole: &LogDump,
+    image: &MetadataImage,
+) -> Result<(), String> {
+    if whole.is_tail_unknown {
+        return Ok(());
+    }
+    let mut model = ProducerModel::default();
+    for batch in &whole.batches {
+        model.read(&batch.header, Content::of(&batch.header, &batch.bytes));
+    }
+    let is_promoted = is_promoted_in(image, replica.partition());
+    model
+        .compare(replica.producers(), Offset(whole.start), is_promoted)
+        .map_err(|what| format!("{topic}: {what}"))
+}
+
+/// O15 for a compacted log: a full scan gives each batch that a producer may send again.
+///
+/// `last_sent` gives a producer's last sequence. A replica that lacks that batch may have lost it in a cut, and then remembers
+/// older ones which compaction was free to drop.
+pub fn last_batches_are_in_scan(
+    topic: &str,
+    replica: &Replica,
+    log: &Log,
+    last_sent: impl Fn(ProducerId) -> Option<Sequence>,
+) -> Result<(), String> {
+    if log.pending().is_some() || log.poisoned().is_some() {
+        return Ok(());
+    }
+    // The question here is what a restart would recover, so the product's own code reads the log.
+    let mut scanned = Producers::new();
+    let observe = |header: &BatchHeader, content| {
+        scanned.observe(header, content);
+    };
+    scan(log, observe).map_err(|error| format!("{topic}: {error}"))?;
+    for (id, producer) in replica.producers().iter() {
+        let Some(last) = last_sent(id) else { continue };
+        let mut next = last.plus(1);
+        for batch in producer.batches.iter().rev() {
+            if batch.last_sequence.plus(1) != next || batch.last_offset < log.log_start() {
+                break;
+            }
+            let there = scanned.get(id).into_iter().flat_map(|it| &it.batches);
+            if !there.map(|it| it.base_offset).any(|offset| offset == batch.base_offset) {
+                return Err(format!(
+                    "{topic}: producer {id} may send {batch:?} again, and a scan does not give it"
+                ));
+            }
+            next = batch.base_sequence;
+        }
+    }
+    Ok(())
+}
+
+fn scan(log: &Log, mut take: impl FnMut(&BatchHeader, Content)) -> Result<(), LogError> {
+    for located in log.batches_from(log.log_start()) {
+        let header = located?.header;
+        take(&header, log.content_of(&header)?);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::check::dump::DumpedBatch;
+    use highwater_core::batch::{Builder, Codec};
+    use highwater_core::time::Timestamp;
+
+    #[test]
+    fn a_client_that_is_sent_to_another_place_is_noticed() {
+        let batch = |base: i64| {
+            let mut builder = Builder::new(Codec::None);
+            (0..3).for_each(|_| builder.push(Timestamp(1), None, Some(b"v"), &[]));
+            let header = BatchHeader::parse(builder.build().bytes()).expect("a batch");
+            let header = BatchHeader { base_offset: Offset(base), ..header };
+            std::sync::Arc::new(DumpedBatch {
+                header,
+                bytes: bytes::Bytes::new(),
+                records: Vec::new(),
+                keys: Vec::new(),
+            })
+        };
+        let dump = LogDump { end: 9, batches: vec![batch(0), batch(3), batch(6)], ..LogDump::default() };
+        let judge = |read: fn(i64) -> i64| {
+            reads_match_scan("orders", &dump, 9, |offset| Ok(Some(Offset(read(offset.0)))))
+        };
+        assert_eq!(judge(|offset| offset / 3 * 3), Ok(()));
+        assert!(judge(|offset| offset.min(3) / 3 * 3).is_err(), "the last batch is not found");
+        assert!(judge(|_| 6).is_err(), "a reader is sent beyond what it asked for");
+    }
+}

@@ -1,0 +1,197 @@
+//! The heartbeats of consumer groups (KIP-848) and share groups (KIP-932). As in Java's clients, a field is null unless it has
+//! changed, and after a failure the next heartbeat says everything again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext};
+use highwater_core::coordinator::group::share::ShareContext;
+use highwater_core::coordinator::group::{GroupReply, GroupRequest};
+use highwater_protocol::{ErrorCode, messages as wire};
+
+use super::member::{Heard, Membership};
+use super::tasks::{Role, Selection, Task, Tasks, Topics, by_source};
+use super::{REBALANCE_MS, UNANSWERED};
+use crate::shared::rng::Rng;
+
+/// The value that a field had when it was last sent.
+#[derive(Debug, Default)]
+pub(super) struct Sent<T>(Option<T>);
+
+impl<T: Clone + PartialEq> Sent<T> {
+    /// Returns the value if it is to be sent.
+    pub(super) fn if_changed(&mut self, value: &T) -> Option<T> {
+        if self.0.as_ref() == Some(value) {
+            return None;
+        }
+        self.0 = Some(value.clone());
+        Some(value.clone())
+    }
+}
+
+impl Sent<Tasks> {
+    /// Whether the coordinator has heard that the member owns something that is not its own any more.
+    pub(super) fn claims_more_than(&self, assigned: &Tasks) -> bool {
+        self.0.as_ref().is_none_or(|claimed| !claimed.is_subset(assigned))
+    }
+}
+
+#[derive(Debug, Default)]
+struct SentFields {
+    /// Rack, assignor and time-out, which never change.
+    settings: Sent<()>,
+    names: Sent<Selection>,
+    pattern: Sent<Selection>,
+    owned: Sent<Tasks>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug)]
+pub(super) struct Consumer {
+    assignor: Option<&'static str>,
+    /// librdkafka sends its instance id with each heartbeat.
+    repeats_instance_id: bool,
+    sent: SentFields,
+}
+
+impl Consumer {
+    pub(super) fn new(rng: &mut Rng) -> Self {
+        Self {
+            assignor: *rng.pick(&[None, None, Some("uniform"), Some("range")]),
+            repeats_instance_id: rng.happens(500),
+            sent: SentFields::default(),
+        }
+    }
+
+    pub(super) fn request(&mut self, membership: &Membership, topics: &Topics) -> GroupRequest {
+        let mut request = Self::bare(membership, membership.epoch);
+        if self.sent.settings.if_changed(&()).is_some() {
+            request.rack_id.clone_from(&membership.rack);
+            request.rebalance_timeout_ms = REBALANCE_MS;
+            request.server_assignor = self.assignor.map(str::to_owned);
+        } else if !self.repeats_instance_id {
+            request.instance_id = None;
+        }
+        request.subscribed_topic_names =
+            self.sent.names.if_changed(&membership.names).map(|it| it.untidy_names(topics));
+        // An empty pattern takes the one before back. One that joins has none to take back.
+        let pattern = self.sent.pattern.if_changed(&membership.pattern).map(|it| it.pattern(topics));
+        request.subscribed_topic_regex =
+            pattern.filter(|pattern| membership.epoch > 0 || !pattern.is_empty());
+        request.topic_partitions = self.sent.owned.if_changed(&membership.working).map(|owned| {
+            let by_id = |(source, partitions)| wire::TopicPartitions {
+                topic_id: topics.topic_of(source).1,
+                partitions,
+            };
+            by_source(&owned, Role::Active).into_iter().map(by_id).collect()
+        });
+        GroupRequest::ConsumerHeartbeat(HeartbeatContext::default(), request)
+    }
+
+    pub(super) fn farewell(membership: &Membership, epoch: i32) -> GroupRequest {
+        GroupRequest::ConsumerHeartbeat(HeartbeatContext::default(), Self::bare(membership, epoch))
+    }
+
+    fn bare(membership: &Membership, member_epoch: i32) -> wire::ConsumerGroupHeartbeatRequest {
+        wire::ConsumerGroupHeartbeatRequest {
+            group_id: membership.group_id.clone(),
+            member_id: membership.member_id.clone(),
+            member_epoch,
+            instance_id: membership.instance_id.clone(),
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn read(
+        &mut self,
+        membership: &mut Membership,
+        topics: &Topics,
+        reply: Option<GroupReply>,
+    ) -> Heard {
+        let answer = match reply {
+            Some(GroupReply::ConsumerHeartbeat(ConsumerAnswer::Response(answer))) => answer,
+            _ => wire::ConsumerGroupHeartbeatResponse { error_code: UNANSWERED, ..Default::default() },
+        };
+        if answer.error_code.is_error() {
+            self.sent = SentFields::default();
+            return Heard { code: answer.error_code, ..Heard::default() };
+        }
+        membership.epoch = answer.member_epoch;
+        let assigned = answer.assignment.map(|assignment| tasks_of(assignment, topics));
+        let may_be_awaited =
+            self.sent.owned.claims_more_than(assigned.as_ref().unwrap_or(&membership.assigned));
+        Heard { code: ErrorCode::None, assigned, is_heartbeat: true, may_be_awaited }
+    }
+}
+
+/// A member of a share group.
+#[derive(Debug, Default)]
+pub(super) struct Sharer {
+    sent: SentFields,
+}
+
+impl Sharer {
+    pub(super) fn request(&mut self, membership: &Membership, topics: &Topics) -> GroupRequest {
+        let mut request = Self::bare(membership, membership.epoch);
+        if self.sent.settings.if_changed(&()).is_some() {
+            request.rack_id.clone_from(&membership.rack);
+        }
+        request.subscribed_topic_names =
+            self.sent.names.if_changed(&membership.names).map(|it| it.untidy_names(topics));
+        Self::with_context(request)
+    }
+
+    pub(super) fn farewell(membership: &Membership) -> GroupRequest {
+        Self::with_context(Self::bare(membership, -1))
+    }
+
+    fn bare(membership: &Membership, member_epoch: i32) -> wire::ShareGroupHeartbeatRequest {
+        wire::ShareGroupHeartbeatRequest {
+            group_id: membership.group_id.clone(),
+            member_id: membership.member_id.clone(),
+            member_epoch,
+            ..Default::default()
+        }
+    }
+
+    /// The node fills the context in.
+    pub(super) fn with_context(request: wire::ShareGroupHeartbeatRequest) -> GroupRequest {
+        let context = ShareContext {
+            client_id: String::new(),
+            client_host: String::new(),
+            heartbeat_interval_ms: 0,
+            session_timeout: Duration::ZERO,
+            members_max: 0,
+            image: Arc::default(),
+        };
+        GroupRequest::ShareHeartbeat(context, request)
+    }
+
+    pub(super) fn read(
+        &mut self,
+        membership: &mut Membership,
+        topics: &Topics,
+        reply: Option<GroupReply>,
+    ) -> Heard {
+        let answer = match reply {
+            Some(GroupReply::ShareHeartbeat(answer)) => answer,
+            _ => wire::ShareGroupHeartbeatResponse { error_code: UNANSWERED, ..Default::default() },
+        };
+        if answer.error_code.is_error() {
+            self.sent = SentFields::default();
+            return Heard { code: answer.error_code, ..Heard::default() };
+        }
+        membership.epoch = answer.member_epoch;
+        let assigned = answer.assignment.map(|assignment| tasks_of(assignment, topics));
+        Heard { assigned, is_heartbeat: true, ..Heard::default() }
+    }
+}
+
+fn tasks_of(assignment: wire::Assignment, topics: &Topics) -> Tasks {
+    let mut tasks = Tasks::new();
+    for topic in assignment.topic_partitions {
+        let source = topics.source_by_id(topic.topic_id);
+        tasks.extend(topic.partitions.into_iter().map(|partition| Task::active(source, partition)));
+    }
+    tasks
+}

@@ -1,0 +1,185 @@
+//! Requests that are wrong in one way each, with the error that Kafka's protocol has for it (O55).
+
+use std::sync::Arc;
+
+use highwater_core::coordinator::group::assigned::{ConsumerAnswer, HeartbeatContext};
+use highwater_core::coordinator::group::{GroupReply, GroupRequest, JoinContext};
+use highwater_protocol::{ErrorCode, messages as wire};
+
+use super::heartbeats::Sharer;
+use super::streams::Topology;
+use super::tasks::Topics;
+use super::{REBALANCE_MS, SESSION_MS};
+use crate::shared::rng::Rng;
+
+/// The id that they name. No group ever has it.
+pub(super) const NOBODY: &str = "nobody";
+
+/// How a request that is right becomes wrong, and its error.
+type Mistake<R> = (fn(&mut R), ErrorCode);
+
+/// One byte more than a string of a coordinator's record can have.
+const TOO_LONG: usize = i16::MAX as usize + 1;
+
+const INVALID: ErrorCode = ErrorCode::InvalidRequest;
+
+pub(super) fn draw(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
+    match rng.below(6) {
+        0 => of_consumer(rng),
+        1 => of_sharer(rng),
+        2 => of_streams(rng, topics),
+        3 => of_join(rng),
+        4 => of_commit(rng, topics),
+        _ => {
+            let request = match rng.below(3) {
+                0 => GroupRequest::Heartbeat(Arc::default(), wire::HeartbeatRequest::default()),
+                1 => GroupRequest::SyncGroup(5, wire::SyncGroupRequest::default()),
+                _ => GroupRequest::LeaveGroup(5, wire::LeaveGroupRequest::default()),
+            };
+            (request, ErrorCode::InvalidGroupId)
+        }
+    }
+}
+
+/// The error in an answer to one of them.
+pub(super) fn code_of(reply: &GroupReply) -> ErrorCode {
+    match reply {
+        GroupReply::ConsumerHeartbeat(ConsumerAnswer::Response(answer)) => answer.error_code,
+        GroupReply::ShareHeartbeat(answer) => answer.error_code,
+        GroupReply::StreamsHeartbeat(answer) => answer.response.error_code,
+        GroupReply::JoinGroup(answer) => answer.error_code,
+        GroupReply::SyncGroup(answer) => answer.error_code,
+        GroupReply::Heartbeat(answer) => answer.error_code,
+        GroupReply::LeaveGroup(answer) => answer.error_code,
+        GroupReply::OffsetCommit(answer) => answer.topics[0].partitions[0].error_code,
+        _ => unreachable!("no mistake is of another kind"),
+    }
+}
+
+fn spoil<R>(rng: &mut Rng, request: &mut R, mistakes: &[Mistake<R>]) -> ErrorCode {
+    let (spoil, code) = *rng.pick(mistakes);
+    spoil(request);
+    code
+}
+
+fn of_consumer(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
+    const MISTAKES: &[Mistake<wire::ConsumerGroupHeartbeatRequest>] = &[
+        (|it| it.member_id = " ".into(), INVALID),
+        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
+        (|it| it.instance_id = Some(String::new()), INVALID),
+        (
+            |it| it.subscribed_topic_regex = Some("a".repeat(2 * TOO_LONG)),
+            ErrorCode::InvalidRegularExpression,
+        ),
+        (|it| it.member_epoch = -3, INVALID),
+        (|it| it.member_epoch = -2, INVALID),
+        (|it| it.member_epoch = 1, ErrorCode::UnknownMemberId),
+        (|it| it.rebalance_timeout_ms = -1, INVALID),
+        (|it| it.topic_partitions = None, INVALID),
+        (|it| it.subscribed_topic_names = None, INVALID),
+        (|it| it.server_assignor = Some("lottery".into()), ErrorCode::UnsupportedAssignor),
+        (|it| it.subscribed_topic_regex = Some("(".into()), ErrorCode::InvalidRegularExpression),
+    ];
+    let mut request = wire::ConsumerGroupHeartbeatRequest {
+        group_id: NOBODY.into(),
+        member_id: NOBODY.into(),
+        rebalance_timeout_ms: REBALANCE_MS,
+        subscribed_topic_names: Some(vec![NOBODY.into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let code = spoil(rng, &mut request, MISTAKES);
+    (GroupRequest::ConsumerHeartbeat(HeartbeatContext::default(), request), code)
+}
+
+fn of_sharer(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
+    const MISTAKES: &[Mistake<wire::ShareGroupHeartbeatRequest>] = &[
+        (|it| it.member_id.clear(), INVALID),
+        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
+        (|it| it.member_epoch = -2, INVALID),
+        (|it| it.member_epoch = -1, ErrorCode::UnknownMemberId),
+        (|it| it.member_epoch = 1, ErrorCode::UnknownMemberId),
+        (|it| it.rack_id = Some(String::new()), INVALID),
+        (|it| it.subscribed_topic_names = Some(Vec::new()), INVALID),
+    ];
+    let mut request = wire::ShareGroupHeartbeatRequest {
+        group_id: NOBODY.into(),
+        member_id: NOBODY.into(),
+        subscribed_topic_names: Some(vec![NOBODY.into()]),
+        ..Default::default()
+    };
+    let code = spoil(rng, &mut request, MISTAKES);
+    (Sharer::with_context(request), code)
+}
+
+fn of_streams(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
+    const TOPOLOGY: ErrorCode = ErrorCode::StreamsInvalidTopology;
+    const MISTAKES: &[Mistake<wire::StreamsGroupHeartbeatRequest>] = &[
+        (|it| it.topology = None, INVALID),
+        (|it| it.member_epoch = 1, INVALID),
+        (|it| it.standby_tasks = None, INVALID),
+        (|it| part(it).subtopology_id = "0".into(), TOPOLOGY),
+        (|it| part(it).source_topics.push("no name".into()), TOPOLOGY),
+        (|it| part(it).source_topics.push("__consumer_offsets".into()), TOPOLOGY),
+        (|it| part(it).source_topic_regex.push(".*".into()), TOPOLOGY),
+        (|it| part(it).copartition_groups[0].source_topics.push(7), TOPOLOGY),
+    ];
+    let mut request = wire::StreamsGroupHeartbeatRequest {
+        group_id: NOBODY.into(),
+        member_id: NOBODY.into(),
+        rebalance_timeout_ms: REBALANCE_MS,
+        topology: Some(Topology::Joining.on_the_wire(topics)),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    let code = spoil(rng, &mut request, MISTAKES);
+    (GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request)), code)
+}
+
+/// Subtopology 1, which stands first in the request.
+fn part(request: &mut wire::StreamsGroupHeartbeatRequest) -> &mut wire::StreamsSubtopology {
+    &mut request.topology.as_mut().expect("the right request has one").subtopologies[0]
+}
+
+fn of_join(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
+    const MISTAKES: &[Mistake<wire::JoinGroupRequest>] = &[
+        (|it| it.group_id.clear(), ErrorCode::InvalidGroupId),
+        (|it| it.session_timeout_ms = 1, ErrorCode::InvalidSessionTimeout),
+        (|it| it.session_timeout_ms = i32::MAX, ErrorCode::InvalidSessionTimeout),
+        (|it| it.group_instance_id = Some("i".repeat(250)), INVALID),
+        (|it| it.member_id = NOBODY.into(), ErrorCode::UnknownMemberId),
+        (|it| it.protocols.clear(), ErrorCode::InconsistentGroupProtocol),
+    ];
+    let mut request = wire::JoinGroupRequest {
+        group_id: NOBODY.into(),
+        session_timeout_ms: SESSION_MS,
+        rebalance_timeout_ms: REBALANCE_MS,
+        protocol_type: "consumer".into(),
+        protocols: vec![wire::JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
+        ..Default::default()
+    };
+    let code = spoil(rng, &mut request, MISTAKES);
+    (GroupRequest::JoinGroup(JoinContext { api_version: 9, ..Default::default() }, request), code)
+}
+
+fn of_commit(rng: &mut Rng, topics: &Topics) -> (GroupRequest, ErrorCode) {
+    let partition = wire::OffsetCommitRequestPartition {
+        // More than `offset.metadata.max.bytes`.
+        committed_metadata: Some("m".repeat(rng.within(4097, 4100) as usize)),
+        ..Default::default()
+    };
+    let topic = wire::OffsetCommitRequestTopic {
+        name: topics.main.clone(),
+        topic_id: topics.id(&topics.main),
+        partitions: vec![partition],
+    };
+    let request = wire::OffsetCommitRequest {
+        group_id: NOBODY.into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    (GroupRequest::OffsetCommit(9, request), ErrorCode::OffsetMetadataTooLarge)
+}

@@ -1,0 +1,237 @@
+//! A thread of a Kafka Streams application (KIP-1071). It runs tasks, restores copies of their state, and says how far it is.
+
+use std::time::Duration;
+
+use highwater_core::coordinator::group::assigned::HeartbeatContext;
+use highwater_core::coordinator::group::{GroupReply, GroupRequest};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Instant;
+use highwater_protocol::{ErrorCode, messages as wire};
+
+use super::heartbeats::Sent;
+use super::member::{Heard, Membership};
+use super::tasks::{FLEETING, Role, Source, Task, Tasks, Topics, by_source};
+use super::{REBALANCE_MS, UNANSWERED, View};
+use crate::shared::rng::Rng;
+
+const REPARTITION: &str = "copier-repartition";
+const CHANGELOG: &str = "copier-changelog";
+/// The topics that the broker creates for a topology.
+pub(super) const INTERNAL_TOPICS: [&str; 2] = [REPARTITION, CHANGELOG];
+
+/// The partitions of both internal topics of [`Topology::Counting`].
+const COUNTING_PARTITIONS: i32 = 3;
+/// The end of each changelog. It is far beyond `acceptable.recovery.lag`.
+const CHANGELOG_END: i64 = 1000;
+const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
+
+/// What an application computes. Subtopology 0 reads the main topic and has no state. Subtopology 1 has state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Topology {
+    /// Subtopology 1 reads a repartition topic with a fixed number of partitions.
+    #[default]
+    Counting,
+    /// The internal topics get as many partitions as the main topic has. No task runs after that one has grown.
+    Joining,
+    /// Only subtopology 0.
+    Filtering,
+    /// Only subtopology 0, which joins the main topic with one that may be missing or have other partitions.
+    Merging,
+}
+
+impl Topology {
+    pub(super) fn on_the_wire(self, topics: &Topics) -> wire::StreamsTopology {
+        let mut first = wire::StreamsSubtopology {
+            subtopology_id: "0".to_owned(),
+            source_topics: vec![topics.main.clone()],
+            ..Default::default()
+        };
+        if self == Self::Merging {
+            first.source_topics.push(FLEETING.to_owned());
+            first.copartition_groups =
+                vec![wire::StreamsCopartitionGroup { source_topics: vec![0, 1], ..Default::default() }];
+        }
+        if matches!(self, Self::Filtering | Self::Merging) {
+            return wire::StreamsTopology { epoch: 0, subtopologies: vec![first] };
+        }
+        first.repartition_sink_topics = vec![REPARTITION.to_owned()];
+        let internal = |name: &str, partitions, policy: &str| wire::StreamsTopicInfo {
+            name: name.to_owned(),
+            partitions,
+            topic_configs: vec![wire::StreamsKeyValue { key: "cleanup.policy".into(), value: policy.into() }],
+            ..Default::default()
+        };
+        let fixed = if self == Self::Counting { COUNTING_PARTITIONS } else { 0 };
+        let joined =
+            wire::StreamsCopartitionGroup { repartition_source_topics: vec![0], ..Default::default() };
+        let second = wire::StreamsSubtopology {
+            subtopology_id: "1".to_owned(),
+            repartition_source_topics: vec![internal(REPARTITION, fixed, "delete")],
+            state_changelog_topics: vec![internal(CHANGELOG, 0, "compact")],
+            copartition_groups: Vec::from_iter((self == Self::Joining).then_some(joined)),
+            ..Default::default()
+        };
+        wire::StreamsTopology { epoch: 1, subtopologies: vec![second, first] }
+    }
+
+    /// The tasks that must run in the end, and whether each has state. Only for topologies with two parts.
+    pub(super) fn tasks(self, topics: &Topics) -> Vec<(Task, bool)> {
+        let main = topics.partitions(&topics.main);
+        let stateful = if self == Self::Counting { COUNTING_PARTITIONS } else { main };
+        // A missing internal topic is no excuse, because the broker creates it.
+        if INTERNAL_TOPICS.iter().any(|name| ![0, stateful].contains(&topics.partitions(name))) {
+            return Vec::new();
+        }
+        let first = (0..main).map(|partition| (Task::active(Source::Subtopology(0), partition), false));
+        let second = (0..stateful).map(|partition| (Task::active(Source::Subtopology(1), partition), true));
+        first.chain(second).collect()
+    }
+}
+
+#[derive(Debug, Default)]
+struct SentFields {
+    /// All that never changes.
+    settings: Sent<()>,
+    owned: Sent<Tasks>,
+    offsets: Sent<Vec<(i32, i64)>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Streams {
+    topology: Topology,
+    pub(super) process_id: String,
+    pub(super) endpoint: Option<wire::StreamsEndpoint>,
+    pub(super) tags: Vec<wire::StreamsKeyValue>,
+    /// Older clients do not say how far they have restored, and get no warm-up tasks.
+    reports_offsets: bool,
+    /// Whether it may ask all members to stop when it leaves.
+    may_stop_all: bool,
+    /// When its copy of each task with state has caught up.
+    restored_at: SortedMap<i32, Instant>,
+    endpoints_epoch: i32,
+    sent: SentFields,
+}
+
+impl Streams {
+    pub(super) fn new(topology: Topology, may_stop_all: bool, rng: &mut Rng) -> Self {
+        // There are fewer processes than members.
+        let process = rng.below(3);
+        let zone = wire::StreamsKeyValue { key: "zone".into(), value: process.to_string() };
+        Self {
+            topology,
+            process_id: format!("process-{process}"),
+            endpoint: rng
+                .happens(700)
+                .then(|| wire::StreamsEndpoint { host: format!("host-{process}"), port: 80 }),
+            tags: Vec::from_iter(rng.happens(500).then_some(zone)),
+            reports_offsets: rng.happens(800),
+            may_stop_all,
+            restored_at: SortedMap::new(),
+            endpoints_epoch: 0,
+            sent: SentFields::default(),
+        }
+    }
+
+    pub(super) fn request(
+        &mut self,
+        membership: &Membership,
+        view: &View<'_>,
+        rng: &mut Rng,
+    ) -> GroupRequest {
+        let mut request = self.bare(membership, membership.epoch);
+        // Java's client sends these only when it joins.
+        if self.sent.settings.if_changed(&()).is_some() && membership.epoch == 0 {
+            request.topology = Some(self.topology.on_the_wire(view.topics));
+            request.rack_id.clone_from(&membership.rack);
+            request.rebalance_timeout_ms = REBALANCE_MS;
+            request.process_id = Some(self.process_id.clone());
+            request.user_endpoint.clone_from(&self.endpoint);
+            request.client_tags = Some(self.tags.clone());
+        }
+        if let Some(owned) = self.sent.owned.if_changed(&membership.working) {
+            [request.active_tasks, request.standby_tasks, request.warmup_tasks] =
+                ROLES.map(|role| Some(by_source(&owned, role).into_iter().map(task_ids).collect()));
+        }
+        let offsets = self.restore(&membership.working, view.now, rng);
+        if self.reports_offsets
+            && let Some(offsets) = self.sent.offsets.if_changed(&offsets)
+        {
+            let at =
+                |partition, offset| wire::StreamsTaskOffset { subtopology_id: "1".into(), partition, offset };
+            request.task_end_offsets =
+                Some(offsets.iter().map(|(task, _)| at(*task, CHANGELOG_END)).collect());
+            request.task_offsets = Some(offsets.into_iter().map(|(task, offset)| at(task, offset)).collect());
+        }
+        GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request))
+    }
+
+    /// Returns how far it has read the changelog of each task with state.
+    fn restore(&mut self, working: &Tasks, now: Instant, rng: &mut Rng) -> Vec<(i32, i64)> {
+        let stateful = || working.iter().filter(|task| task.source == Source::Subtopology(1));
+        self.restored_at.retain(|partition, _| stateful().any(|task| task.partition == *partition));
+        for task in stateful() {
+            self.restored_at
+                .entry(task.partition)
+                .or_insert_with(|| now + Duration::from_millis(rng.below(1500)));
+        }
+        self.restored_at
+            .iter()
+            .map(|(task, at)| (*task, if now < *at { 5 } else { CHANGELOG_END - 10 }))
+            .collect()
+    }
+
+    pub(super) fn farewell(&self, membership: &Membership, epoch: i32, rng: &mut Rng) -> GroupRequest {
+        let mut request = self.bare(membership, epoch);
+        request.shutdown_application = self.may_stop_all && rng.happens(500);
+        GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request))
+    }
+
+    fn bare(&self, membership: &Membership, member_epoch: i32) -> wire::StreamsGroupHeartbeatRequest {
+        wire::StreamsGroupHeartbeatRequest {
+            group_id: membership.group_id.clone(),
+            member_id: membership.member_id.clone(),
+            member_epoch,
+            instance_id: membership.instance_id.clone(),
+            endpoint_information_epoch: self.endpoints_epoch,
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn read(&mut self, membership: &mut Membership, reply: Option<GroupReply>) -> Heard {
+        let answer = match reply {
+            Some(GroupReply::StreamsHeartbeat(answer)) => answer.response,
+            _ => wire::StreamsGroupHeartbeatResponse { error_code: UNANSWERED, ..Default::default() },
+        };
+        if answer.error_code.is_error() {
+            self.sent = SentFields::default();
+            return Heard { code: answer.error_code, ..Heard::default() };
+        }
+        membership.epoch = answer.member_epoch;
+        self.endpoints_epoch = answer.endpoint_information_epoch;
+        let assigned = match (answer.active_tasks, answer.standby_tasks, answer.warmup_tasks) {
+            (Some(active), Some(standby), Some(warmup)) => Some(tasks_of([active, standby, warmup])),
+            (None, None, None) => None,
+            lists => panic!("Java's client takes all three lists of tasks or none: {lists:?}"),
+        };
+        let may_be_awaited =
+            self.sent.owned.claims_more_than(assigned.as_ref().unwrap_or(&membership.assigned));
+        Heard { code: ErrorCode::None, assigned, is_heartbeat: true, may_be_awaited }
+    }
+}
+
+fn task_ids((source, partitions): (Source, Vec<i32>)) -> wire::StreamsTaskIds {
+    let Source::Subtopology(number) = source else { unreachable!("a streams group has only tasks") };
+    wire::StreamsTaskIds { subtopology_id: number.to_string(), partitions }
+}
+
+fn tasks_of(lists: [Vec<wire::StreamsTaskIds>; 3]) -> Tasks {
+    let mut tasks = Tasks::new();
+    for (role, list) in ROLES.into_iter().zip(lists) {
+        for ids in list {
+            let source =
+                Source::Subtopology(ids.subtopology_id.parse().expect("our subtopologies have numbers"));
+            tasks.extend(ids.partitions.into_iter().map(|partition| Task { source, partition, role }));
+        }
+    }
+    tasks
+}

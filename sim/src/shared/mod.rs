@@ -1,0 +1,14 @@
+//! What both simulators use: scenario files, the simulated disk and object store, and the oracles in `check`.
+
+pub(crate) mod ageing;
+pub mod census;
+pub mod check;
+pub mod disk;
+pub mod meta_store;
+pub(crate) mod migrants;
+pub mod rng;
+pub mod scenario;
+pub(crate) mod schemas;
+pub(crate) mod small_scale;
+pub mod tier;
+pub(crate) mod transactions;

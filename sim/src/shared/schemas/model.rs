@@ -1,0 +1,155 @@
+//! The few Avro schemas that clients register, and which of them fit each other. The verdicts owe nothing to the product's code.
+
+use super::call::Subject;
+use crate::shared::rng::Rng;
+use serde_json::{Value, json};
+
+const FIELD_NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// The type of a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Type {
+    Int,
+    Long,
+    String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Field {
+    kind: Type,
+    has_default: bool,
+}
+
+/// A schema with its references.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Schema {
+    /// A record with some of three fields, and perhaps an optional one whose type is this version of a subject of parts.
+    Order { fields: [Option<Field>; 3], part: Option<(Subject, i32)> },
+    /// A record that orders reference. All parts fit each other: they differ only in a default.
+    Part(u64),
+}
+
+/// A compatibility level: its name, and whom it asks what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Level {
+    pub(super) name: &'static str,
+    is_backward: bool,
+    is_forward: bool,
+    pub(super) is_transitive: bool,
+}
+
+impl Level {
+    pub(super) const DEFAULT: Self = Self::new("BACKWARD", true, false, false);
+    pub(super) const ALL: [Self; 7] = [
+        Self::new("NONE", false, false, false),
+        Self::DEFAULT,
+        Self::new("BACKWARD_TRANSITIVE", true, false, true),
+        Self::new("FORWARD", false, true, false),
+        Self::new("FORWARD_TRANSITIVE", false, true, true),
+        Self::new("FULL", true, true, false),
+        Self::new("FULL_TRANSITIVE", true, true, true),
+    ];
+
+    const fn new(name: &'static str, is_backward: bool, is_forward: bool, is_transitive: bool) -> Self {
+        Self { name, is_backward, is_forward, is_transitive }
+    }
+
+    /// Whether `new` may follow `earlier`, if the level asks that version.
+    pub(super) fn allows(self, new: Schema, earlier: Schema) -> bool {
+        (!self.is_backward || new.reads(earlier)) && (!self.is_forward || earlier.reads(new))
+    }
+}
+
+impl Field {
+    fn draw(rng: &mut Rng) -> Option<Self> {
+        let kind = *rng.pick(&[Type::Int, Type::Int, Type::Long, Type::String]);
+        let has_default = rng.happens(750);
+        rng.happens(450).then_some(Self { kind, has_default })
+    }
+
+    fn text(self, name: &str) -> String {
+        let (kind, default) = match self.kind {
+            Type::Int => ("int", "0"),
+            Type::Long => ("long", "0"),
+            Type::String => ("string", r#""""#),
+        };
+        if self.has_default {
+            format!(r#"{{"name":"{name}","type":"{kind}","default":{default}}}"#)
+        } else {
+            format!(r#"{{"name":"{name}","type":"{kind}"}}"#)
+        }
+    }
+}
+
+impl Schema {
+    pub(super) fn draw_order(rng: &mut Rng, part: Option<(Subject, i32)>) -> Self {
+        Self::Order { fields: FIELD_NAMES.map(|_| Field::draw(rng)), part }
+    }
+
+    /// The version that it references.
+    pub(super) const fn part(self) -> Option<(Subject, i32)> {
+        match self {
+            Self::Order { part, .. } => part,
+            Self::Part(_) => None,
+        }
+    }
+
+    /// Avro's rules of resolution, as far as these schemas need them.
+    fn reads(self, writer: Self) -> bool {
+        let (Self::Order { fields: read, .. }, Self::Order { fields: written, .. }) = (self, writer) else {
+            return matches!((self, writer), (Self::Part(_), Self::Part(_)));
+        };
+        read.into_iter().zip(written).all(|pair| match pair {
+            (None, _) => true,
+            (Some(read), None) => read.has_default,
+            (Some(read), Some(written)) => {
+                read.kind == written.kind || (written.kind, read.kind) == (Type::Int, Type::Long)
+            }
+        })
+    }
+
+    /// The text in the form in which a registry stores it.
+    fn text(self) -> String {
+        let (name, fields) = match self {
+            Self::Part(default) => ("Part", format!(r#"{{"name":"size","type":"int","default":{default}}}"#)),
+            Self::Order { fields, part } => {
+                let named = fields.into_iter().zip(FIELD_NAMES);
+                let mut texts = Vec::from_iter(named.filter_map(|(field, name)| Some(field?.text(name))));
+                if part.is_some() {
+                    texts.push(r#"{"name":"part","type":["null","Part"],"default":null}"#.to_owned());
+                }
+                ("Order", texts.join(","))
+            }
+        };
+        format!(r#"{{"type":"record","name":"{name}","fields":[{fields}]}}"#)
+    }
+
+    /// The fields `schema` and `references` of a request or an answer.
+    pub(super) fn to_json(self) -> Value {
+        let mut body = json!({ "schema": self.text() });
+        if let Some((subject, version)) = self.part() {
+            body["references"] =
+                json!([{ "name": "Part", "subject": subject.to_string(), "version": version }]);
+        }
+        body
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_asks_in_its_own_direction() {
+        let order = |field| Schema::Order { fields: [field, None, None], part: None };
+        let required = |kind| order(Some(Field { kind, has_default: false }));
+        let verdicts = |new, earlier| [0, 1, 3, 5].map(|level| Level::ALL[level].allows(new, earlier));
+        assert_eq!(verdicts(required(Type::Long), required(Type::Int)), [true, true, false, false]);
+        assert_eq!(verdicts(required(Type::Int), order(None)), [true, false, true, false]);
+        assert_eq!(verdicts(required(Type::String), required(Type::Int)), [true, false, false, false]);
+        assert_eq!(
+            verdicts(order(Some(Field { kind: Type::Int, has_default: true })), order(None)),
+            [true; 4]
+        );
+    }
+}

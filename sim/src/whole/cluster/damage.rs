@@ -1,0 +1,129 @@
+//! Damaged logs: a byte of a finished segment changes on a machine's disk, and nobody is told.
+//!
+//! As long as the process lives it reads good pages from memory. Its next life finds what the device holds: a reader may
+//! come upon it, or the node looks for it in the background. Until the damaged file is out of use no oracle takes that log
+//! for a replica's word, and no other node may lose anything.
+
+use super::{Cluster, truth};
+use crate::shared::check::dump::segment_path;
+use crate::shared::disk::Damage;
+use crate::shared::rng::Rng;
+use crate::whole::history::PartitionKey;
+use crate::whole::machine::COMPACTED;
+use highwater_broker::storage::log::Log;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::replica::Replica;
+use highwater_protocol::Uuid;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A log that was damaged, of a node.
+#[derive(Clone, Debug)]
+pub(super) struct DamagedLog {
+    pub(super) node: i32,
+    key: PartitionKey,
+    place: Damage,
+    path: PathBuf,
+    byte: u64,
+}
+
+/// A finished segment whose records are committed and on the device.
+struct Finished {
+    key: PartitionKey,
+    path: PathBuf,
+    bytes: u64,
+}
+
+impl Cluster {
+    /// Damages a finished segment of a running node, if that leaves a good copy of everything. Whether it did.
+    pub(super) fn damage_log(&mut self, at: usize, rng: &mut Rng) -> bool {
+        let machine = &self.machines[at];
+        let id = machine.id();
+        let has_others = |image: Arc<MetadataImage>| truth::has_others(&self.machines, &image, id);
+        let is_within = self.min_isr() > 1 && self.budget.may_fail_disk(id) && self.budget.may_die(id);
+        if !is_within || machine.disk().is_failing() || !self.newest_image().is_some_and(has_others) {
+            return false;
+        }
+        let segments = self.finished_segments(at);
+        if segments.is_empty() {
+            return false;
+        }
+        let Finished { key, path, bytes } = rng.pick(&segments);
+        let (byte, bit) = (rng.below(*bytes), rng.below(8) as u32);
+        self.rot(at, *key, path, (byte, bit)).is_some()
+    }
+
+    /// Flips a bit of a segment file on a machine's device.
+    pub(super) fn rot(
+        &mut self,
+        at: usize,
+        key: PartitionKey,
+        path: &Path,
+        (byte, bit): (u64, u32),
+    ) -> Option<()> {
+        let id = self.machines[at].id();
+        let place = self.machines[at].disk().rot(path, byte, bit).ok()?;
+        self.world.note(format_args!("node {id}: byte {byte} of {} is damaged", path.display()));
+        self.damaged.push(DamagedLog { node: id, key, place, path: path.to_owned(), byte });
+        self.budget.failed_disk(id);
+        Some(())
+    }
+
+    /// Those of a node. A log that was damaged before stays as it is: its node keeps the first damaged one for the operator,
+    /// and takes no second one out of use.
+    fn finished_segments(&self, at: usize) -> Vec<Finished> {
+        let machine = &self.machines[at];
+        let Some(node) = machine.node() else { return Vec::new() };
+        let mut found = Vec::new();
+        for partition in node.partition_table().all() {
+            let key = (Uuid(partition.id().topic_id.0), partition.id().partition.0);
+            let was_damaged = self.damaged.iter().any(|log| (log.node, log.key) == (machine.id(), key));
+            if was_damaged || COMPACTED.contains(&&**partition.topic()) {
+                continue;
+            }
+            let finished = partition.inspect(|replica: &Replica, log: &Log| {
+                let safe = log.flushed_through().min(replica.high_watermark());
+                let segments = log.segments().filter(|s| !s.is_active && s.bytes > 0 && s.end <= safe);
+                segments
+                    .map(|s| Finished { key, path: segment_path(log, s.base), bytes: s.bytes })
+                    .collect::<Vec<_>>()
+            });
+            found.extend(finished.unwrap_or_default());
+        }
+        found
+    }
+
+    /// The damaged logs that are still in use.
+    pub(super) fn damaged_logs(&self) -> impl Iterator<Item = &DamagedLog> {
+        self.damaged.iter().filter(|log| {
+            self.machines
+                .iter()
+                .any(|machine| machine.id() == log.node && machine.disk().has_damage(&log.place))
+        })
+    }
+
+    /// Tells the oracles which logs are damaged now.
+    pub(super) fn look_at_damage(&self) {
+        if !self.damaged.is_empty() {
+            let damaged = self.damaged_logs().map(|log| (log.node, log.key)).collect();
+            self.world.history().damaged = damaged;
+        }
+    }
+
+    /// Damage that nobody has found, or done anything about.
+    pub(super) fn unnoticed_damage(&self) -> Option<String> {
+        let unnoticed = self.damaged_logs().find(|log| self.is_before_start(log) != Some(true))?;
+        Some(format!("a damaged log is still in use: {unnoticed:?}"))
+    }
+
+    /// Whether the damage lies in records that were deleted. Their segment stays for its later ones, and needs no repair.
+    fn is_before_start(&self, damaged: &DamagedLog) -> Option<bool> {
+        let node = self.machines.iter().find(|machine| machine.id() == damaged.node)?.node()?;
+        let is_before = |_: &Replica, log: &Log| {
+            let first = log.batches_from(log.log_start()).next()?.ok()?;
+            let segment = log.segments().rfind(|segment| segment.base <= first.header.base_offset)?;
+            Some(segment_path(log, segment.base) == damaged.path && damaged.byte < first.position)
+        };
+        node.partition_table().get(truth::id_of(damaged.key))?.inspect(is_before).ok()?
+    }
+}

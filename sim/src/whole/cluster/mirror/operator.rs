@@ -1,0 +1,91 @@
+//! The operator of our cluster, who sends the commands of `highwater mirror`.
+
+use super::ledger::{Migration, Side, Stage};
+use super::{LOOSE, ORDERS, RETAINED};
+use crate::shared::rng::Rng;
+use crate::whole::client::{BROKER_PORT, Client, To};
+use highwater_core::config::ConfigMap;
+use highwater_core::metadata::Mirror;
+use highwater_mirror::message::{Answer, Command, Scope, seal_client};
+use std::sync::Arc;
+
+pub(super) const MIRROR: &str = "old";
+
+/// These topics of the mirror; all if there are none.
+pub(super) fn scope(topics: &[&str]) -> Scope {
+    Scope { mirror: MIRROR.to_owned(), topics: topics.iter().map(|name| (*name).to_owned()).collect() }
+}
+
+pub(super) fn create(migration: &Migration, rng: &mut Rng) -> Command {
+    let hosts = migration.world(Side::Source).hosts.iter();
+    let mirror = Mirror {
+        bootstrap: Vec::from_iter(hosts.map(|host| format!("{host}:{BROKER_PORT}"))).join(","),
+        client: seal_client(&ConfigMap::new()),
+        cluster_id: String::new(),
+        topics: ".*".to_owned(),
+        groups: ".*".to_owned(),
+        copies_rules: rng.happens(500),
+        keeps_longer: migration.keeps_longer,
+        bytes_per_second_max: rng.happens(200).then_some(30_000),
+        // Ten rounds are no longer than tombstones stay.
+        interval_ms: 300,
+        is_paused: false,
+        schemas_url: None,
+    };
+    Command::Create { name: MIRROR.to_owned(), mirror: Box::new(mirror) }
+}
+
+/// `resume --truncate` of the whole mirror.
+pub(super) fn truncate() -> Command {
+    Command::Resume { scope: scope(&[]), truncates: true }
+}
+
+/// Sends a command once, to any node.
+pub(super) async fn ask(client: &mut Client, command: &Command) -> Option<Answer> {
+    let connection = client.connection(To::Any).await?;
+    let answer = highwater_mirror_link::ask(&connection, command).await;
+    match &answer {
+        Ok(Answer::Status(_)) => {}
+        Ok(Answer::FailedOver(_)) => client.world.note(format_args!("{command:?}: done")),
+        other => client.world.note(format_args!("{command:?}: {other:?}")),
+    }
+    if answer.is_err() {
+        client.disconnect();
+    }
+    answer.ok()
+}
+
+/// Sends a command until it is carried out. If a promotion waits for a stopped partition, the operator follows its advice.
+pub(super) async fn insist(mut client: Client, command: Command) -> Answer {
+    loop {
+        match ask(&mut client, &command).await {
+            Some(Answer::Waiting(waits)) if waits.iter().any(|wait| wait.contains("resume --truncate")) => {
+                ask(&mut client, &truncate()).await;
+            }
+            Some(Answer::Waiting(_)) | None => {}
+            Some(answer) => return answer,
+        }
+        client.rest(100, 400).await;
+    }
+}
+
+/// Pauses, resumes and truncates during the faults. A command that fails is not repeated.
+pub(super) async fn meddle(mut client: Client, migration: Arc<Migration>) {
+    while migration.is_before(Stage::Settling) {
+        client.rest(300, 2500).await;
+        let (pause, resume) = match client.rng.below(4) {
+            0 => (Some(scope(&[])), truncate()),
+            1 => {
+                // Not the compacted topic: there a plain `resume` accepts that tombstones are missing.
+                let topic = scope(&[*client.rng.pick(&[ORDERS, RETAINED, LOOSE])]);
+                (Some(topic.clone()), Command::Resume { scope: topic, truncates: false })
+            }
+            _ => (None, truncate()),
+        };
+        if let Some(pause) = pause {
+            ask(&mut client, &Command::Pause(pause)).await;
+            client.rest(0, 3000).await;
+        }
+        ask(&mut client, &resume).await;
+    }
+}

@@ -1,0 +1,126 @@
+//! The operator of the source, who creates its topics and changes them under the mirror.
+
+use super::ledger::{Migration, Stage};
+use super::{LOOSE, ORDERS, PLACES, RENEWED, RETAINED};
+use crate::whole::client::{Client, To};
+use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
+use crate::whole::workload::reading::{LATEST, list_offset};
+use highwater_protocol::{ErrorCode, messages as wire};
+use std::sync::Arc;
+
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
+
+/// Kafka's types of elections.
+const PREFERRED: i8 = 0;
+const UNCLEAN: i8 = 1;
+
+pub(super) async fn create_topics(mut client: Client, tombstone_ms: u64) -> Option<()> {
+    let tombstone_ms = tombstone_ms.to_string();
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "1024"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+        // The oracles see each batch before the cleaner does.
+        ("min.compaction.lag.ms", "200"),
+        ("delete.retention.ms", tombstone_ms.as_str()),
+    ];
+    admin::create(&mut client, ORDERS, 2, &[]).await?;
+    admin::create(&mut client, PLACES, 1, &compacted).await?;
+    admin::create(&mut client, RETAINED, 1, &[("retention.bytes", "3000"), ("segment.bytes", "1024")])
+        .await?;
+    admin::create(&mut client, RENEWED, 1, &[]).await?;
+    let loose = wire::CreatableTopic {
+        name: LOOSE.to_owned(),
+        num_partitions: 1,
+        replication_factor: 2,
+        configs: vec![wire::CreatableTopicConfig { name: MIN_ISR.to_owned(), value: Some("1".to_owned()) }],
+        ..Default::default()
+    };
+    admin::create_as(&mut client, loose, 1).await.map(drop)
+}
+
+/// From now on the loose topic is as safe as the others.
+pub(super) async fn tighten(mut client: Client) {
+    while admin::configure(&mut client, (TOPIC_RESOURCE, LOOSE), &[(MIN_ISR, "2")]).await
+        != Some(ErrorCode::None)
+    {
+        client.pause().await;
+    }
+}
+
+/// Lets any replica lead the loose topic whenever it has no leader.
+pub(super) async fn elect_unclean(mut client: Client, migration: Arc<Migration>, until: Stage) {
+    while migration.is_before(until) {
+        client.rest(200, 600).await;
+        let loose = wire::ElectLeadersRequestTopicPartitions { topic: LOOSE.to_owned(), partitions: vec![0] };
+        elect(&mut client, UNCLEAN, Some(vec![loose])).await;
+    }
+}
+
+/// Works during the faults. About half of the kinds of changes are off in a run.
+pub(super) async fn meddle(mut client: Client, migration: Arc<Migration>) {
+    let kinds = Vec::from_iter((0..4).filter(|_| client.rng.happens(600)));
+    while migration.is_before(Stage::Settling) && !kinds.is_empty() {
+        // A change that fails is not repeated.
+        let _ = match *client.rng.pick(&kinds) {
+            0 => delete_records(&mut client).await,
+            1 => elect(&mut client, PREFERRED, None).await,
+            2 => add_partition(&mut client).await,
+            _ => renew(&mut client).await,
+        };
+        client.rest(300, 2500).await;
+    }
+}
+
+async fn elect(
+    client: &mut Client,
+    election_type: i8,
+    topic_partitions: Option<Vec<wire::ElectLeadersRequestTopicPartitions>>,
+) -> Option<()> {
+    let request = wire::ElectLeadersRequest { election_type, topic_partitions, timeout_ms: 2000 };
+    let answer = client.ask(To::Controller, &request).await?;
+    let mut results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+    if results.any(|result| result.error_code == ErrorCode::None) {
+        client.world.note(format_args!("an election of type {election_type}"));
+    }
+    Some(())
+}
+
+/// Deletes all records of a partition, or all but the last few. The new start may lie inside of a batch.
+async fn delete_records(client: &mut Client) -> Option<()> {
+    let name = *client.rng.pick(&[ORDERS, ORDERS, LOOSE]);
+    let topic = admin::look_up(client, name).await?;
+    let partition_index = client.rng.below(topic.partitions as u64) as i32;
+    let end = list_offset(client, &topic, partition_index, LATEST).await?.offset;
+    let offset = (end - *client.rng.pick(&[0, 1, 5, 40])).max(0);
+    let partitions = vec![wire::DeleteRecordsPartition { partition_index, offset }];
+    let topics = vec![wire::DeleteRecordsTopic { name: name.to_owned(), partitions }];
+    client.world.note(format_args!("{name} {partition_index} is to start at {offset}"));
+    let request = wire::DeleteRecordsRequest { topics, timeout_ms: 2000 };
+    client.ask(To::Leader(topic.key(partition_index)), &request).await.map(drop)
+}
+
+async fn add_partition(client: &mut Client) -> Option<()> {
+    let topic = wire::CreatePartitionsTopic { name: ORDERS.to_owned(), count: 3, assignments: None };
+    let request =
+        wire::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
+    client.ask(To::Controller, &request).await.map(drop)
+}
+
+/// Deletes a topic, and creates another one of its name.
+async fn renew(client: &mut Client) -> Option<()> {
+    let old = admin::look_up(client, RENEWED).await?;
+    let topics = vec![wire::DeleteTopicState { name: None, topic_id: old.id }];
+    let request = wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
+    loop {
+        let answer = client.ask(To::Controller, &request).await;
+        let code = answer.and_then(|mut answer| answer.responses.pop()).map(|topic| topic.error_code);
+        if matches!(code, Some(ErrorCode::None | ErrorCode::UnknownTopicId)) {
+            break;
+        }
+        client.pause().await;
+    }
+    client.world.note(format_args!("{RENEWED} is deleted"));
+    client.rest(0, 1000).await;
+    admin::create(client, RENEWED, 1, &[]).await.map(drop)
+}

@@ -1,0 +1,87 @@
+//! Compares the end of a run with the metadata at its end. Operators have added partitions and changed settings since the start.
+
+use super::Cluster;
+use crate::whole::client::TopicInfo;
+use crate::whole::machine::Machine;
+use highwater_broker::node::Node;
+use highwater_broker::partition::Partition;
+use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::metadata::MetadataImage;
+use highwater_protocol::Uuid;
+
+impl Cluster {
+    /// A topic as the newest metadata have it. O46: nobody deletes the topics of the workloads.
+    pub(super) fn topic_now(&self, name: &str) -> Option<TopicInfo> {
+        let image = self.newest_image()?;
+        let Some(topic) = image.topic(name) else {
+            self.world.history().complain("O46", format_args!("nobody has deleted {name}, and it is gone"));
+            return None;
+        };
+        Some(TopicInfo { name: name.to_owned(), id: Uuid(topic.id.0), partitions: topic.partition_count() })
+    }
+
+    /// O46: each node holds exactly the replicas that its metadata give it, in their roles and with their settings.
+    pub(super) fn replicas_follow_metadata(&self) -> Result<(), String> {
+        self.machines.iter().filter_map(Machine::node).try_for_each(|node| {
+            follows_metadata(node, &node.image()).map_err(|why| format!("node {}: {why}", node.id()))
+        })
+    }
+}
+
+fn follows_metadata(node: &Node, image: &MetadataImage) -> Result<(), String> {
+    let mut assigned = 0;
+    for topic in image.topics() {
+        for (index, state) in topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&node.id()))
+        {
+            assigned += 1;
+            let name = format!("{} {index}", topic.name);
+            let id = TopicPartition { topic_id: topic.id, partition: *index };
+            let partition = node.partition_table().get(id).ok_or_else(|| format!("{name} is not open"))?;
+            let leads_in = partition
+                .inspect(|replica, _| replica.leader_epoch())
+                .map_err(|broken| broken.to_string())?;
+            if leads_in != (state.leader == Some(node.id())).then_some(state.leader_epoch) {
+                return Err(format!("{name} leads in {leads_in:?}, and the metadata say {state:?}"));
+            }
+            follows_settings(node, image, topic.id, &partition).map_err(|why| format!("{name} {why}"))?;
+        }
+    }
+    let held = node.partition_table().all().len();
+    if held != assigned {
+        return Err(format!("it holds {held} replicas, and the metadata give it {assigned}"));
+    }
+    Ok(())
+}
+
+fn follows_settings(
+    node: &Node,
+    image: &MetadataImage,
+    topic: TopicId,
+    partition: &Partition,
+) -> Result<(), String> {
+    let config = image.topic_config(node.id(), node.fixed(), topic);
+    if *partition.config() != config {
+        return Err(format!("has the settings {:?}, and the metadata say {config:?}", partition.config()));
+    }
+    let expected = (
+        (
+            i64::from(config.insync_replicas_min),
+            config.acks_durable,
+            config.flush_messages.unwrap_or(i64::MAX),
+        ),
+        (i64::from(config.segment_bytes), i64::from(config.index_interval_bytes), config.retention_ms),
+    );
+    let found = partition.inspect(|replica, log| {
+        let (settings, log) = (replica.settings(), log.config());
+        (
+            (settings.min_isr as i64, settings.acks_durable, settings.flush_messages),
+            (i64::from(log.segment_bytes), i64::from(log.index_interval_bytes), log.retention_ms),
+        )
+    });
+    match found {
+        Ok(found) if found != expected => {
+            Err(format!("works with {found:?}, and its settings say {expected:?}"))
+        }
+        _ => Ok(()),
+    }
+}

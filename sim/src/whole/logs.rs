@@ -1,0 +1,67 @@
+//! What the nodes of a run log, in its trace: elections, cuts, failed logs.
+
+use crate::whole::run::Shared;
+use std::fmt::{Debug, Write};
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber, subscriber};
+
+/// Puts messages of nodes into the trace of the run that has this world, for as long as it lives. It hears this thread only.
+pub(crate) fn listen(shared: &Shared) -> subscriber::DefaultGuard {
+    subscriber::set_default(Logs { shared: shared.clone() })
+}
+
+struct Logs {
+    shared: Shared,
+}
+
+impl Subscriber for Logs {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() <= Level::INFO && metadata.target().starts_with("highwater")
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut line = Line::default();
+        event.record(&mut line);
+        let world = self.shared.lock().clone();
+        let Some(world) = world else { return };
+        // Nodes are made first, in their order; clients speak behind them.
+        let node: u64 = madsim::plugin::node().to_string().parse().unwrap_or_default();
+        if node <= world.hosts.len() as u64 {
+            let level = *event.metadata().level();
+            let is_grave = level <= Level::WARN || line.message.contains("elected");
+            let text = format_args!("node {node} {level}: {}{}", line.message, line.fields);
+            world.trace().hear(text, is_grave);
+        }
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+/// A message and what it says beside its text.
+#[derive(Default)]
+struct Line {
+    message: String,
+    fields: String,
+}
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        // Writing to a string does not fail.
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            name => write!(self.fields, " {name}={value:?}"),
+        };
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.record_debug(field, &format_args!("{value}"));
+    }
+}

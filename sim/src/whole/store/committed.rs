@@ -1,0 +1,153 @@
+//! A partition's log as it would be without a store, retention or compaction: each batch is copied from a disk once it is committed.
+
+use crate::shared::check::dump::DumpedBatch;
+use crate::shared::check::records::{self, ProducerOrder};
+use crate::shared::tier::{CommittedBatch, Ledger};
+use crate::whole::history::{History, PartitionKey};
+use crate::whole::workload::tiers::ARCHIVE;
+use highwater_broker::storage::log::Log;
+use highwater_core::batch::{self, Content, Marker, Record};
+use highwater_core::ids::{Offset, ProducerId};
+use highwater_core::replica::Replica;
+use highwater_core::sorted::SortedMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The topics whose producers number their records. The others have oracles of their own.
+const NUMBERED: [&str; 3] = ["orders", "retained", ARCHIVE];
+
+/// The committed batches of one partition.
+///
+/// It has a gap where records were deleted or cleaned away within milliseconds of their commit.
+#[derive(Debug, Default)]
+pub(crate) struct CommittedLog {
+    batches: Vec<Arc<DumpedBatch>>,
+    /// The same batches, as the audit of the bucket takes them.
+    headers: Vec<CommittedBatch>,
+    /// The offset behind the last batch.
+    pub(crate) end: i64,
+    /// The offset behind the last gap.
+    pub(crate) whole_from: i64,
+    /// The largest log start that any replica had.
+    pub(crate) start_max: i64,
+    /// The first offsets of the batches of open transactions.
+    open: SortedMap<ProducerId, Vec<i64>>,
+    /// How the transaction of a batch has ended, by the batch's first offset.
+    outcomes: SortedMap<i64, Marker>,
+    judged: usize,
+    order: ProducerOrder,
+}
+
+impl CommittedLog {
+    pub(super) fn learn(&mut self, replica: &Replica, log: &Log) {
+        self.start_max = self.start_max.max(replica.log_start().0);
+        let committed = replica.high_watermark().min(log.settled_end());
+        if committed.0 <= self.end {
+            return;
+        }
+        // A disk that fails now is read again at the next look.
+        for located in log.batches_from(Offset(self.end).max(log.log_start())).map_while(Result::ok) {
+            if located.header.next_offset() > committed {
+                return;
+            }
+            let Ok(batch) = DumpedBatch::read(log, located.header) else { return };
+            self.push(batch);
+        }
+    }
+
+    fn push(&mut self, batch: DumpedBatch) {
+        let (header, first) = (batch.header, batch.header.base_offset.0);
+        if first > self.end {
+            // Markers may lie in the gap.
+            self.open.clear();
+            self.whole_from = first;
+        }
+        let content = Content::of(&header, &batch.bytes);
+        match content {
+            Content::Records if header.attributes.is_transactional() => {
+                self.open.entry(header.producer_id).or_default().push(first);
+            }
+            Content::Records => {}
+            Content::Marker(marker, _) => {
+                let ended = self.open.remove(&header.producer_id).unwrap_or_default();
+                self.outcomes.extend(ended.into_iter().map(|first| (first, marker)));
+            }
+            Content::OtherControl => drop(self.open.remove(&header.producer_id)),
+        }
+        self.end = header.next_offset().0;
+        self.headers.push(CommittedBatch { header, content });
+        self.batches.push(Arc::new(batch));
+    }
+
+    /// O3, O4, O17 over the whole log. No disk shows a retry that was stored twice if the first copy lies in the store.
+    pub(super) fn judge_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut History) {
+        let new = &self.batches[std::mem::replace(&mut self.judged, self.batches.len())..];
+        if new.is_empty() || !NUMBERED.contains(&topic) {
+            return;
+        }
+        let Some(known) = history.partitions.get(&key) else { return };
+        history.judge("O17", records::only_sent_records(known, new));
+        history.judge("O3", self.order.no_duplicates(topic, new));
+        history.judge("O4", self.order.sends_are_in_order(topic, new));
+    }
+
+    /// What the pieces of a log that is not compacted must equal.
+    pub(super) fn ledger(&self) -> Ledger<'_> {
+        Ledger { batches: &self.headers, is_compacted: false }
+    }
+
+    /// The batches that have a record at one of these offsets.
+    pub(crate) fn within(&self, offsets: Range<i64>) -> &[Arc<DumpedBatch>] {
+        let first = self.batches.partition_point(|batch| batch.header.next_offset().0 <= offsets.start);
+        let later = &self.batches[first..];
+        let count = later.partition_point(|batch| batch.header.base_offset.0 < offsets.end);
+        if offsets.is_empty() { &[] } else { &later[..count] }
+    }
+
+    /// The batch that has this offset.
+    pub(crate) fn at(&self, offset: i64) -> Option<&Arc<DumpedBatch>> {
+        self.within(offset..offset + 1).first()
+    }
+
+    /// The records at these offsets, markers included.
+    pub(crate) fn records(&self, offsets: Range<i64>) -> impl Iterator<Item = Record> {
+        let records = self.within(offsets.clone()).iter().flat_map(|batch| records_of(batch));
+        records.filter(move |record| offsets.contains(&record.offset.0))
+    }
+
+    /// Whether readers of committed records get the records of a batch. `None` if no marker is known to have decided that.
+    pub(crate) fn is_visible(&self, batch: &DumpedBatch) -> Option<bool> {
+        let attributes = batch.header.attributes;
+        if attributes.is_control() || !attributes.is_transactional() {
+            return Some(!attributes.is_control());
+        }
+        self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == Marker::Commit)
+    }
+
+    /// O75: a copy of a compacted log that ends at `end` has the value that each key had there.
+    ///
+    /// `copy` has the offset of each key's newest committed record in the copy, tombstones included.
+    pub(crate) fn has_values_at(&self, end: i64, copy: &SortedMap<bytes::Bytes, i64>) -> Result<(), String> {
+        let mut newest = SortedMap::new();
+        for batch in self.within(0..end).iter().filter(|batch| self.is_visible(batch) == Some(true)) {
+            newest
+                .extend(batch.keys.iter().map(|(key, offset, is_tombstone)| (key, (*offset, *is_tombstone))));
+        }
+        for (key, (offset, is_tombstone)) in newest {
+            let found = copy.get(key);
+            // A newer record, or the tombstone of a key that is gone, may lie in a gap.
+            let is_gone = found.is_none() && (is_tombstone || offset < self.whole_from);
+            if !is_gone && found.is_none_or(|found| *found < offset) {
+                return Err(format!(
+                    "it ends at {end}, where the newest record of key {key:?} is at offset {offset}, and it has {found:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The records of a batch that was decoded before.
+pub(crate) fn records_of(batch: &DumpedBatch) -> impl Iterator<Item = Record> + use<> {
+    batch::records(&batch.bytes).into_iter().flatten().flatten()
+}

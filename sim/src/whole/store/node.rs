@@ -1,0 +1,116 @@
+//! One process's way to the store, on madsim's time.
+
+use super::RunStore;
+use crate::shared::disk::SimDisk;
+use crate::shared::tier::{StoreClient, StoreClock};
+use crate::whole::client::World;
+use bytes::Bytes;
+use highwater_broker::tiering::OpenStore;
+use highwater_tier::names::ObjectName;
+use highwater_tier::store::{Listed, Pending, Store};
+use std::fmt;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The store's time. Hours that the nodes skip do not pass on it.
+#[derive(Debug)]
+pub(crate) struct SimClock(Instant);
+
+impl SimClock {
+    pub(super) fn start() -> Self {
+        Self(Instant::now())
+    }
+}
+
+impl StoreClock for SimClock {
+    fn now(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(tokio::time::sleep_until(self.0 + at))
+    }
+}
+
+impl RunStore {
+    /// The store as a node sees it. Node 0 is the operator's machine.
+    pub(crate) fn client(&self, node: i32) -> StoreClient {
+        StoreClient { store: self.model.clone(), node: node as usize, clock: self.clock.clone() }
+    }
+}
+
+/// How the process on this disk opens the run's store, if there is one.
+pub(crate) fn open_store(world: &Arc<World>, node: i32, disk: &SimDisk) -> Option<OpenStore> {
+    let client = world.store()?.client(node);
+    let store = NodeStore { client, node, world: Arc::downgrade(world), disk: disk.clone() };
+    Some(Arc::new(move |_| Ok(Arc::new(store.clone()))))
+}
+
+#[derive(Clone)]
+struct NodeStore {
+    client: StoreClient,
+    node: i32,
+    world: Weak<World>,
+    disk: SimDisk,
+}
+
+impl fmt::Debug for NodeStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeStore").field("node", &self.node).finish_non_exhaustive()
+    }
+}
+
+impl NodeStore {
+    /// A frozen disk stands for a machine that has lost power, so nothing leaves it any more.
+    fn send<T: Send + 'static>(&self, verb: &'static str, name: &str, request: Pending<T>) -> Pending<T> {
+        let (this, name) = (self.clone(), name.to_owned());
+        Box::pin(async move {
+            if this.disk.is_frozen() {
+                std::future::pending::<()>().await;
+            }
+            if verb == "PUT" {
+                this.learn_log_of(&name);
+            }
+            let outcome = request.await;
+            if let Some(world) = this.world.upgrade() {
+                let text = outcome.as_ref().err().map_or("done", |error| &error.message);
+                world.trace().note(format_args!("node {}: {verb} {name}: {text}", this.node));
+            }
+            outcome
+        })
+    }
+
+    /// Records may leave the disk soon after their upload, before the next regular look at the nodes.
+    fn learn_log_of(&self, name: &str) -> Option<()> {
+        let (world, object) = (self.world.upgrade()?, ObjectName::parse(name)?);
+        let node = world.history().nodes.get(&self.node)?.upgrade()?;
+        let partition = node.partition_table().get(object.partition)?;
+        world.store()?.learn(&world, self.node, &partition);
+        Some(())
+    }
+}
+
+impl Store for NodeStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+        self.send("PUT", name, self.client.put(name, parts))
+    }
+
+    fn put_new(&self, name: &str, body: Bytes) -> Pending<()> {
+        self.send("PUT", name, self.client.put_new(name, body))
+    }
+
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Pending<Bytes> {
+        self.send("GET", name, self.client.get(name, range))
+    }
+
+    fn delete(&self, name: &str) -> Pending<()> {
+        self.send("DELETE", name, self.client.delete(name))
+    }
+
+    fn list(&self, prefix: &str, after: Option<&str>) -> Pending<Vec<Listed>> {
+        self.send("LIST", prefix, self.client.list(prefix, after))
+    }
+}

@@ -1,0 +1,153 @@
+//! What the newest pointer of each partition names, and the whole log of a replica: that, and what its disk has.
+
+use super::{RunStore, key_of};
+use crate::shared::check::dump::{DumpedBatch, LogDump};
+use crate::shared::tier::{Audit, Complaint, Objects, StoredPiece};
+use crate::whole::client::World;
+use crate::whole::machine::COMPACTED;
+use highwater_broker::partition::Partition;
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::metadata::MetadataImage;
+use highwater_core::sorted::SortedMap;
+use highwater_core::tier::{ObjectId, Pointer};
+use highwater_tier::list::Entry;
+use std::sync::Arc;
+
+/// The batches of a piece, each with whether the piece calls it aborted.
+type Batches = Vec<(Arc<DumpedBatch>, bool)>;
+
+/// What the store has of all partitions.
+#[derive(Debug, Default)]
+pub(crate) struct StoredLogs {
+    audit: Audit,
+    /// The first pointer of each partition names pieces of a lost cluster.
+    is_restored: bool,
+    /// The pieces of each partition's newest pointer, by their first offset.
+    pieces: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), Batches>>,
+}
+
+impl StoredLogs {
+    /// Those of a cluster that is still to be restored.
+    pub(super) fn of_restored_cluster() -> Self {
+        Self { is_restored: true, ..Self::default() }
+    }
+
+    /// The newest pointer that any node was seen to have.
+    pub(crate) fn pointer(&self, id: TopicPartition) -> Pointer {
+        self.audit.seen(id).copied().unwrap_or(Pointer::NONE)
+    }
+
+    /// The batches that this pointer names, each with whether its piece calls it aborted.
+    pub(crate) fn batches(&self, id: TopicPartition) -> impl Iterator<Item = &(Arc<DumpedBatch>, bool)> {
+        self.pieces.get(&id).into_iter().flat_map(SortedMap::values).flatten()
+    }
+
+    fn keep(&mut self, objects: &Objects, id: TopicPartition, entries: &[Entry]) -> Result<(), String> {
+        let mut before = self.pieces.remove(&id).unwrap_or_default();
+        let kept = self.pieces.entry(id).or_default();
+        for entry in entries {
+            let batches = match before.remove(&(entry.start, entry.id)) {
+                Some(batches) => batches,
+                None => decode(&StoredPiece::read(objects, id, entry)?)?,
+            };
+            kept.insert((entry.start, entry.id), batches);
+        }
+        Ok(())
+    }
+
+    /// The offset of each key's newest committed record.
+    fn newest_of_keys(&self, id: TopicPartition) -> SortedMap<bytes::Bytes, i64> {
+        let committed = self.batches(id).filter(|(_, is_aborted)| !is_aborted);
+        committed.flat_map(|(batch, _)| &batch.keys).map(|(key, offset, _)| (key.clone(), *offset)).collect()
+    }
+}
+
+fn decode(piece: &StoredPiece) -> Result<Batches, String> {
+    let decoded = piece.batches.iter().map(|(header, bytes)| {
+        let batch =
+            DumpedBatch::of(*header, bytes.clone()).map_err(|error| format!("{}: {error}", piece.name))?;
+        Ok((Arc::new(batch), piece.is_aborted(header)))
+    });
+    decoded.collect()
+}
+
+impl RunStore {
+    /// Looks at the pointers of the newest metadata, and then at what the store has deleted (O70, O72, O75).
+    pub(crate) fn follow_image(&self, world: &World, image: &MetadataImage) {
+        for (id, pointer) in image.pointers() {
+            let topic = image.topic_by_id(id.topic_id).expect("a pointer belongs to a topic");
+            self.follow(world, &topic.name, id, pointer);
+        }
+        let mut stored = self.stored();
+        stored.audit.retain(image);
+        stored.pieces.retain(|id, _| image.pointer(*id).is_some());
+    }
+
+    /// O72: no pointer names what the store has deleted since the last call.
+    pub(crate) fn judge_deletions(&self, world: &World) {
+        let deleted = self.model.lock().take_deleted();
+        let verdict = deleted.iter().try_for_each(|name| self.stored().audit.deleted(name));
+        let mut history = world.history();
+        history.totals.store.swept += deleted.len() as u64;
+        if let Err((oracle, what)) = verdict {
+            history.judge(oracle, Err(what));
+        }
+    }
+
+    fn follow(&self, world: &World, topic: &str, id: TopicPartition, pointer: &Pointer) {
+        if pointer.version <= self.stored().pointer(id).version {
+            return;
+        }
+        let verdict = self.audit(topic, id, pointer);
+        let mut history = world.history();
+        history.totals.store.pointers += 1;
+        if let Err((oracle, what)) = verdict {
+            history.judge(oracle, Err(format!("{topic} {}: {what}", id.partition)));
+        }
+    }
+
+    fn audit(&self, topic: &str, id: TopicPartition, pointer: &Pointer) -> Result<(), Complaint> {
+        let (model, logs, mut stored) = (self.model.lock(), self.committed(), self.stored());
+        let (log, is_compacted) = (logs.get(&key_of(id)), COMPACTED.contains(&topic));
+        // New pieces lie behind the old ones, or replace them from the log start on.
+        let compared_from = stored.pointer(id).end.0;
+        let is_of_lost_cluster = stored.is_restored && stored.pointer(id).version == 0;
+        let log = if is_of_lost_cluster { None } else { log };
+        let ledger =
+            log.filter(|log| !is_compacted && log.whole_from <= compared_from).map(|log| log.ledger());
+        let Some(list) = stored.audit.pointer(model.objects(), id, pointer, ledger)? else { return Ok(()) };
+        stored.keep(model.objects(), id, &list.pieces).map_err(|what| ("O72", what))?;
+        match log {
+            Some(log) if is_compacted && pointer.has_records() => log
+                .has_values_at(pointer.end.0, &stored.newest_of_keys(id))
+                .map_err(|what| ("O75", format!("version {} of its backup: {what}", pointer.version))),
+            _ => Ok(()),
+        }
+    }
+
+    /// A replica's log from its start on: what only the store has, and then `local`.
+    pub(crate) fn whole_log(&self, world: &World, partition: &Partition, local: &LogDump) -> LogDump {
+        let id = partition.id();
+        let Ok((own, log_start)) = partition.inspect(|replica, _| (*replica.pointer(), replica.log_start()))
+        else {
+            return local.clone();
+        };
+        // A single node commits a pointer by itself, so it may be newer than the last look.
+        if world.hosts.len() == 1 {
+            self.follow(world, partition.topic(), id, &own);
+        }
+        let stored = self.stored();
+        let pointer = stored.pointer(id);
+        // A replica that was just opened has no pointer yet, and knows only where its disk begins.
+        let start = if own.version == 0 { pointer.start } else { pointer.start.max(log_start) }.0;
+        if !pointer.is_tiered() || local.start <= start || pointer.end.0 < local.start {
+            return local.clone();
+        }
+        let first_local = local.batches.first().map_or(local.start, |batch| batch.header.base_offset.0);
+        let is_cold = |batch: &Arc<DumpedBatch>| {
+            start < batch.header.next_offset().0 && batch.header.base_offset.0 < first_local
+        };
+        let cold = stored.batches(id).map(|(batch, _)| batch.clone()).filter(is_cold);
+        LogDump { start, batches: cold.chain(local.batches.iter().cloned()).collect(), ..local.clone() }
+    }
+}

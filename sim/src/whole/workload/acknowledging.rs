@@ -1,0 +1,107 @@
+//! What members of a share group say of their records, in each form that a request allows.
+
+use crate::shared::check::sharing::Verdict;
+use crate::shared::rng::Rng;
+use highwater_core::share::Kind;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Instant;
+use highwater_protocol::messages::{
+    AcknowledgePartition, AcknowledgementBatch, AcknowledgementReason, ShareFetchRequestFetchPartition,
+};
+
+/// The epoch of a request that ends its session, or its membership.
+pub(super) const LAST_EPOCH: i32 = -1;
+
+/// The records that a member has, by partition and offset.
+pub(super) type AcquiredRecords = SortedMap<(i32, i64), Held>;
+
+/// What becomes of a record that a member has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Held {
+    pub(super) since: Instant,
+    pub(super) kind: Kind,
+}
+
+impl Held {
+    pub(super) const fn verdict(self) -> Option<Verdict> {
+        match self.kind {
+            Kind::Accept => Some(Verdict::Accepted),
+            Kind::Reject => Some(Verdict::Rejected),
+            _ => None,
+        }
+    }
+
+    fn batch(self, offset: i64) -> AcknowledgementBatch {
+        let number = match self.kind {
+            Kind::Gap => 0,
+            Kind::Accept => 1,
+            Kind::Release | Kind::Return => 2,
+            Kind::Reject => 3,
+            Kind::Renew => 4,
+        };
+        let reason = (self.kind == Kind::Reject)
+            .then(|| AcknowledgementReason { exit_code: 3, text: "failed".into() });
+        AcknowledgementBatch {
+            first_offset: offset,
+            last_offset: offset,
+            acknowledge_types: vec![number],
+            reason: reason.unwrap_or_default(),
+            is_untried: self.kind == Kind::Return,
+        }
+    }
+}
+
+pub(super) fn renews(held: &AcquiredRecords) -> bool {
+    held.values().any(|held| held.kind == Kind::Renew)
+}
+
+/// Records are named one by one, or in ranges with one kind for all or one for each.
+pub(super) fn by_partition(held: &AcquiredRecords, rng: &mut Rng) -> Vec<AcknowledgePartition> {
+    let joins_permille = *rng.pick(&[0, 700, 1000]);
+    let mut partitions: SortedMap<i32, Vec<AcknowledgementBatch>> = SortedMap::new();
+    for ((partition, offset), held) in held {
+        let (batches, batch) = (partitions.entry(*partition).or_default(), held.batch(*offset));
+        match batches.last_mut() {
+            Some(last)
+                if last.last_offset + 1 == *offset
+                    && last.is_untried == batch.is_untried
+                    && rng.happens(joins_permille) =>
+            {
+                last.last_offset = *offset;
+                last.acknowledge_types.extend(batch.acknowledge_types);
+            }
+            _ => batches.push(batch),
+        }
+    }
+    for kinds in partitions.values_mut().flatten().map(|batch| &mut batch.acknowledge_types) {
+        if kinds.iter().all(|kind| *kind == kinds[0]) {
+            kinds.truncate(1);
+        }
+    }
+    partitions
+        .into_iter()
+        .map(|(partition_index, acknowledgement_batches)| AcknowledgePartition {
+            partition_index,
+            acknowledgement_batches,
+        })
+        .collect()
+}
+
+/// The same as a part of a fetch, which also names the `added` partitions.
+pub(super) fn in_fetch(
+    held: &AcquiredRecords,
+    added: &[i32],
+    rng: &mut Rng,
+) -> Vec<ShareFetchRequestFetchPartition> {
+    let mut partitions: SortedMap<_, _> = added.iter().map(|partition| (*partition, Vec::new())).collect();
+    partitions.extend(
+        by_partition(held, rng).into_iter().map(|of| (of.partition_index, of.acknowledgement_batches)),
+    );
+    partitions
+        .into_iter()
+        .map(|(partition_index, acknowledgement_batches)| ShareFetchRequestFetchPartition {
+            partition_index,
+            acknowledgement_batches,
+        })
+        .collect()
+}

@@ -1,0 +1,344 @@
+//! Consumer groups: members that rebalance and commit, and a client that uses committed offsets as a register.
+
+use crate::shared::check::coordinator;
+use crate::whole::client::{Client, To, TopicInfo};
+use highwater_protocol::messages::{
+    ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol,
+    JoinGroupResponse, LeaveGroupRequest, MemberIdentity, OffsetCommitRequest, OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics, SyncGroupRequest, SyncGroupRequestAssignment,
+};
+use highwater_protocol::{ApiKey, ErrorCode, Message};
+
+const PROTOCOL: &str = "sim";
+
+/// A member of a group.
+#[derive(Debug)]
+pub struct Member {
+    pub(super) client: Client,
+    pub(super) group: String,
+    pub(super) topic: TopicInfo,
+    pub(super) member_id: String,
+    /// That of a static member (KIP-345).
+    instance_id: Option<String>,
+    pub(super) session_timeout_ms: i32,
+    committed: i64,
+}
+
+impl Member {
+    /// A member that has not joined.
+    pub fn new(mut client: Client, group: String, topic: TopicInfo) -> Self {
+        let instance_id = client.rng.happens(300).then(|| client.name.clone());
+        if instance_id.is_some() {
+            client.speak(ApiKey::JoinGroup, 5, i16::MAX);
+        }
+        Self {
+            client,
+            group,
+            topic,
+            instance_id,
+            member_id: String::new(),
+            session_timeout_ms: 1000,
+            committed: 0,
+        }
+    }
+
+    /// Joins, works and joins again until the run stops.
+    pub async fn run(mut self) {
+        while !self.client.world.is_stopping() {
+            let losses = self.client.world.history().losses;
+            if let Some(joined) = self.join().await
+                && let Some(assigned) = self.sync(&joined).await
+            {
+                self.own(losses, joined.generation_id, &assigned);
+                self.work(joined.generation_id, &assigned).await;
+            }
+            self.client.pause().await;
+        }
+    }
+
+    pub(super) async fn join(&mut self) -> Option<JoinGroupResponse> {
+        if self.instance_id.is_some() && self.client.rng.happens(100) {
+            // Its process starts again, and takes its place over.
+            self.member_id.clear();
+        }
+        let subscription =
+            ConsumerProtocolSubscription { topics: vec![self.topic.name.clone()], ..Default::default() };
+        let metadata = subscription.to_versioned_bytes(0).expect("a topic's name is short");
+        // Nobody else offers the second one.
+        let protocols = [PROTOCOL, &self.client.name]
+            .map(|name| JoinGroupRequestProtocol { name: name.into(), metadata: metadata.clone() });
+        let request = JoinGroupRequest {
+            group_id: self.group.clone(),
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: 2 * self.session_timeout_ms,
+            member_id: self.member_id.clone(),
+            protocol_type: "consumer".into(),
+            protocols: protocols.into(),
+            group_instance_id: self.instance_id.clone(),
+            reason: Some("its turn is over".into()),
+        };
+        let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
+        match answer.error_code {
+            ErrorCode::None => {
+                self.member_id = answer.member_id.clone();
+                Some(answer)
+            }
+            ErrorCode::MemberIdRequired => {
+                self.member_id = answer.member_id;
+                None
+            }
+            code => {
+                if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
+                    self.member_id.clear();
+                }
+                self.client.note(format_args!("join {}: {code}", self.group));
+                self.client.heed(code);
+                None
+            }
+        }
+    }
+
+    /// The leader hands the partitions out in turn, as bytes that only we read.
+    pub(super) async fn sync(&mut self, joined: &JoinGroupResponse) -> Option<Vec<i32>> {
+        let members = &joined.members;
+        let share = |place: usize| {
+            let of_member = |partition: &u8| usize::from(*partition) % members.len() == place;
+            (0..self.topic.partitions as u8).filter(of_member).collect::<Vec<u8>>()
+        };
+        let assignments = members.iter().enumerate().map(|(place, member)| SyncGroupRequestAssignment {
+            member_id: member.member_id.clone(),
+            assignment: share(place).into(),
+        });
+        let request = SyncGroupRequest {
+            group_id: self.group.clone(),
+            generation_id: joined.generation_id,
+            member_id: self.member_id.clone(),
+            protocol_type: Some("consumer".into()),
+            protocol_name: Some(PROTOCOL.into()),
+            assignments: assignments.collect(),
+            group_instance_id: self.instance_id.clone(),
+        };
+        let answer = self.client.ask(To::Coordinator(&self.group), &request).await?;
+        if answer.error_code.is_error() {
+            self.client.note(format_args!("sync {}: {}", self.group, answer.error_code));
+            self.client.heed(answer.error_code);
+            return None;
+        }
+        Some(answer.assignment.iter().map(|partition| i32::from(*partition)).collect())
+    }
+
+    /// O22: notes what was assigned, which nobody else may have in this generation.
+    pub(super) fn own(&self, losses: u64, generation: i32, assigned: &[i32]) {
+        self.client.note(format_args!("{} generation {generation}: {assigned:?}", self.group));
+        let mut history = self.client.world.history();
+        history.totals.generations += 1;
+        if history.losses != losses {
+            return;
+        }
+        let member = self.instance_id.as_ref().unwrap_or(&self.member_id);
+        let verdict =
+            coordinator::one_owner_per_partition(&mut history, &self.group, generation, member, assigned);
+        history.judge("O22", verdict);
+    }
+
+    async fn work(&mut self, generation: i32, assigned: &[i32]) {
+        let turns = self.client.rng.within(3, 30);
+        for _ in 0..turns {
+            if self.client.world.is_stopping() || self.heartbeat(generation).await != Some(ErrorCode::None) {
+                return;
+            }
+            self.committed += 1;
+            let offsets: Vec<_> = assigned.iter().map(|p| (*p, self.committed)).collect();
+            let request = commit(&self.group, &self.topic, &offsets, generation, &self.member_id);
+            let request = OffsetCommitRequest { group_instance_id: self.instance_id.clone(), ..request };
+            let answer = self.client.ask(To::Coordinator(&self.group), &request).await;
+            let code = answer.as_ref().and_then(|a| a.topics.first()?.partitions.first());
+            if code.is_some_and(|p| p.error_code == ErrorCode::None) {
+                self.client.world.history().totals.commits += 1;
+            }
+            self.client.rest(10, 120).await;
+        }
+        if self.client.rng.happens(500) {
+            self.leave().await;
+        }
+    }
+
+    pub(super) async fn heartbeat(&mut self, generation_id: i32) -> Option<ErrorCode> {
+        let request = HeartbeatRequest {
+            group_id: self.group.clone(),
+            generation_id,
+            member_id: self.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
+        };
+        let code = self.client.ask(To::Coordinator(&self.group), &request).await?.error_code;
+        self.client.heed(code);
+        if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId) {
+            self.member_id.clear();
+        }
+        Some(code)
+    }
+
+    pub(super) async fn leave(&mut self) {
+        let member = MemberIdentity {
+            member_id: self.member_id.clone(),
+            group_instance_id: self.instance_id.clone(),
+            reason: Some("it closes".into()),
+        };
+        let request = LeaveGroupRequest {
+            group_id: self.group.clone(),
+            members: vec![member],
+            member_id: self.member_id.clone(),
+        };
+        if self.client.ask(To::Coordinator(&self.group), &request).await.is_some() {
+            self.client.note(format_args!("left {}", self.group));
+            self.member_id.clear();
+        }
+    }
+}
+
+/// A commit of offsets by partition.
+pub(crate) fn commit(
+    group: &str,
+    topic: &TopicInfo,
+    offsets: &[(i32, i64)],
+    generation: i32,
+    member_id: &str,
+) -> OffsetCommitRequest {
+    let partitions = offsets.iter().map(|(partition, offset)| OffsetCommitRequestPartition {
+        partition_index: *partition,
+        committed_offset: *offset,
+        ..Default::default()
+    });
+    let topic = OffsetCommitRequestTopic {
+        name: topic.name.clone(),
+        topic_id: topic.id,
+        partitions: partitions.collect(),
+    };
+    OffsetCommitRequest {
+        group_id: group.to_owned(),
+        generation_id_or_member_epoch: generation,
+        member_id: member_id.to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+/// The committed offsets of these partitions, each with its partition, topic by topic. Nothing after any error.
+pub(crate) async fn committed(
+    client: &mut Client,
+    group: &str,
+    topics: &[TopicInfo],
+    partitions: &[i32],
+) -> Option<Vec<(i32, i64)>> {
+    let new = |topic: &TopicInfo| OffsetFetchRequestTopics {
+        name: topic.name.clone(),
+        topic_id: topic.id,
+        partition_indexes: partitions.to_vec(),
+    };
+    let old = |topic: &TopicInfo| OffsetFetchRequestTopic {
+        name: topic.name.clone(),
+        partition_indexes: partitions.to_vec(),
+    };
+    let of_group = OffsetFetchRequestGroup {
+        group_id: group.to_owned(),
+        topics: Some(topics.iter().map(new).collect()),
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        group_id: group.to_owned(),
+        topics: Some(topics.iter().map(old).collect()),
+        groups: vec![of_group],
+        require_stable: client.rng.happens(500),
+    };
+    let answer = client.ask(To::Coordinator(group), &request).await?;
+    let old = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let new = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    let old = old.map(|p| (p.error_code, (p.partition_index, p.committed_offset)));
+    let (mut codes, offsets): (Vec<_>, Vec<_>) =
+        old.chain(new.map(|p| (p.error_code, (p.partition_index, p.committed_offset)))).unzip();
+    codes.push(answer.groups.first().map_or(answer.error_code, |group| group.error_code));
+    codes.iter().for_each(|code| client.heed(*code));
+    codes.iter().all(|code| !code.is_error()).then_some(offsets)
+}
+
+/// Commits rising offsets for a group without members, one at a time, and reads them back (O20).
+#[derive(Debug)]
+pub struct RegisterClient {
+    client: Client,
+    group: String,
+    topic: TopicInfo,
+    next: i64,
+}
+
+impl RegisterClient {
+    /// A client of a group that is its alone.
+    pub const fn new(client: Client, group: String, topic: TopicInfo) -> Self {
+        Self { client, group, topic, next: 1 }
+    }
+
+    /// Commits and reads until the run stops.
+    pub async fn run(mut self) {
+        while !self.client.world.is_stopping() {
+            if self.client.rng.happens(500) {
+                self.commit().await;
+            } else {
+                self.read().await;
+            }
+            self.client.rest(0, 40).await;
+        }
+    }
+
+    async fn commit(&mut self) {
+        let offset = self.next;
+        self.next += 1;
+        let key = (self.group.clone(), 0);
+        let losses = {
+            let mut history = self.client.world.history();
+            let register = history.registers.entry(key.clone()).or_default();
+            register.unknown.insert(offset);
+            register.sent.insert(offset);
+            history.losses
+        };
+        let request = commit(&self.group, &self.topic, &[(0, offset)], -1, "");
+        let answer = self.client.ask(To::Coordinator(&self.group), &request).await;
+        let code = answer.and_then(|a| Some(a.topics.first()?.partitions.first()?.error_code));
+        self.client.note(format_args!("commit {} {offset}: {code:?}", self.group));
+        self.client.heed(code.unwrap_or_default());
+        let mut history = self.client.world.history();
+        if history.losses != losses {
+            return;
+        }
+        if code == Some(ErrorCode::None) {
+            history.totals.commits += 1;
+            let register = history.registers.entry(key).or_default();
+            register.unknown.remove(&offset);
+            register.acked = Some(offset);
+        }
+    }
+
+    async fn read(&mut self) {
+        let key = (self.group.clone(), 0);
+        let (losses, acked, unknown) = {
+            let mut history = self.client.world.history();
+            let losses = history.losses;
+            let register = history.registers.entry(key.clone()).or_default();
+            (losses, register.acked, register.unknown.clone())
+        };
+        let Some(found) =
+            committed(&mut self.client, &self.group, std::slice::from_ref(&self.topic), &[0]).await
+        else {
+            return;
+        };
+        let read = found.first().map_or(-1, |(_, offset)| *offset);
+        self.client.note(format_args!("committed {}: {read}", self.group));
+        let mut history = self.client.world.history();
+        if history.losses != losses {
+            return;
+        }
+        let then = crate::whole::history::Register { acked, unknown, ..Default::default() };
+        let now = history.registers.entry(key).or_default();
+        let verdict = coordinator::committed_offset_is_known(&self.group, &then, now, read);
+        history.judge("O20", verdict);
+    }
+}

@@ -1,0 +1,104 @@
+//! A member of a share group that takes single steps on the first partition of a topic, for checks that decide each step.
+
+use super::acknowledging::{AcquiredRecords, Held, LAST_EPOCH, by_partition, in_fetch};
+use crate::whole::client::{Client, To, TopicInfo};
+use bytes::Bytes;
+use highwater_core::batch;
+use highwater_core::share::Kind;
+use highwater_core::sorted::SortedMap;
+use highwater_protocol::{ApiKey, messages as wire};
+
+/// The member. Its id is the name of its client.
+#[derive(Debug)]
+pub(super) struct Borrower {
+    pub(super) client: Client,
+    group: &'static str,
+    topic: TopicInfo,
+    session_epoch: i32,
+}
+
+impl Borrower {
+    pub(super) fn new(mut client: Client, group: &'static str, topic: TopicInfo) -> Self {
+        // Renewals came with these versions.
+        client.speak(ApiKey::ShareFetch, 2, i16::MAX);
+        client.speak(ApiKey::ShareAcknowledge, 2, i16::MAX);
+        Self { client, group, topic, session_epoch: 0 }
+    }
+
+    /// Joins the group. The next fetch begins a new session.
+    pub(super) async fn join(&mut self) -> Option<()> {
+        self.session_epoch = 0;
+        self.heartbeat(0).await
+    }
+
+    pub(super) async fn leave(&mut self) -> Option<()> {
+        self.heartbeat(LAST_EPOCH).await?;
+        self.client.disconnect();
+        Some(())
+    }
+
+    async fn heartbeat(&mut self, member_epoch: i32) -> Option<()> {
+        let request = wire::ShareGroupHeartbeatRequest {
+            group_id: self.group.into(),
+            member_id: self.client.name.clone(),
+            member_epoch,
+            rack_id: None,
+            subscribed_topic_names: (member_epoch == 0).then(|| vec![self.topic.name.clone()]),
+        };
+        let answer = self.client.ask(To::Coordinator(self.group), &request).await?;
+        self.client.succeeded(answer.error_code)
+    }
+
+    /// Waits up to so many milliseconds for records, and returns the values that it has acquired, by offset.
+    pub(super) async fn fetch(&mut self, max_wait_ms: i32) -> Option<SortedMap<i64, Bytes>> {
+        let partitions = in_fetch(&AcquiredRecords::new(), &[0], &mut self.client.rng);
+        let request = wire::ShareFetchRequest {
+            group_id: Some(self.group.into()),
+            member_id: Some(self.client.name.clone()),
+            share_session_epoch: self.session_epoch,
+            max_wait_ms,
+            min_bytes: 1,
+            max_records: 100,
+            batch_size: 100,
+            topics: vec![wire::ShareFetchRequestFetchTopic { topic_id: self.topic.id, partitions }],
+            ..Default::default()
+        };
+        let answer = self.client.ask(To::Leader(self.topic.key(0)), &request).await?;
+        self.client.succeeded(answer.error_code)?;
+        self.session_epoch += 1;
+        let mut acquired = SortedMap::new();
+        for data in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+            self.client.succeeded(data.error_code)?;
+            let is_acquired = |offset: i64| {
+                data.acquired_records.iter().any(|run| (run.first_offset..=run.last_offset).contains(&offset))
+            };
+            // Kafka's client passes over markers.
+            let batches = batch::whole_batches(data.records.clone())
+                .filter(|(header, _)| !header.attributes.is_control());
+            let records =
+                batches.flat_map(|(_, batch)| batch::records(&batch).into_iter().flatten().flatten());
+            let records = records.filter(|record| is_acquired(record.offset.0));
+            acquired.extend(records.map(|record| (record.offset.0, record.value.unwrap_or_default())));
+        }
+        Some(acquired)
+    }
+
+    /// Says the same of all these records.
+    pub(super) async fn acknowledge(&mut self, offsets: Vec<i64>, kind: Kind) -> Option<()> {
+        let held = Held { since: self.client.world.now(), kind };
+        let held: AcquiredRecords = offsets.into_iter().map(|offset| ((0, offset), held)).collect();
+        let partitions = by_partition(&held, &mut self.client.rng);
+        let request = wire::ShareAcknowledgeRequest {
+            group_id: Some(self.group.into()),
+            member_id: Some(self.client.name.clone()),
+            share_session_epoch: self.session_epoch,
+            is_renew_ack: kind == Kind::Renew,
+            topics: vec![wire::AcknowledgeTopic { topic_id: self.topic.id, partitions }],
+        };
+        let answer = self.client.ask(To::Leader(self.topic.key(0)), &request).await?;
+        self.client.succeeded(answer.error_code)?;
+        self.session_epoch += 1;
+        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.try_for_each(|data| self.client.succeeded(data.error_code))
+    }
+}

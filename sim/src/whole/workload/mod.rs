@@ -1,0 +1,193 @@
+//! What clients do in a run.
+
+mod acknowledging;
+pub mod admin;
+pub mod ageing;
+pub mod commons;
+pub mod consumer;
+pub mod deadlines;
+pub mod farewell;
+pub mod group;
+pub mod group_reader;
+pub mod growth;
+pub mod guarded;
+mod lending;
+mod letters;
+pub mod migrating;
+pub mod mortal;
+pub mod producer;
+pub mod reading;
+pub mod reshape;
+pub mod salvage;
+pub(crate) mod schemas;
+pub mod sharing;
+mod steward;
+mod survey;
+pub(crate) mod tiers;
+pub mod told;
+pub mod tools;
+pub mod transacting;
+pub mod writing;
+
+use crate::shared::rng::Rng;
+use crate::shared::scenario::Reshape;
+use crate::whole::client::{Client, TopicInfo, World};
+use admin::Operator;
+use consumer::Consumer;
+use group::{Member, RegisterClient};
+use group_reader::GroupReader;
+use madsim::runtime::NodeHandle;
+use producer::Producer;
+use reshape::Reshaper;
+use sharing::Sharer;
+use std::sync::Arc;
+
+/// The compacted topic of clients.
+pub const PLACES: &str = "places";
+
+/// The group whose members read and commit how far they came.
+pub const READERS: &str = "group-readers";
+
+/// Of a thousand runs with a share group, in so many its topic gets more partitions.
+const GROWTH_PERMILLE: u32 = 300;
+
+/// What was begun.
+#[derive(Debug, Default)]
+pub struct Workload {
+    /// The clients.
+    pub tasks: Vec<madsim::task::JoinHandle<()>>,
+    /// What they write to.
+    pub topics: Vec<TopicInfo>,
+    /// The groups that share the first topic and are stable once nothing goes wrong.
+    pub groups: Vec<String>,
+}
+
+/// Makes the topics and starts everyone. Nothing if the run stops before the topics are there.
+pub async fn begin(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng) -> Workload {
+    let client = |name: &str, rng: &mut Rng| Client::new(world, rng.fork(), name);
+    let mut setup = client("setup", rng);
+    let created = clients.spawn(async move {
+        let orders = admin::create(&mut setup, "orders", 2, &[]).await?;
+        admin::find_coordinator(&mut setup, "group-members").await;
+        let limits = [("retention.bytes", "3000"), ("segment.bytes", "1024")];
+        let retained = admin::create(&mut setup, "retained", 1, &limits).await?;
+        Some((orders, retained))
+    });
+    let Ok(Some((orders, retained))) = created.await else { return Workload::default() };
+    name_topics(world, &[(&orders, false), (&retained, true)]);
+    let group = |name: &str| format!("group-{name}");
+    let mut tasks = Vec::new();
+    for (name, topic, is_idempotent) in
+        [("i1", &orders, true), ("i2", &orders, true), ("i3", &retained, true), ("plain", &orders, false)]
+    {
+        let producer = Producer::new(client(name, rng), topic.clone(), is_idempotent);
+        tasks.push(clients.spawn(producer.run()));
+    }
+    for (name, topic, has_session) in [("c1", &orders, true), ("c2", &orders, false), ("c3", &retained, true)]
+    {
+        let consumer = Consumer::new(client(name, rng), topic.clone(), has_session);
+        tasks.push(clients.spawn(consumer.run()));
+    }
+    for name in ["m1", "m2"] {
+        let member = Member::new(client(name, rng), group("members"), orders.clone());
+        tasks.push(clients.spawn(member.run()));
+    }
+    let register = RegisterClient::new(client("reg", rng), group("register"), orders.clone());
+    tasks.push(clients.spawn(register.run()));
+    tasks.push(clients.spawn(Operator::new(client("op", rng), orders.clone()).run()));
+    Workload { tasks, topics: vec![orders, retained], groups: Vec::new() }
+}
+
+/// Tells the history of topics, and whether their records are deleted by size.
+fn name_topics(world: &World, topics: &[(&TopicInfo, bool)]) {
+    let mut history = world.history();
+    for (topic, is_retained) in topics {
+        for partition in 0..topic.partitions {
+            let known = history.partition(topic.key(partition));
+            known.topic.clone_from(&topic.name);
+            known.is_retained = *is_retained;
+        }
+    }
+}
+
+/// Starts what only clusters have: a group that reads, unless a scenario tells of groups, and an operator who changes the
+/// cluster's shape. All draws are from `rng`, which is no other's.
+pub fn extend(
+    world: &Arc<World>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    reshape: &[Reshape],
+    is_told: bool,
+    workload: &mut Workload,
+) {
+    let Some(orders) = workload.topics.first().cloned() else { return };
+    let readers: &[&str] = if is_told { &[] } else { &["r1", "r2"] };
+    for name in readers {
+        let reader =
+            GroupReader::new(Client::new(world, rng.fork(), *name), READERS.to_owned(), orders.clone());
+        workload.tasks.push(clients.spawn(reader.run()));
+        workload.groups = vec![READERS.to_owned()];
+    }
+    if !is_told {
+        let reader =
+            GroupReader::new(Client::new(world, rng.fork(), mortal::MORTAL), READERS.to_owned(), orders);
+        workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), reader.run())));
+        let [records, admin] = ["wide", "survey"].map(|name| Client::new(world, rng.fork(), name));
+        workload.tasks.push(clients.spawn(survey::records::run(records, workload.topics.clone())));
+        workload.tasks.push(clients.spawn(survey::admin::run(admin, workload.topics.clone())));
+    }
+    if !reshape.is_empty() {
+        let client = Client::new(world, rng.fork(), "shape");
+        let reshaper = Reshaper::new(client, reshape, workload.topics.clone());
+        workload.tasks.push(clients.spawn(reshaper.run()));
+    }
+}
+
+/// Starts producers to a compacted topic, which is read once everything is over. With `retires`, one deletes its keys for good.
+pub async fn keep(
+    world: &Arc<World>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    retires: bool,
+    workload: &mut Workload,
+) {
+    let mut setup = Client::new(world, rng.fork(), "setup");
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "1024"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+        ("delete.retention.ms", *rng.pick(&["0", "1000", "60000"])),
+    ];
+    let made = clients.spawn(async move { admin::create(&mut setup, PLACES, 1, &configs).await });
+    let Ok(Some(places)) = made.await else { return };
+    for name in ["k1", "k2"] {
+        let producer = Producer::new(Client::new(world, rng.fork(), name), places.clone(), true);
+        workload.tasks.push(clients.spawn(producer.keyed(5).run()));
+    }
+    if retires {
+        let producer = Producer::new(Client::new(world, rng.fork(), "k3"), places.clone(), true);
+        workload.tasks.push(clients.spawn(producer.retiring().run()));
+    }
+    workload.topics.push(places);
+}
+
+/// Starts a share group that works on the first topic.
+pub async fn share(world: &Arc<World>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+    let Some(orders) = workload.topics.first().cloned() else { return };
+    let mut setup = Client::new(world, rng.fork(), "setup");
+    if clients.spawn(async move { sharing::prepare(&mut setup).await }).await.is_err() {
+        return;
+    }
+    for number in 1..=3 {
+        let client = Client::new(world, rng.fork(), format!("s{number}"));
+        workload.tasks.push(clients.spawn(Sharer::new(client, orders.clone(), number).run()));
+    }
+    let sharer = Sharer::new(Client::new(world, rng.fork(), mortal::MORTAL), orders.clone(), 4);
+    workload.tasks.push(clients.spawn(mortal::live(world.clone(), rng.fork(), sharer.run())));
+    if rng.happens(GROWTH_PERMILLE) {
+        let [operator, producer] = ["grow", "grown"].map(|name| Client::new(world, rng.fork(), name));
+        workload.tasks.push(clients.spawn(growth::grow(operator, producer, orders)));
+    }
+    let wide = Client::new(world, rng.fork(), "wide-sharer");
+    workload.tasks.push(clients.spawn(survey::sharing::run(wide, workload.topics.clone())));
+}

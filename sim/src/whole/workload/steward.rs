@@ -1,0 +1,124 @@
+//! An operator who looks after the topics of all features, internal ones included, and often restarts a leader right after a change.
+//!
+//! A node keeps in memory what it must also find on its disk. Only a restart soon after a change shows that the two differ.
+
+use super::admin::{self, TOPIC_RESOURCE};
+use super::commons::COMMONS;
+use crate::whole::client::{Client, To};
+use highwater_protocol::messages as wire;
+
+/// Topics that other operators delete, or whose replicas they have chosen.
+const OTHERS: [&str; 6] = ["edge", "comes-and-goes", "expendable", "idle-", "survey-", "tool-"];
+
+/// The steward gives these topics more partitions. The clients of the others cannot follow that.
+const GROWING: [&str; 2] = [COMMONS, "dlq.sharers"];
+const PARTITIONS_MAX: usize = 3;
+
+/// Settings that change how a log lies on the disk and not what it holds. No other operator sets them.
+const SETTINGS: [(&str, &str); 4] = [
+    ("segment.jitter.ms", "100"),
+    ("segment.jitter.ms", "0"),
+    ("flush.ms", "50"),
+    ("file.delete.delay.ms", "100"),
+];
+
+const RESTART_PERMILLE: u32 = 500;
+
+/// Works until the faults end.
+pub(super) async fn run(mut client: Client) {
+    while !client.world.is_stopping() && !client.world.is_calm() {
+        act(&mut client).await;
+        client.rest(100, 700).await;
+    }
+}
+
+async fn act(client: &mut Client) -> Option<()> {
+    let request =
+        wire::MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    let mut topics = client.ask(To::Any, &request).await?.topics;
+    // Only the clients of the common topic can follow a deletion of records, so it gets more turns.
+    let deletes = client.rng.happens(400);
+    topics.retain(|topic| {
+        let name = topic.name.as_deref().unwrap_or_default();
+        if deletes { name == COMMONS } else { !OTHERS.iter().any(|other| name.starts_with(other)) }
+    });
+    if topics.is_empty() {
+        return None;
+    }
+    let topic = client.rng.pick(&topics);
+    let (name, partition) = (topic.name.clone()?, client.rng.pick(&topic.partitions));
+    let may_grow = GROWING.contains(&&*name) && topic.partitions.len() < PARTITIONS_MAX;
+    match client.rng.below(3) {
+        _ if deletes => delete_records(client, partition).await?,
+        0 if may_grow => grow(client, name, topic.partitions.len() as i32 + 1).await?,
+        1 => reassign(client, name, partition.partition_index).await?,
+        _ => {
+            let setting = *client.rng.pick(&SETTINGS);
+            admin::configure(client, (TOPIC_RESOURCE, &name), &[setting]).await?;
+        }
+    }
+    if client.rng.happens(RESTART_PERMILLE) && partition.leader_id > 0 {
+        client.world.history().restart_wanted = Some(partition.leader_id);
+    }
+    Some(())
+}
+
+/// Deletes up to a recent offset, which often lies inside of a transaction.
+async fn delete_records(client: &mut Client, partition: &wire::MetadataResponsePartition) -> Option<()> {
+    let partition_index = partition.partition_index;
+    let offset = {
+        let ledger = &mut client.world.history().commons;
+        let offset = (ledger.newest.get(&partition_index)? - client.rng.below(12) as i64).max(0);
+        let removable_before = ledger.removable_before.entry(partition_index).or_default();
+        *removable_before = offset.max(*removable_before);
+        offset
+    };
+    // The answer has an error for the second partition, and for the second topic.
+    let partitions =
+        [partition_index, 99].map(|partition_index| wire::DeleteRecordsPartition { partition_index, offset });
+    let topics = [COMMONS, "not-there"]
+        .map(|name| wire::DeleteRecordsTopic { name: name.into(), partitions: partitions.to_vec() });
+    let request = wire::DeleteRecordsRequest { topics: topics.into(), timeout_ms: 2000 };
+    let answer = client.ask(To::Broker(partition.leader_id), &request).await?;
+    let result = answer.topics.iter().find(|topic| topic.name == COMMONS)?.partitions.first()?;
+    client.note(format_args!("deletes before offset {offset}: {result:?}"));
+    client.succeeded(result.error_code)?;
+    if result.low_watermark < offset {
+        client
+            .world
+            .history()
+            .complain("O13", format_args!("{COMMONS}: a deletion before {offset} gets {result:?}"));
+    }
+    Some(())
+}
+
+async fn grow(client: &mut Client, name: String, count: i32) -> Option<()> {
+    client.note(format_args!("{name} is to have {count} partitions"));
+    let topics = vec![wire::CreatePartitionsTopic { name, count, assignments: None }];
+    client
+        .ask(
+            To::Controller,
+            &wire::CreatePartitionsRequest { topics, timeout_ms: 2000, validate_only: false },
+        )
+        .await?;
+    Some(())
+}
+
+/// Moves a partition to three neighbouring nodes, and lets the first of them lead.
+async fn reassign(client: &mut Client, name: String, partition_index: i32) -> Option<()> {
+    let nodes = client.world.hosts.len() as i32;
+    let first = client.rng.below(nodes as u64) as i32;
+    let replicas: Vec<i32> = (0..nodes.min(3)).map(|step| (first + step) % nodes + 1).collect();
+    client.note(format_args!("{name} {partition_index} is to move to {replicas:?}"));
+    let partitions = vec![wire::ReassignablePartition { partition_index, replicas: Some(replicas) }];
+    let topics = vec![wire::ReassignableTopic { name: name.clone(), partitions }];
+    let request = wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() };
+    client.ask(To::Controller, &request).await?;
+    let elected = wire::ElectLeadersRequestTopicPartitions { topic: name, partitions: vec![partition_index] };
+    let request = wire::ElectLeadersRequest {
+        election_type: 0,
+        topic_partitions: Some(vec![elected]),
+        timeout_ms: 2000,
+    };
+    client.ask(To::Controller, &request).await.map(drop)
+}

@@ -1,0 +1,197 @@
+//! What tools ask and change: metadata, settings, the offsets of groups without members, and topics by their names.
+
+use super::any_version;
+use crate::whole::client::{Client, To, TopicInfo};
+use crate::whole::workload::{READERS, admin, group};
+use highwater_protocol::messages as wire;
+use highwater_protocol::{ErrorCode, Message};
+
+/// Works until the run stops. Each round has names of its own, so that a request without an answer disturbs no later one.
+pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<TopicInfo>) {
+    for round in 0_u64.. {
+        if client.world.is_stopping() {
+            return;
+        }
+        describe(&mut client, &topics).await;
+        commit_and_delete(&mut client, &topics, &format!("group-survey-{round}")).await;
+        if round % 16 == 0 {
+            create_and_delete(&mut client, &format!("survey-{round}")).await;
+        }
+        client.rest(50, 400).await;
+    }
+}
+
+/// A broker may be behind, so little can be said of most answers. They must decode, and the node must go on.
+async fn describe(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
+    let names = || topics.iter().map(|topic| topic.name.clone());
+    let named = names().map(|name| wire::MetadataRequestTopic { name: Some(name), ..Default::default() });
+    let request = wire::MetadataRequest { topics: Some(named.collect()), ..Default::default() };
+    let version = any_version::<wire::MetadataRequest>(client);
+    let answer = client.ask_in(To::Any, &request, version).await?;
+    for topic in topics {
+        let told = answer.topics.iter().find(|told| told.name.as_ref() == Some(&topic.name));
+        if told.is_none_or(|told| {
+            !told.error_code.is_error() && told.partitions.len() < topic.partitions as usize
+        }) {
+            client
+                .world
+                .history()
+                .complain("O46", format_args!("Metadata v{version} tells {told:?} of {topic:?}"));
+        }
+    }
+    let by_id = topics.iter().map(|topic| wire::MetadataRequestTopic { name: None, topic_id: topic.id });
+    client
+        .ask(To::Any, &wire::MetadataRequest { topics: Some(by_id.collect()), ..Default::default() })
+        .await?;
+    let request = wire::ApiVersionsRequest {
+        client_software_name: "survey".into(),
+        client_software_version: "1".into(),
+    };
+    client.ask(To::Any, &request).await?;
+    client.ask(To::Any, &wire::DescribeClusterRequest::default()).await?;
+    client.ask(To::Any, &wire::ListGroupsRequest::default()).await?;
+    let request =
+        wire::DescribeGroupsRequest { groups: vec![READERS.into(), "nobody".into()], ..Default::default() };
+    client.ask(To::Coordinator(READERS), &request).await?;
+    // A producer may name its old id when it starts over (KIP-360).
+    let request = wire::InitProducerIdRequest { producer_id: 1, producer_epoch: 1, ..Default::default() };
+    client.ask(To::Any, &request).await?;
+    let named = names().map(|name| wire::DescribeTopicPartitionsRequestTopicRequest { name });
+    let request = wire::DescribeTopicPartitionsRequest { topics: named.collect(), ..Default::default() };
+    client.ask(To::Any, &request).await?;
+    let resources = names().map(|resource_name| wire::DescribeConfigsResource {
+        resource_type: admin::TOPIC_RESOURCE,
+        resource_name,
+        configuration_keys: None,
+    });
+    let request = wire::DescribeConfigsRequest {
+        resources: resources.collect(),
+        include_synonyms: true,
+        include_documentation: false,
+    };
+    client.ask(To::Any, &request).await.map(drop)
+}
+
+/// O20: offsets of several topics are committed, and deleted by themselves or with their group.
+async fn commit_and_delete(client: &mut Client, topics: &[TopicInfo], group: &str) -> Option<()> {
+    let to = To::Coordinator(group);
+    let offsets: Vec<i64> = (1..).take(topics.len()).collect();
+    let commits = topics.iter().zip(&offsets).map(|(topic, offset)| {
+        let partition = wire::OffsetCommitRequestPartition {
+            partition_index: 0,
+            committed_offset: *offset,
+            committed_leader_epoch: 1,
+            committed_metadata: Some("survey".into()),
+        };
+        wire::OffsetCommitRequestTopic {
+            name: topic.name.clone(),
+            topic_id: topic.id,
+            partitions: vec![partition],
+        }
+    });
+    let request = wire::OffsetCommitRequest {
+        group_id: group.into(),
+        retention_time_ms: 86_400_000,
+        topics: commits.collect(),
+        ..Default::default()
+    };
+    let answer = client.ask(to, &request).await?;
+    succeeded(client, answer.topics.iter().flat_map(|topic| &topic.partitions).map(|of| of.error_code))?;
+    expect_offsets(client, topics, group, &offsets).await?;
+    if client.rng.happens(500) {
+        let named = topics.iter().map(|topic| wire::OffsetDeleteRequestTopic {
+            name: topic.name.clone(),
+            partitions: (0..topic.partitions)
+                .map(|partition_index| wire::OffsetDeleteRequestPartition { partition_index })
+                .collect(),
+        });
+        let request = wire::OffsetDeleteRequest { group_id: group.into(), topics: named.collect() };
+        let answer = client.ask(to, &request).await?;
+        let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|of| of.error_code);
+        succeeded(client, codes.chain([answer.error_code]))?;
+    } else {
+        let answer = client.ask(to, &wire::DeleteGroupsRequest { groups_names: vec![group.into()] }).await?;
+        succeeded(client, answer.results.iter().map(|of| of.error_code))?;
+    }
+    expect_offsets(client, topics, group, &vec![-1; topics.len()]).await
+}
+
+fn succeeded(client: &mut Client, mut codes: impl Iterator<Item = ErrorCode>) -> Option<()> {
+    let code = codes.find(|code| code.is_error()).unwrap_or_default();
+    client.heed(code);
+    (!code.is_error()).then_some(())
+}
+
+async fn expect_offsets(
+    client: &mut Client,
+    topics: &[TopicInfo],
+    group: &str,
+    expected: &[i64],
+) -> Option<()> {
+    let found = group::committed(client, group, topics, &[0]).await?;
+    if !found.iter().map(|(_, offset)| offset).eq(expected) {
+        client
+            .world
+            .history()
+            .complain("O20", format_args!("{group}: {found:?} is read after {expected:?} was acknowledged"));
+    }
+    Some(())
+}
+
+/// O20: a group's offset does not pass to a new topic of the same name.
+async fn create_again(
+    client: &mut Client,
+    old: TopicInfo,
+    deletion: &wire::DeleteTopicsRequest,
+) -> Option<TopicInfo> {
+    let group = format!("group-{}", old.name);
+    client.ask(To::Coordinator(&group), &group::commit(&group, &old, &[(0, 1)], -1, "")).await?;
+    client.ask(To::Controller, deletion).await?;
+    let new = admin::create(client, &old.name, 1, &[]).await?;
+    // By its id, because the coordinator's broker may still know the old topic under the name.
+    let topic =
+        wire::OffsetFetchRequestTopics { topic_id: new.id, partition_indexes: vec![0], ..Default::default() };
+    let asked = wire::OffsetFetchRequestGroup {
+        group_id: group.clone(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    let request = wire::OffsetFetchRequest { groups: vec![asked], ..Default::default() };
+    let answer = client.ask_in(To::Coordinator(&group), &request, 10).await?;
+    let mut told = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    if new.id != old.id && told.any(|partition| partition.committed_offset == 1) {
+        client
+            .world
+            .history()
+            .complain("O20", format_args!("the new {} has the offset of the deleted one", new.name));
+    }
+    Some(new)
+}
+
+/// O46: a dry run changes nothing. A topic is deleted by its name, and then again in the other versions.
+async fn create_and_delete(client: &mut Client, name: &str) -> Option<()> {
+    let topic = admin::create(client, name, 1, &[]).await?;
+    let grown = wire::CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };
+    let request =
+        wire::CreatePartitionsRequest { topics: vec![grown], timeout_ms: 2000, validate_only: true };
+    for version in wire::CreatePartitionsRequest::VERSIONS.iter() {
+        client.ask_in(To::Controller, &request, version).await?;
+    }
+    if admin::look_up(client, name).await.is_some_and(|found| found.partitions > 1) {
+        client
+            .world
+            .history()
+            .complain("O46", format_args!("{name} has grown by a request that was only to be validated"));
+    }
+    let named = wire::DeleteTopicState { name: Some(name.into()), ..Default::default() };
+    let request =
+        wire::DeleteTopicsRequest { topics: vec![named], topic_names: vec![name.into()], timeout_ms: 2000 };
+    let topic = create_again(client, topic, &request).await?;
+    let first = any_version::<wire::DeleteTopicsRequest>(client);
+    for version in std::iter::once(first).chain(wire::DeleteTopicsRequest::VERSIONS.iter()) {
+        if !client.ask_in(To::Controller, &request, version).await?.responses.first()?.error_code.is_error() {
+            client.world.history().deleted.insert(topic.id);
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,138 @@
+//! A member of a share group that works on several topics in each request.
+
+use crate::shared::check::records;
+use crate::whole::client::{Client, To, TopicInfo};
+use highwater_core::batch;
+use highwater_core::sorted::SortedSet;
+use highwater_protocol::messages as wire;
+
+const GROUP: &str = "group-wide";
+const ACCEPT: i8 = 1;
+
+/// Works until the run stops.
+pub(in crate::whole::workload) async fn run(mut client: Client, topics: Vec<TopicInfo>) {
+    while !client.world.is_stopping() {
+        session(&mut client, &topics).await;
+        client.rest(200, 900).await;
+    }
+}
+
+/// One session with one broker: it fetches from all partitions, accepts what came, and forgets them again.
+async fn session(client: &mut Client, topics: &[TopicInfo]) -> Option<()> {
+    let joining = wire::ShareGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: client.name.clone(),
+        subscribed_topic_names: Some(topics.iter().map(|topic| topic.name.clone()).collect()),
+        ..Default::default()
+    };
+    let joined = client.ask(To::Coordinator(GROUP), &joining).await?;
+    client.heed(joined.error_code);
+    let key = client.rng.pick(topics).key(0);
+    let to = To::Broker(client.leader(key).await?.0);
+    let base = wire::ShareFetchRequest {
+        group_id: Some(GROUP.into()),
+        member_id: Some(client.name.clone()),
+        max_wait_ms: 100,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        max_records: 500,
+        batch_size: 500,
+        ..Default::default()
+    };
+    let named = topics.iter().map(|topic| wire::ShareFetchRequestFetchTopic {
+        topic_id: topic.id,
+        partitions: (0..topic.partitions)
+            .map(|partition_index| wire::ShareFetchRequestFetchPartition {
+                partition_index,
+                ..Default::default()
+            })
+            .collect(),
+    });
+    let losses = client.world.history().losses;
+    let fetched =
+        client.ask(to, &wire::ShareFetchRequest { topics: named.collect(), ..base.clone() }).await?;
+    if client.world.history().losses == losses {
+        judge(client, topics, &fetched);
+    }
+    accept(client, to, &fetched).await?;
+    let gone = topics.iter().map(|topic| wire::ShareFetchRequestForgottenTopic {
+        topic_id: topic.id,
+        partitions: (0..topic.partitions).collect(),
+    });
+    let last = client
+        .ask(
+            to,
+            &wire::ShareFetchRequest {
+                share_session_epoch: 2,
+                forgotten_topics_data: gone.collect(),
+                ..base
+            },
+        )
+        .await?;
+    if last.responses.iter().flat_map(|topic| &topic.partitions).any(|data| !data.acquired_records.is_empty())
+    {
+        client
+            .world
+            .history()
+            .complain("O32", format_args!("{GROUP} gets records of a partition that it has forgotten"));
+    }
+    Some(())
+}
+
+/// O2: records stand under their own topic and partition.
+fn judge(client: &Client, topics: &[TopicInfo], fetched: &wire::ShareFetchResponse) {
+    let mut history = client.world.history();
+    for topic in topics {
+        for data in
+            fetched.responses.iter().filter(|of| of.topic_id == topic.id).flat_map(|of| &of.partitions)
+        {
+            let batches = batch::whole_batches(data.records.clone());
+            for record in
+                batches.flat_map(|(_, batch)| batch::records(&batch).into_iter().flatten().flatten())
+            {
+                let known = history.partition(topic.key(data.partition_index));
+                let verdict =
+                    records::readers_agree(known, record.offset.0, &record.value.unwrap_or_default());
+                history.judge("O2", verdict);
+            }
+        }
+    }
+}
+
+/// O34: each partition of an acknowledgement has its answer.
+async fn accept(client: &mut Client, to: To<'_>, fetched: &wire::ShareFetchResponse) -> Option<()> {
+    let mut unanswered = SortedSet::new();
+    let mut request = wire::ShareAcknowledgeRequest {
+        group_id: Some(GROUP.into()),
+        member_id: Some(client.name.clone()),
+        share_session_epoch: 1,
+        ..Default::default()
+    };
+    for topic in &fetched.responses {
+        let mut partitions = Vec::new();
+        for data in topic.partitions.iter().filter(|data| !data.acquired_records.is_empty()) {
+            let runs = data.acquired_records.iter().map(|run| wire::AcknowledgementBatch {
+                first_offset: run.first_offset,
+                last_offset: run.last_offset,
+                acknowledge_types: vec![ACCEPT],
+                ..Default::default()
+            });
+            partitions.push(wire::AcknowledgePartition {
+                partition_index: data.partition_index,
+                acknowledgement_batches: runs.collect(),
+            });
+            unanswered.insert((topic.topic_id, data.partition_index));
+        }
+        request.topics.push(wire::AcknowledgeTopic { topic_id: topic.topic_id, partitions });
+    }
+    let answer = client.ask(to, &request).await.filter(|answer| !answer.error_code.is_error())?;
+    for topic in &answer.responses {
+        for data in &topic.partitions {
+            unanswered.remove(&(topic.topic_id, data.partition_index));
+        }
+    }
+    if !unanswered.is_empty() {
+        client.world.history().complain("O34", format_args!("{GROUP} has no answer for {unanswered:?}"));
+    }
+    Some(())
+}

@@ -1,0 +1,226 @@
+//! Work that is too large for a run with faults: a transaction over many partitions, and a throttled move of a replica.
+//!
+//! Each has a topic of its own, which it deletes in the end.
+
+use super::configs::{self, DELETE, SET};
+use super::topics::{assigned, deleted};
+use super::{OK, Tool};
+use crate::whole::client::{To, TopicInfo};
+use crate::whole::machine::rack;
+use crate::whole::workload::reading::{LATEST, MAX_TIMESTAMP};
+use bytes::Bytes;
+use highwater_broker::runtime::clock::Clock;
+use highwater_core::batch::{Builder, Codec};
+use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_core::metadata::resource_type::{BROKER, TOPIC};
+use highwater_protocol::{Uuid, messages as wire};
+use std::ops::Range;
+use std::time::Duration;
+
+/// A coordinator lets the partitions of a transaction join together once it has 16.
+const FIRST_PARTITIONS: Range<i32> = 0..16;
+const LATER_PARTITIONS: Range<i32> = 16..20;
+
+/// As in Kafka, the fetch that passes the limit is served whole. So the first move is fast, and the second waits two seconds.
+const PARTITION_BYTES: usize = 32 << 10;
+const BYTES_PER_SECOND: &str = "16384";
+const SECOND_MOVE_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+
+/// Long enough for a healthy cluster to act on new metadata.
+const SETTLING_MS: u64 = 400;
+
+/// All partitions of a large transaction are known to its coordinator, and all get their marker.
+pub(super) async fn large_transaction(tool: &mut Tool) -> Option<()> {
+    let topic = create(tool, "wide", LATER_PARTITIONS.end).await?;
+    let outcome = transact(tool, &topic).await;
+    delete(tool, &topic).await.and(outcome)
+}
+
+async fn transact(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
+    let (id, coordinator) = (&topic.name, To::Transaction(&topic.name));
+    let request = wire::InitProducerIdRequest {
+        transactional_id: Some(id.clone()),
+        transaction_timeout_ms: 2000,
+        ..Default::default()
+    };
+    let producer = tool.client.ask_in(coordinator, &request, 5).await?;
+    tool.expect_codes("a producer id", [producer.error_code], &[OK])?;
+    let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
+    for partitions in [FIRST_PARTITIONS, LATER_PARTITIONS] {
+        let builder = || {
+            let plain = Builder::new(Codec::None);
+            plain
+                .idempotent(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0))
+                .transactional()
+        };
+        write(tool, topic, partitions, Some(id), builder, "payment").await?;
+    }
+
+    let request = wire::DescribeTransactionsRequest { transactional_ids: vec![id.clone()] };
+    let described = tool.client.ask(coordinator, &request).await?.transaction_states.pop()?;
+    tool.expect_codes("a large transaction", [described.error_code], &[OK])?;
+    let known: usize = described.topics.iter().map(|of| of.partitions.len()).sum();
+    tool.expect("the partitions of a large transaction", known, topic.partitions as usize)?;
+    expect_open_transactions(tool, topic, producer_id).await?;
+
+    let request =
+        wire::EndTxnRequest { transactional_id: id.clone(), producer_id, producer_epoch, committed: true };
+    let ended = tool.client.ask_in(coordinator, &request, 5).await?;
+    tool.expect_codes("the end of a large transaction", [ended.error_code], &[OK])?;
+    tool.client.rest(SETTLING_MS, SETTLING_MS).await;
+    expect_offsets(tool, topic, LATEST, 2).await
+}
+
+async fn expect_open_transactions(tool: &mut Tool, topic: &TopicInfo, producer_id: i64) -> Option<()> {
+    let partition_indexes = (0..topic.partitions).collect();
+    let asked = wire::DescribeProducersRequestTopicRequest { name: topic.name.clone(), partition_indexes };
+    for partition in
+        tool.ask(&wire::DescribeProducersRequest { topics: vec![asked] }).await?.topics.pop()?.partitions
+    {
+        tool.expect_codes("the producers of a partition", [partition.error_code], &[OK])?;
+        let open: Vec<_> = partition
+            .active_producers
+            .iter()
+            .map(|it| (it.producer_id, it.current_txn_start_offset))
+            .collect();
+        tool.expect("the open transactions of a partition", open, [(producer_id, 0)])?;
+    }
+    Some(())
+}
+
+/// Asks ListOffsets for all partitions, as a reader of committed records.
+async fn expect_offsets(tool: &mut Tool, topic: &TopicInfo, timestamp: i64, expected: i64) -> Option<()> {
+    let partitions = (0..topic.partitions).map(|partition_index| wire::ListOffsetsPartition {
+        partition_index,
+        current_leader_epoch: -1,
+        timestamp,
+        ..Default::default()
+    });
+    let topics = vec![wire::ListOffsetsTopic { name: topic.name.clone(), partitions: partitions.collect() }];
+    let request =
+        wire::ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
+    for found in tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?.partitions {
+        tool.expect_codes("an offset", [found.error_code], &[OK])?;
+        tool.expect(&format!("the offset of timestamp {timestamp}"), found.offset, expected)?;
+    }
+    Some(())
+}
+
+/// O64: a new replica copies no faster than the throttle of the leader or of its own broker allows, and not much slower.
+pub(super) async fn throttled_move(tool: &mut Tool) -> Option<()> {
+    let topic = create(tool, "moved", 2).await?;
+    let target = tool.broker % tool.nodes() + 1;
+    let (side, broker) = *tool.client.rng.pick(&[("leader", tool.broker), ("follower", target)]);
+    let (rate, broker) = (format!("{side}.replication.throttled.rate"), broker.to_string());
+    let replicas = format!("{side}.replication.throttled.replicas");
+    configs::change(tool, (TOPIC, &topic.name), &[(SET, &replicas, Some("*"))]).await?;
+    configs::change(tool, (BROKER, &broker), &[(SET, &rate, Some(BYTES_PER_SECOND))]).await?;
+    let outcome = move_both(tool, &topic, target).await;
+    configs::change(tool, (BROKER, &broker), &[(DELETE, &rate, None)]).await?;
+    delete(tool, &topic).await.and(outcome)
+}
+
+async fn move_both(tool: &mut Tool, topic: &TopicInfo, target: i32) -> Option<()> {
+    write(tool, topic, 0..2, None, || Builder::new(Codec::None), &"x".repeat(PARTITION_BYTES)).await?;
+    expect_offsets(tool, topic, MAX_TIMESTAMP, 0).await?;
+    add_replica(tool, topic, 0, target).await?;
+    let took = add_replica(tool, topic, 1, target).await?;
+    if !SECOND_MOVE_TIME.contains(&took) {
+        let what = format_args!("a move that the throttle delays by two seconds takes {took:?}");
+        tool.client.world.history().complain("O64", what);
+    }
+    expect_nearest_replica(tool, topic, target).await
+}
+
+/// Returns how long the move took, or how long it was waited for.
+async fn add_replica(
+    tool: &mut Tool,
+    topic: &TopicInfo,
+    partition_index: i32,
+    target: i32,
+) -> Option<Duration> {
+    let asked = wire::ReassignablePartition { partition_index, replicas: Some(vec![tool.broker, target]) };
+    let topics = vec![wire::ReassignableTopic { name: topic.name.clone(), partitions: vec![asked] }];
+    let began = tool.client.world.now();
+    let answer = tool
+        .ask(&wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() })
+        .await?;
+    tool.expect_codes("a move", [answer.error_code], &[OK])?;
+    loop {
+        let moves = tool.ask(&wire::ListPartitionReassignmentsRequest::default()).await?;
+        tool.expect_codes("the moves", [moves.error_code], &[OK])?;
+        let took = tool.client.world.now().since(began);
+        if took >= SECOND_MOVE_TIME.end || moves.topics.iter().all(|moving| moving.name != topic.name) {
+            return Some(took);
+        }
+        tool.client.rest(100, 100).await;
+    }
+}
+
+/// The leader sends a consumer to the follower in its rack (KIP-392).
+async fn expect_nearest_replica(tool: &mut Tool, topic: &TopicInfo, follower: i32) -> Option<()> {
+    let partition = wire::FetchPartition { partition_max_bytes: 1, ..Default::default() };
+    let topics =
+        vec![wire::FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions: vec![partition] }];
+    let request = wire::FetchRequest { rack_id: rack(follower), topics, ..Default::default() };
+    let data = tool.ask_in(&request, 11, i16::MAX).await?.responses.pop()?.partitions.pop()?;
+    tool.expect_codes("a fetch from a rack", [data.error_code], &[OK])?;
+    let expected = if rack(follower) == rack(tool.broker) { -1 } else { follower };
+    tool.expect("the nearest replica", data.preferred_read_replica, expected)
+}
+
+/// Creates a topic that has its only replicas on the broker of this round.
+async fn create(tool: &mut Tool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
+    let name = format!("{}-{suffix}", tool.name);
+    let brokers = [tool.broker];
+    let replicas: Vec<_> = (0..partitions).map(|index| (index, &brokers[..])).collect();
+    let configs = [("min.insync.replicas", "1"), ("segment.bytes", "65536")]
+        .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+    let topic = wire::CreatableTopic { configs: configs.into(), ..assigned(name.clone(), &replicas) };
+    let request = wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, validate_only: false };
+    // Version 7 gives the id.
+    let created = tool.ask_in(&request, 7, i16::MAX).await?.topics.pop()?;
+    tool.expect_codes("a topic on one broker", [created.error_code], &[OK])?;
+    tool.client.rest(SETTLING_MS, SETTLING_MS).await;
+    Some(TopicInfo { name, id: created.topic_id, partitions })
+}
+
+/// Writes one record to each of these partitions, in one request.
+async fn write(
+    tool: &mut Tool,
+    topic: &TopicInfo,
+    partitions: Range<i32>,
+    transactional_id: Option<&String>,
+    builder: impl Fn() -> Builder,
+    value: &str,
+) -> Option<()> {
+    let data = |index| {
+        let mut history = tool.client.world.history();
+        history.partition(topic.key(index)).sent.insert(Bytes::from(value.to_owned()));
+        let mut builder = builder();
+        builder.push(Clock::wall(), None, Some(value.as_bytes()), &[]);
+        wire::PartitionProduceData { index, records: Some(builder.build().bytes().clone()) }
+    };
+    let partition_data = partitions.clone().map(data).collect();
+    let request = wire::ProduceRequest {
+        transactional_id: transactional_id.cloned(),
+        acks: -1,
+        timeout_ms: 2000,
+        topic_data: vec![wire::TopicProduceData {
+            name: topic.name.clone(),
+            topic_id: topic.id,
+            partition_data,
+        }],
+    };
+    // From version 12 on, a write adds its partition to the transaction.
+    let answers = tool.ask_in(&request, 12, i16::MAX).await?.responses.pop()?.partition_responses;
+    tool.expect_codes("a write", answers.iter().map(|answer| answer.error_code), &vec![OK; partitions.len()])
+}
+
+async fn delete(tool: &mut Tool, topic: &TopicInfo) -> Option<()> {
+    let topics = vec![deleted(Some(&topic.name), Uuid::ZERO)];
+    let answer = tool
+        .ask_in(&wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() }, 6, i16::MAX)
+        .await?;
+    tool.expect_codes("a deletion", answer.responses.iter().map(|of| of.error_code), &[OK])
+}

@@ -1,0 +1,166 @@
+//! Gives one name to things of all kinds, and removes them one by one. Each removal must leave all the others as they were.
+
+use super::configs::{self, DELETE, FROM_GROUP, FROM_SUBSCRIPTION, FROM_TOPIC, SET};
+use super::{OK, Tool, acls, quotas, repeats, topics, users};
+use crate::whole::client::{Client, node_host};
+use highwater_core::metadata::resource_type::{CLIENT_METRICS, GROUP, TOPIC};
+use highwater_core::security::scram::Hash;
+use highwater_core::security::{Pattern, Permission, ResourceType};
+use highwater_protocol::{Uuid, messages as wire};
+
+/// What has the name of the round.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Thing {
+    /// With one setting.
+    Topic,
+    Settings {
+        resource_type: i8,
+        source: i8,
+        setting: (&'static str, &'static str),
+    },
+    Quota {
+        entity_type: &'static str,
+        quota: (&'static str, f64),
+    },
+    Rule(ResourceType),
+    User,
+}
+
+const TOPIC_SETTING: (&str, &str) = ("segment.ms", "9000");
+
+const THINGS: [Thing; 9] = [
+    Thing::Topic,
+    Thing::Settings {
+        resource_type: GROUP,
+        source: FROM_GROUP,
+        setting: ("share.delivery.count.limit", "4"),
+    },
+    Thing::Settings {
+        resource_type: CLIENT_METRICS,
+        source: FROM_SUBSCRIPTION,
+        setting: ("interval.ms", "1000"),
+    },
+    Thing::Quota { entity_type: quotas::USER, quota: (quotas::FETCHED, 1.0) },
+    Thing::Quota { entity_type: quotas::CLIENT, quota: (quotas::PRODUCED, 2.0) },
+    Thing::Rule(ResourceType::Topic),
+    Thing::Rule(ResourceType::Group),
+    Thing::Rule(ResourceType::TransactionalId),
+    Thing::User,
+];
+
+/// See the [module](self).
+pub(super) async fn one_name_for_all(tool: &mut Tool) -> Option<()> {
+    let topic_id = repeats::create_topic(tool).await?;
+    for thing in THINGS {
+        thing.add(tool).await?;
+    }
+    fetch_under_the_name(tool).await?;
+    let mut left = THINGS.to_vec();
+    loop {
+        for thing in THINGS {
+            thing.expect(tool, left.contains(&thing)).await?;
+        }
+        if left.is_empty() {
+            return Some(());
+        }
+        let next = tool.client.rng.below(left.len() as u64) as usize;
+        left.remove(next).remove(tool, topic_id).await?;
+    }
+}
+
+/// The user of this name may fetch a byte a second. That does not hold for a client id of this name.
+async fn fetch_under_the_name(tool: &mut Tool) -> Option<()> {
+    let mut client = Client::new(&tool.client.world, tool.client.rng.fork(), tool.name.clone());
+    let partitions = vec![wire::FetchPartition { partition_max_bytes: 1000, ..Default::default() }];
+    let topics =
+        vec![wire::FetchTopic { topic: tool.topic.name.clone(), topic_id: tool.topic.id, partitions }];
+    let request = wire::FetchRequest { topics, ..Default::default() };
+    for _ in 0..2 {
+        let version = client.version::<wire::FetchRequest>();
+        let answer = client.ask_host(&node_host(tool.broker), &request, version).await?;
+        tool.expect("the throttle of a client id that is a user's name", answer.throttle_time_ms, 0)?;
+    }
+    Some(())
+}
+
+impl Thing {
+    async fn add(self, tool: &mut Tool) -> Option<()> {
+        let name = tool.name.clone();
+        match self {
+            Self::Topic => {
+                configs::change(tool, (TOPIC, &name), &[(SET, TOPIC_SETTING.0, Some(TOPIC_SETTING.1))]).await
+            }
+            Self::Settings { resource_type, setting, .. } => {
+                configs::change(tool, (resource_type, &name), &[(SET, setting.0, Some(setting.1))]).await
+            }
+            Self::Quota { entity_type, quota } => {
+                let entry = quotas::entry(&[(entity_type, Some(&name))], &[(quota.0, Some(quota.1))]);
+                quotas::alter(tool, &[entry], false).await
+            }
+            Self::Rule(kind) => {
+                let rule = wire::AclCreation {
+                    resource_type: kind as i8,
+                    principal: format!("User:{name}"),
+                    ..acls::rule(&name, Pattern::Literal, "*", Permission::Allow)
+                };
+                let request = wire::CreateAclsRequest { creations: vec![rule] };
+                repeats::once(tool, &request, |answer| answer.results[0].error_code, OK).await
+            }
+            Self::User => users::add(tool, users::upsertion(&name, Hash::Sha256)).await,
+        }
+    }
+
+    async fn remove(self, tool: &mut Tool, topic_id: Uuid) -> Option<()> {
+        let name = tool.name.clone();
+        match self {
+            Self::Topic => repeats::delete_topic(tool, topic_id).await,
+            Self::Settings { resource_type, setting, .. } => {
+                configs::change(tool, (resource_type, &name), &[(DELETE, setting.0, None)]).await
+            }
+            Self::Quota { entity_type, quota } => {
+                quotas::alter(
+                    tool,
+                    &[quotas::entry(&[(entity_type, Some(&name))], &[(quota.0, None)])],
+                    false,
+                )
+                .await
+            }
+            Self::Rule(kind) => {
+                let filter = wire::DeleteAclsFilter {
+                    resource_type_filter: kind as i8,
+                    pattern_type_filter: Pattern::Literal as i8,
+                    ..acls::deletion(&name)
+                };
+                let request = wire::DeleteAclsRequest { filters: vec![filter] };
+                repeats::once(tool, &request, |answer| answer.filter_results[0].error_code, OK).await
+            }
+            Self::User => users::remove(tool, Hash::Sha256).await,
+        }
+    }
+
+    async fn expect(self, tool: &mut Tool, is_there: bool) -> Option<()> {
+        let name = tool.name.clone();
+        let count = usize::from(is_there);
+        match self {
+            Self::Topic if is_there => {
+                configs::expect_settings(tool, (TOPIC, &name), FROM_TOPIC, &[TOPIC_SETTING]).await
+            }
+            Self::Topic => topics::expect_partitions(tool, &[name], &[]).await.map(drop),
+            Self::Settings { resource_type, source, setting } => {
+                configs::expect_settings(tool, (resource_type, &name), source, &[setting][..count]).await
+            }
+            Self::Quota { entity_type, quota } => {
+                let filter = quotas::filter(&[(entity_type, quotas::EXACT, Some(&name))], false);
+                quotas::expect_values(tool, &filter, &[quota.1][..count]).await
+            }
+            Self::Rule(kind) => {
+                let filter = wire::DescribeAclsRequest {
+                    resource_type_filter: kind as i8,
+                    ..acls::filter(&name, acls::ANY)
+                };
+                acls::expect_count(tool, &filter, count).await
+            }
+            Self::User => users::expect_mechanisms(tool, &[Hash::Sha256][..count]).await,
+        }
+    }
+}

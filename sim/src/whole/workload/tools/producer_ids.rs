@@ -1,0 +1,37 @@
+//! Takes more producer ids from a broker than one block has. No id may come twice.
+
+use super::Tool;
+use crate::whole::client::{BROKER_PORT, node_host};
+use highwater_core::sorted::SortedSet;
+use highwater_protocol::messages as wire;
+
+/// A block has 1,000 ids.
+const BURSTS: usize = 11;
+const REQUESTS_PER_BURST: usize = 100;
+
+/// See the [module](self).
+pub(super) async fn more_than_a_block(tool: &Tool) -> Option<()> {
+    let connection = tool.client.connect(&node_host(tool.broker), BROKER_PORT).await.ok()?;
+    let request = wire::InitProducerIdRequest {
+        transaction_timeout_ms: 60_000,
+        producer_id: -1,
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    let mut ids = SortedSet::new();
+    for _ in 0..BURSTS {
+        let mut burst = Vec::new();
+        for _ in 0..REQUESTS_PER_BURST {
+            burst.push(connection.begin(&request).await.ok()?);
+        }
+        for pending in burst {
+            let answer = pending.answer().await.ok()?;
+            if !answer.error_code.is_error() && !ids.insert(answer.producer_id) {
+                let complaint =
+                    format_args!("broker {} gives producer id {} twice", tool.broker, answer.producer_id);
+                tool.client.world.history().complain("O63", complaint);
+            }
+        }
+    }
+    Some(())
+}

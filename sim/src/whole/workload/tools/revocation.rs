@@ -1,0 +1,71 @@
+//! O57: users and delegation tokens are removed while a connection uses them. It must get no further answer.
+
+use super::users::{self, PASSWORD};
+use super::{OK, Tool, tokens};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_client::{Connection, Login};
+use highwater_core::security::scram::Hash;
+use highwater_protocol::ErrorCode::DelegationTokenNotFound;
+use highwater_protocol::messages as wire;
+
+async fn is_served(connection: &Connection) -> bool {
+    let request = wire::MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    connection.send(&request).await.is_ok()
+}
+
+/// The broker of this round has answered the removal.
+async fn expect_ended(tool: &Tool, connection: &Connection, what: &str) {
+    if is_served(connection).await {
+        let complaint = format_args!("broker {} still serves {what} of {}", tool.broker, tool.name);
+        tool.client.world.history().complain("O57", complaint);
+    }
+}
+
+/// A user loses the credential with which two connections have logged in. Then somebody else gets its name.
+pub(super) async fn of_a_user(tool: &mut Tool) -> Option<()> {
+    let name = tool.name.clone();
+    users::add(tool, users::with_password(&name, Hash::Sha256)).await?;
+    if tool.client.rng.happens(500) {
+        // The user stays, with another mechanism.
+        users::add(tool, users::upsertion(&name, Hash::Sha512)).await?;
+    }
+    let login = Login::Scram(Hash::Sha256, name.clone(), PASSWORD.into());
+    let busy = tool.log_in(&login).await?;
+    let idle = tool.log_in(&login).await?;
+    is_served(&busy).await.then_some(())?;
+
+    users::remove(tool, Hash::Sha256).await?;
+    expect_ended(tool, &busy, "a connection of the removed user").await;
+    users::add(tool, users::upsertion(&name, Hash::Sha256)).await?;
+    expect_ended(tool, &idle, "a connection of the earlier user with the name").await;
+    users::remove(tool, Hash::Sha256).await
+}
+
+/// A creation that is sent twice makes two tokens. One of them is removed twice while in use, and the other one stays.
+pub(super) async fn of_a_token(tool: &Tool) -> Option<()> {
+    let ada = tokens::Session::begin(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
+    let creation = tokens::creation(None, "User");
+    let removed = ada.ask(tool, &creation).await?;
+    let kept = ada.ask(tool, &creation).await?;
+    tool.expect_codes("two tokens", [removed.error_code, kept.error_code], &[OK, OK])?;
+    let password = BASE64_STANDARD.encode(&removed.hmac);
+    let login = Login::DelegationToken(Hash::Sha256, removed.token_id.clone(), password.as_str().into());
+    let connection =
+        tool.client.try_login(&crate::whole::client::node_host(tool.broker), &login).await?.ok()?;
+    is_served(&connection).await.then_some(())?;
+
+    let removal =
+        wire::ExpireDelegationTokenRequest { hmac: removed.hmac.clone(), expiry_time_period_ms: -1 };
+    let sent = tool.client.world.now();
+    let first = ada.ask(tool, &removal).await?.error_code;
+    let second = ada.ask(tool, &removal).await?.error_code;
+    if tool.client.world.now().since(sent) >= super::APPLY_TIME_MAX {
+        return None;
+    }
+    // The broker may have forwarded the first one twice.
+    let expected = if first == DelegationTokenNotFound { first } else { OK };
+    tool.expect_codes("two removals of a token", [first, second], &[expected, DelegationTokenNotFound])?;
+    expect_ended(tool, &connection, "a connection of the removed token").await;
+    tokens::expect_listed(tool, &ada, None, &removed.token_id, false).await?;
+    tokens::expect_listed(tool, &ada, None, &kept.token_id, true).await
+}

@@ -1,0 +1,171 @@
+//! Creates SCRAM users, logs in as them, and removes them.
+
+use super::{OK, Tool, codes, repeats};
+use crate::whole::client::node_host;
+use crate::whole::workload::guarded::LISTENER;
+use highwater_client::{Connection, Login};
+use highwater_core::security::scram::Hash;
+use highwater_protocol::ErrorCode::{
+    DuplicateResource, ResourceNotFound, UnacceptableCredential, UnsupportedSaslMechanism,
+};
+use highwater_protocol::messages as wire;
+
+pub(super) const PASSWORD: &str = "password";
+const ITERATIONS: i32 = 4096;
+
+impl Tool {
+    /// Logs in at the broker of this round, which must let the user in.
+    pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
+        let outcome = self.client.try_login(&node_host(self.broker), login).await?;
+        self.expect(&format!("the refusal of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
+        outcome.ok()
+    }
+
+    /// Whether the broker of this round lets a user in.
+    pub(super) async fn is_let_in(&self, login: &Login) -> Option<bool> {
+        Some(self.client.try_login(&node_host(self.broker), login).await?.is_ok())
+    }
+}
+
+/// A credential whose password nobody knows, which saves hashing one.
+pub(super) fn upsertion(name: &str, hash: Hash) -> wire::ScramCredentialUpsertion {
+    wire::ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism: hash as i8,
+        iterations: ITERATIONS,
+        salt: "salt".into(),
+        salted_password: vec![1; hash.bytes()].into(),
+    }
+}
+
+/// A credential for [`PASSWORD`].
+pub(super) fn with_password(name: &str, hash: Hash) -> wire::ScramCredentialUpsertion {
+    let salted_password = hash.salted_password(PASSWORD.as_bytes(), b"salt", ITERATIONS as u32).into();
+    wire::ScramCredentialUpsertion { salted_password, ..upsertion(name, hash) }
+}
+
+pub(super) async fn add(tool: &mut Tool, credential: wire::ScramCredentialUpsertion) -> Option<()> {
+    let request =
+        wire::AlterUserScramCredentialsRequest { upsertions: vec![credential], deletions: Vec::new() };
+    repeats::once(tool, &request, |answer| answer.results[0].error_code, OK).await
+}
+
+pub(super) fn removal(name: &str, hash: Hash) -> wire::AlterUserScramCredentialsRequest {
+    wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions: vec![deletion(name, hash)] }
+}
+
+/// Removes a credential of the user of this round.
+pub(super) async fn remove(tool: &mut Tool, hash: Hash) -> Option<()> {
+    let request = removal(&tool.name, hash);
+    repeats::once(tool, &request, |answer| answer.results[0].error_code, ResourceNotFound).await
+}
+
+fn deletion(name: &str, hash: Hash) -> wire::ScramCredentialDeletion {
+    wire::ScramCredentialDeletion { name: name.into(), mechanism: hash as i8 }
+}
+
+async fn alter(tool: &mut Tool, request: &wire::AlterUserScramCredentialsRequest) -> Option<()> {
+    let answer = tool.ask(request).await?;
+    tool.expect_codes("a change of credentials", answer.results.iter().map(|of| of.error_code), &[OK])
+}
+
+/// Compares the mechanisms for which the user of this round has a password.
+pub(super) async fn expect_mechanisms(tool: &mut Tool, hashes: &[Hash]) -> Option<()> {
+    let users = Some(vec![wire::UserName { name: tool.name.clone() }]);
+    let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
+    let code = if hashes.is_empty() { ResourceNotFound } else { OK };
+    tool.expect_codes(
+        "a user",
+        codes(answer.error_code, answer.results.iter().map(|of| of.error_code)),
+        &[code],
+    )?;
+    let found: Vec<_> =
+        answer.results[0].credential_infos.iter().map(|info| (info.mechanism, info.iterations)).collect();
+    tool.expect(
+        "the mechanisms",
+        found,
+        hashes.iter().map(|hash| (*hash as i8, ITERATIONS)).collect::<Vec<_>>(),
+    )
+}
+
+/// A user logs in with its password and with no other, until its credential is deleted.
+pub(super) async fn life_of_a_user(tool: &mut Tool) -> Option<()> {
+    let name = tool.name.clone();
+    let [known, other] = *tool.client.rng.pick(&[[Hash::Sha256, Hash::Sha512], [Hash::Sha512, Hash::Sha256]]);
+    let upsertions = vec![with_password(&name, known), upsertion(&name, other)];
+    alter(tool, &wire::AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() }).await?;
+    expect_mechanisms(tool, &Hash::ALL).await?;
+    let login = Login::Scram(known, name.clone(), PASSWORD.into());
+    tool.log_in(&login).await?;
+    let wrong = [
+        Login::Scram(other, name.clone(), PASSWORD.into()),
+        Login::Plain(name.clone(), PASSWORD.into()),
+        Login::Plain("ada".into(), "guess".into()),
+    ];
+    let wrong = tool.client.rng.pick(&wrong);
+    let is_let_in = tool.is_let_in(wrong).await?;
+    tool.expect(&format!("{wrong:?} is let in"), is_let_in, false)?;
+
+    let deletions = Hash::ALL.map(|hash| deletion(&name, hash)).into();
+    alter(tool, &wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions }).await?;
+    expect_mechanisms(tool, &[]).await?;
+    let is_let_in = tool.is_let_in(&login).await?;
+    tool.expect("a deleted user is let in", is_let_in, false)
+}
+
+/// The controller refuses each of these credentials.
+pub(super) async fn refused_changes(tool: &mut Tool) -> Option<()> {
+    let good = |name| upsertion(name, Hash::Sha256);
+    let upsertions = vec![
+        good(""),
+        wire::ScramCredentialUpsertion { mechanism: 3, ..good("a") },
+        wire::ScramCredentialUpsertion { iterations: ITERATIONS - 1, ..good("b") },
+        wire::ScramCredentialUpsertion { salt: "".into(), ..good("c") },
+        wire::ScramCredentialUpsertion { salted_password: "short".into(), ..good("d") },
+        good("e"),
+        good("e"),
+        good("ANONYMOUS"),
+        good("zoë"),
+    ];
+    let request =
+        wire::AlterUserScramCredentialsRequest { upsertions, deletions: vec![deletion("f", Hash::Sha256)] };
+    let answer = tool.ask(&request).await?;
+    let mut results: Vec<_> = answer.results.iter().map(|of| (&of.user, of.error_code)).collect();
+    results.sort_by_key(|(user, _)| *user);
+    let bad = UnacceptableCredential;
+    let expected =
+        [bad, bad, UnsupportedSaslMechanism, bad, bad, bad, DuplicateResource, ResourceNotFound, bad];
+    tool.expect_codes("bad credentials", results.into_iter().map(|(_, code)| code), &expected)?;
+
+    // Carol is the cluster's first user.
+    let users = Some(["a", "a", "carol", "e"].map(|name| wire::UserName { name: name.into() }).into());
+    let answer = tool.ask(&wire::DescribeUserScramCredentialsRequest { users }).await?;
+    let found = codes(answer.error_code, answer.results.iter().map(|of| of.error_code));
+    tool.expect_codes("three users", found, &[DuplicateResource, OK, ResourceNotFound])
+}
+
+/// The broker refuses messages that are no legal login, and lets in a user whose password needs an escape in its settings.
+pub(super) async fn refused_logins(tool: &mut Tool) -> Option<()> {
+    let table: [(&str, &'static [u8]); 7] = [
+        ("PLAIN", b"ada"),
+        ("PLAIN", b"\0ada\0\xff"),
+        ("PLAIN", b"bob\0ada\0password"),
+        ("SCRAM-SHA-256", b"n,,hello"),
+        ("OAUTHBEARER", b"token"),
+        ("OAUTHBEARER", b"n,,\x01auth=Basic token\x01\x01"),
+        ("OAUTHBEARER", b"n,,\x01auth=Bearer token\x01\x01"),
+    ];
+    for _ in 0..3 {
+        let (mechanism, message) = *tool.client.rng.pick(&table);
+        let connection = tool.client.connect(&node_host(tool.broker), LISTENER.1).await.ok()?;
+        let answer =
+            connection.send(&wire::SaslHandshakeRequest { mechanism: mechanism.into() }).await.ok()?;
+        tool.expect_codes(mechanism, [answer.error_code], &[OK])?;
+        let answer =
+            connection.send(&wire::SaslAuthenticateRequest { auth_bytes: message.into() }).await.ok()?;
+        // OAUTHBEARER tells a refusal in a challenge (RFC 7628).
+        let is_refused = answer.error_code.is_error() || answer.auth_bytes.starts_with(b"{");
+        tool.expect(&format!("{mechanism} refuses {}", message.escape_ascii()), is_refused, true)?;
+    }
+    tool.log_in(&Login::Plain("fay".into(), "a'b".into())).await.map(drop)
+}
