@@ -5,7 +5,7 @@ use crate::offsets::EARLIEST;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
-    DescribeLogDirsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    BrokerActivity, DescribeLogDirsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataResponsePartition, PartitionTiers,
 };
 use serde::Serialize;
@@ -104,16 +104,15 @@ pub async fn of_topic(
     partitions.filter_map(|told| Some((told.partition_index, Tiers::of(&told.tiers)?))).collect()
 }
 
-/// Those of these brokers that say that they cannot use the store, each with its reason.
-pub async fn troubles(cluster: &Client, brokers: &[i32]) -> SortedMap<i32, String> {
+/// What each of these brokers says of itself, such as why it cannot use the store. One that does not answer is left out.
+pub async fn activities(cluster: &Client, brokers: &[i32]) -> SortedMap<i32, BrokerActivity> {
     let mut asked = JoinSet::new();
     for id in brokers.iter().copied() {
         let cluster = cluster.clone();
         asked.spawn(async move {
             let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_activity: true };
             let answer = timeout(ANSWER_MAX, cluster.send_to(BrokerId(id), &request)).await.ok()?.ok()?;
-            let trouble = answer.results.into_iter().next()?.activity.into_iter().next()?.store_trouble;
-            (!trouble.is_empty()).then_some((id, trouble))
+            Some((id, answer.results.into_iter().next()?.activity.into_iter().next()?))
         });
     }
     asked.join_all().await.into_iter().flatten().collect()

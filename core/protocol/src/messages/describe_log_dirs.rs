@@ -57,6 +57,9 @@ pub struct BrokerActivity {
     /// Why the broker cannot use its object store; empty if it can, or has none.
     #[kafka(tag = 10000, tagged = "2+")]
     pub store_trouble: String,
+    /// The release that the broker runs; empty before 0.1.5.
+    #[kafka(tag = 10001, tagged = "2+")]
+    pub release: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]

@@ -77,5 +77,6 @@ fn activity(node: &Node) -> BrokerActivity {
         produced_bytes: read(&counters.bytes_in),
         fetched_bytes: read(&counters.bytes_out),
         store_trouble: node.shell().bucket.trouble().unwrap_or_default(),
+        release: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }

@@ -47,6 +47,8 @@ struct Node {
     replicas: usize,
     /// Its replicas that are not in sync; `null` if that is unknown.
     behind: Option<usize>,
+    /// The release that it runs; `null` if it does not answer, or is older than 0.1.5.
+    release: Option<String>,
     /// Why it cannot use the object store, if it says so.
     #[serde(skip_serializing_if = "Option::is_none")]
     store_trouble: Option<String>,
@@ -60,8 +62,8 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let (partitions, stale) = (&seen.partitions, seen.stale);
         let active = brokers.brokers.iter().filter(|broker| !broker.is_fenced);
         let active: Vec<_> = active.map(|broker| broker.broker_id).collect();
-        let (drained, troubles) =
-            tokio::join!(state::drained(&client, &active), tiers::troubles(&client, &active));
+        let (drained, activities) =
+            tokio::join!(state::drained(&client, &active), tiers::activities(&client, &active));
         // An older cluster need not have a quorum to tell of.
         let quorum = match stale {
             None => quorum::ask_soon(&client).await.ok(),
@@ -70,6 +72,7 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let node = |broker: &highwater_protocol::messages::DescribeClusterBroker| {
             let id = broker.broker_id;
             let count = |is: &dyn Fn(&Partition) -> bool| partitions.iter().filter(|p| is(p)).count();
+            let told = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
             Node {
                 id,
                 address: format!("{}:{}", broker.host, broker.port),
@@ -85,7 +88,8 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
                 leads: stale.is_none().then(|| count(&|p| p.leader == Some(id))),
                 replicas: count(&|p| p.replicas.contains(&id)),
                 behind: stale.is_none().then(|| count(&|p| p.missing().contains(&id))),
-                store_trouble: troubles.get(&id).cloned(),
+                release: activities.get(&id).and_then(|it| told(&it.release)),
+                store_trouble: activities.get(&id).and_then(|it| told(&it.store_trouble)),
             }
         };
         let nodes = brokers.brokers.iter().map(node).collect();
@@ -108,7 +112,8 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn human(nodes: &Nodes) -> String {
-    let mut table = table(["NODE", "ADDRESS", "RACK", "STATE", "QUORUM", "LEADS", "REPLICAS", "BEHIND"]);
+    let mut table =
+        table(["NODE", "ADDRESS", "RACK", "STATE", "QUORUM", "LEADS", "REPLICAS", "BEHIND", "RELEASE"]);
     align_right(&mut table, &[0, 5, 6, 7]);
     for node in &nodes.nodes {
         table.add_row([
@@ -120,6 +125,7 @@ fn human(nodes: &Nodes) -> String {
             figure(node.leads),
             node.replicas.to_string(),
             figure(node.behind),
+            node.release.clone().unwrap_or_else(|| "unknown".to_owned()),
         ]);
     }
     let none = || match nodes.stale_seconds {

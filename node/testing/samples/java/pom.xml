@@ -19,7 +19,7 @@
     <dependency>
       <groupId>highwater</groupId>
       <artifactId>highwater-junit</artifactId>
-      <version>0.1.0</version>
+      <version>0.1.5</version>
       <scope>test</scope>
     </dependency>
     <dependency>

@@ -70,6 +70,11 @@ async fn a_node_that_lost_its_disk_is_taken_back_under_its_id() {
     load.go_on(20).await;
     let nodes = cluster.cli(&["cluster", "nodes"]);
     assert!(!nodes.contains("fenced") && !nodes.contains("observer"), "{nodes}");
+    assert_eq!(
+        nodes.matches(&format!(" {}", env!("CARGO_PKG_VERSION"))).count(),
+        3,
+        "each tells its release: {nodes}"
+    );
     // What the new disk holds is as good as what the others hold.
     cluster.node("kill", 1);
     load.finish().await.check(&cluster.bootstrap()).await;
