@@ -57,6 +57,18 @@ pub fn resume(
         records.push(mirror_record(&scope.mirror, Mirror { is_paused: false, ..mirror.clone() }));
     }
     for (topic, copy) in in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_own()) {
+        // A topic cannot lose partitions, so its copy is replaced as a whole.
+        let source = cut.and_then(|cut| cut.catalog.topic(&topic.name));
+        if source
+            .is_some_and(|source| source.partitions < topic.partition_count() && source.id != copy.source_id)
+        {
+            records.push(Record::RemoveTopic { id: topic.id });
+            notes.push(format!(
+                "{} has fewer partitions at the source now. It is deleted here with its settings, and copied anew.",
+                topic.name
+            ));
+            continue;
+        }
         let mut next =
             MirrorTopic { is_paused: false, attempt: copy.attempt.wrapping_add(1), ..copy.clone() };
         let stops = stopped_partitions(topic, reports);

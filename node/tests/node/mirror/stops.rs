@@ -133,3 +133,20 @@ fn a_stop_refuses_a_promotion_and_outlives_both_the_source_and_its_leader() {
     new.until("mirror status", "orders partition 0 has stopped");
     new.says("mirror failover old", 0, "orders partition 0 had stopped (deleted)");
 }
+
+#[test]
+fn a_topic_that_is_created_again_with_fewer_partitions_is_replaced_by_a_truncation() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders --partitions 2");
+    old.produce("orders --partition 1", 0..5);
+    new.mirror(&old);
+    old.done("topic delete orders");
+    old.done("topic create orders --partitions 1");
+    old.produce("orders", 20..28);
+    new.until("mirror status", "deleted and created again");
+    new.says("mirror resume old --truncate --execute", 0, "fewer partitions");
+    new.done("mirror status --wait");
+    new.done("mirror promote old");
+    assert_eq!(new.done("consume orders"), numbers(20..28));
+}
