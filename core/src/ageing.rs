@@ -5,6 +5,7 @@
 //! expire still do, and nothing expires because of the jump. A wall clock that keeps to its new time for long enough is believed.
 
 use crate::guard;
+use crate::time::millis;
 use crate::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
@@ -96,8 +97,4 @@ impl ClockWatch {
 
 const fn is_step(ms: i64) -> bool {
     ms.saturating_abs() <= STEP_MS_MAX
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

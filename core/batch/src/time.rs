@@ -98,6 +98,21 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
+/// A duration in milliseconds, and `i64::MAX` at most.
+pub fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// The same for a field of a message that has 32 bits.
+pub fn millis_i32(time: Duration) -> i32 {
+    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// The milliseconds of such a field as a duration. A negative number is no time.
+pub fn from_millis(ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

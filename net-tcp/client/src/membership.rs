@@ -9,6 +9,7 @@ use highwater_core::client::consumer::{Assignment, Position, Subscriber, assign_
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
+use highwater_core::time::millis_i32;
 use highwater_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopicPartition,
     HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, LeaveGroupRequest,
@@ -129,8 +130,8 @@ impl<D: Dial> Membership<D> {
         let joined = coordinator
             .send(&JoinGroupRequest {
                 group_id: self.options.group_id.clone(),
-                session_timeout_ms: millis(self.options.session_max),
-                rebalance_timeout_ms: millis(self.options.rebalance_max),
+                session_timeout_ms: millis_i32(self.options.session_max),
+                rebalance_timeout_ms: millis_i32(self.options.rebalance_max),
                 member_id: self.member_id.clone(),
                 group_instance_id: self.options.instance_id.clone(),
                 protocol_type: PROTOCOL_TYPE.into(),
@@ -440,8 +441,4 @@ fn lanes(assignment: &Assignment) -> Vec<Lane> {
 
 pub(super) fn refused(code: ErrorCode) -> Result<(), ClientError> {
     if code.is_error() { Err(ClientError::kafka(code)) } else { Ok(()) }
-}
-
-pub(super) fn millis(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }

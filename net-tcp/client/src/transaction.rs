@@ -3,12 +3,13 @@
 //! It speaks the protocol of KIP-890, which Apache Kafka has since 4.0: brokers add partitions to the transaction, and each
 //! transaction has its own epoch. So nothing that one transaction has sent can land in the next.
 
-use super::membership::{millis, refused};
+use super::membership::refused;
 use super::producer::Sending;
 use super::{Acks, ClientError, Cluster, Dial, InFlight, Producer, ProducerOptions, SendError};
 use highwater_core::client::consumer::Position;
 use highwater_core::client::producer::{Accumulator, Lane, NewRecord};
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId};
+use highwater_core::time::millis_i32;
 use highwater_protocol::messages::{
     EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
@@ -144,7 +145,7 @@ impl<D: Dial> TransactionalProducer<D> {
     async fn init(&mut self) -> Result<(), ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.own.transactional_id.clone()),
-            transaction_timeout_ms: millis(self.own.timeout),
+            transaction_timeout_ms: millis_i32(self.own.timeout),
             producer_id: self.identity.0.0,
             producer_epoch: self.identity.1.0,
         };

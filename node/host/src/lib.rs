@@ -9,11 +9,11 @@ pub mod text;
 
 pub use address::{CLIENT_PORT, HostPort};
 
-use highwater_core::time::Timestamp;
+use highwater_core::time::{Timestamp, millis};
 use std::time::SystemTime;
 
 /// The machine's wall clock; before 1970 it reads 0. A node asks its own clock, which a test can advance.
 pub fn wall_time() -> Timestamp {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
+    Timestamp(millis(since_1970))
 }

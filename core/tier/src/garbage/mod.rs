@@ -47,6 +47,7 @@ use crate::store::{Listed, Store, StoreError, StoreErrorKind};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::time::Timestamp;
+use highwater_core::time::millis;
 use highwater_core::{guard, planted};
 use named::{Named, NamedError};
 use std::fmt;
@@ -360,8 +361,4 @@ impl Run<'_> {
         self.swept.skipped += 1;
         self.swept.first_error.get_or_insert(error);
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

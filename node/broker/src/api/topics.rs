@@ -7,6 +7,7 @@ use crate::api::authorization::{Access, lacks};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;
+use highwater_core::time::millis_i32;
 use highwater_protocol::messages::{
     CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
     CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult, DeleteTopicsRequest,
@@ -57,7 +58,7 @@ pub(super) fn create(call: Call<'_>, mut request: CreateTopicsRequest) {
             error_message: Some(quota_message()),
             ..Default::default()
         });
-        let throttle_time_ms = millis(wait);
+        let throttle_time_ms = millis_i32(wait);
         let response = CreateTopicsResponse { throttle_time_ms, topics: topics.chain(denied).collect() };
         return call.responder.send_throttled(&response, wait);
     }
@@ -100,7 +101,7 @@ pub(super) fn delete(call: Call<'_>, mut request: DeleteTopicsRequest) {
             error_message: Some(quota_message()),
         });
         let response = DeleteTopicsResponse {
-            throttle_time_ms: millis(wait),
+            throttle_time_ms: millis_i32(wait),
             responses: responses.chain(denied).collect(),
         };
         return call.responder.send_throttled(&response, wait);
@@ -179,7 +180,7 @@ pub(super) fn create_partitions(call: Call<'_>, mut request: CreatePartitionsReq
             error_message: Some(quota_message()),
         });
         let response = CreatePartitionsResponse {
-            throttle_time_ms: millis(wait),
+            throttle_time_ms: millis_i32(wait),
             results: results.chain(denied).collect(),
         };
         return call.responder.send_throttled(&response, wait);
@@ -209,8 +210,4 @@ fn admit(call: &Call<'_>, partitions: i32) -> Result<(), Duration> {
 
 fn quota_message() -> String {
     "the controller mutation quota has been exceeded".to_owned()
-}
-
-fn millis(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }

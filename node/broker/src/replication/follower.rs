@@ -1,7 +1,7 @@
 //! A fetcher's cell: the [`Fetcher`] of one leader, its task, and the delivery of what the leader answers.
 
+use super::Replication;
 use super::throttle;
-use super::{Replication, millis};
 use crate::runtime::cell::CellLock;
 use crate::view::View;
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use highwater_core::replica::{
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use highwater_core::time::from_millis;
 use highwater_core::transport::{Class, Frame, FrameKind, LinkEvent};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,8 +53,8 @@ pub(super) struct FetcherCell {
 /// How long a follower waits for its leader's answer, and after a failure.
 pub fn fetcher_config(settings: &BrokerConfig) -> FetcherConfig {
     FetcherConfig {
-        response_max: millis(settings.replica_fetch_wait_ms_max) + RESPONSE_SLACK,
-        backoff_max: millis(settings.replica_fetch_backoff_ms),
+        response_max: from_millis(settings.replica_fetch_wait_ms_max) + RESPONSE_SLACK,
+        backoff_max: from_millis(settings.replica_fetch_backoff_ms),
     }
 }
 

@@ -3,9 +3,9 @@
 //! Serving runs on whichever task brings news: the follower's connection with a fetch, this session's own task when a
 //! watch has fired or a wait is over. Watches fire inside of other cells' steps, so they only note a slot and ring.
 
+use super::Replication;
 use super::cold::{self, ColdReads};
 use super::throttle;
-use super::{Replication, millis};
 use crate::partition::{Partition, Waiter, Woken};
 use crate::storage::log::ReadPlan;
 use crate::storage::region::FollowerPart;
@@ -22,6 +22,7 @@ use highwater_core::replica::{
 };
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use highwater_core::time::from_millis;
 use highwater_core::transport::{Class, FRAME_PARTS_MAX, Frame, FrameKind, Part};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -218,7 +219,7 @@ impl SessionCell {
 /// How long a leader keeps a follower's fetch, and how much it answers.
 pub fn session_config(settings: &BrokerConfig) -> SessionConfig {
     SessionConfig {
-        wait_max: millis(settings.replica_fetch_wait_ms_max),
+        wait_max: from_millis(settings.replica_fetch_wait_ms_max),
         offsets_linger: OFFSETS_LINGER,
         partition_bytes_max: settings.replica_fetch_bytes_max,
         response_bytes_max: settings.replica_fetch_response_bytes_max,

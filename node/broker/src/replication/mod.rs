@@ -288,8 +288,3 @@ impl LinkWatcher for Replication {
         }
     }
 }
-
-/// The setting of so many milliseconds.
-fn millis(ms: i32) -> std::time::Duration {
-    std::time::Duration::from_millis(u64::try_from(ms).unwrap_or(0))
-}

@@ -6,11 +6,12 @@
 use super::background::{Bell, WeakBell};
 use highwater_core::ageing::{ClockNews, ClockWatch, Jump};
 use highwater_core::sync::Mutex;
+use highwater_core::time::millis;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Reads the time for machines, which have no clock of their own. Clones show the same time.
@@ -217,8 +218,4 @@ impl Clock {
             forward.workers.lock().push(bell.downgrade());
         }
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

@@ -85,11 +85,11 @@ impl State {
     fn turn(&mut self, house: &House) -> Duration {
         let config = house.view.broker_config();
         let now = house.shell.clock.mono();
-        let checkpoint_interval = millis(i64::from(config.log_flush_checkpoint_interval_ms));
+        let checkpoint_interval = interval(i64::from(config.log_flush_checkpoint_interval_ms));
         let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
         self.clock_jumps.look(house, checkpoint_interval);
-        let initial = millis(config.log_initial_task_delay_ms);
-        let retention_interval = millis(config.log_retention_check_interval_ms);
+        let initial = interval(config.log_initial_task_delay_ms);
+        let retention_interval = interval(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
             let partitions = house.view.partition_table().all();
             self.outdated.retain(house, &partitions, now);
@@ -97,7 +97,7 @@ impl State {
             self.watch_disk(house);
             self.retention_at = Some(now + retention_interval);
         }
-        let backoff = millis(config.log_cleaner_backoff_ms);
+        let backoff = interval(config.log_cleaner_backoff_ms);
         if *self.cleaning_at.get_or_insert(now + initial) <= now {
             let goes_on = config.log_cleaner && self.cleaner.clean(house);
             let rest = if goes_on { Duration::ZERO } else { backoff };
@@ -202,7 +202,7 @@ impl Outdated {
         let mut next = None;
         self.partitions.retain(|partition| match partition.with_log(|log| log.remove_doomed(wall)) {
             Ok(Ok(Some(due))) => {
-                let at = now + millis(due.ms_since(wall));
+                let at = now + interval(due.ms_since(wall));
                 next = Some(next.map_or(at, |next: Instant| next.min(at)));
                 true
             }
@@ -236,7 +236,7 @@ impl Deleted {
     /// Removes those whose time is over: the broker's `log.segment.delete.delay.ms`, as in Kafka not the topic's own,
     /// which may be gone. It is for whoever still reads them.
     fn remove_due(&mut self, house: &House, now: Instant) {
-        let later = now + millis(house.view.broker_config().log_delete_delay_ms);
+        let later = now + interval(house.view.broker_config().log_delete_delay_ms);
         for DeletedLog { dir, is_read } in house.data_dir.take_deleted() {
             self.waiting.push_back(Waiting { at: if is_read { later } else { now }, dir, has_failed: false });
         }
@@ -257,7 +257,7 @@ impl Deleted {
     }
 }
 
-fn millis(ms: i64) -> Duration {
+fn interval(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(1))
 }
 

@@ -1,9 +1,9 @@
 //! How a member comes, stays and goes, whichever protocol it speaks.
 
+use crate::time::from_millis;
 use highwater_protocol::ErrorCode;
 
 use super::super::audit::session;
-use super::super::classic::millis;
 use super::super::history::in_words;
 use super::super::records::STRING_BYTES_MAX;
 use super::super::{GroupPlanner, GroupTimer};
@@ -256,7 +256,7 @@ impl GroupPlanner<'_> {
     }
 
     pub(super) fn keep_alive(&mut self, group: &AssignedGroup, member_id: &str) {
-        let timeout = millis(group.members[member_id].profile.session_timeout_ms);
+        let timeout = from_millis(group.members[member_id].profile.session_timeout_ms);
         self.plan.arm(session(&group.id, member_id), self.now.mono + timeout);
     }
 }

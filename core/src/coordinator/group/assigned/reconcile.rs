@@ -1,9 +1,9 @@
 //! The way of one member from what it holds to its target: it lets go, gets the group's epoch, and gets what is free.
 
-use super::super::classic::millis;
 use super::super::{GroupEvent, GroupPlanner, GroupTimer};
 use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, Role};
 use super::{AssignedGroup, Member, Partitions};
+use crate::time::from_millis;
 use crate::{guard, planted};
 
 impl Member {
@@ -154,7 +154,7 @@ impl GroupPlanner<'_> {
         let member = group.member_mut(member_id);
         member.awaited_since = is_awaited.then_some(self.now.mono);
         match is_awaited {
-            true => self.plan.arm(timer, self.now.mono + millis(member.profile.rebalance_timeout_ms)),
+            true => self.plan.arm(timer, self.now.mono + from_millis(member.profile.rebalance_timeout_ms)),
             false => planted!(ReleaseEndsDeadline, (), self.plan.cancel(timer)),
         }
     }

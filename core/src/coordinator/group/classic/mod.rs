@@ -17,6 +17,7 @@ mod membership;
 mod rebalance;
 mod sync;
 
+use crate::time::from_millis;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -112,15 +113,11 @@ impl Member {
     }
 
     fn session_timeout(&self) -> Duration {
-        millis(self.session_timeout_ms)
+        from_millis(self.session_timeout_ms)
     }
 }
 
 /// A time-out from the wire; a negative one has passed already.
-pub(super) fn millis(ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
-}
-
 /// A group of the classic protocol. Volatile, all of it: the log has its last complete generation.
 #[derive(Clone, Debug)]
 pub struct ClassicGroup {
@@ -290,7 +287,7 @@ impl ClassicGroup {
 
     /// The longest of the members' rebalance time-outs.
     fn rebalance_timeout(&self) -> Duration {
-        millis(self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0))
+        from_millis(self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0))
     }
 
     fn insert(&mut self, member: Member) {

@@ -1,12 +1,13 @@
 //! The rebalance: it begins, waits for the members, and forms the next generation.
 
+use crate::time::from_millis;
 use std::time::Duration;
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{GroupMetadataValue, JoinGroupResponse, SyncGroupResponse};
 
 use super::super::{GroupEvent, GroupPlanner, GroupReply, GroupTimer, records};
-use super::{ClassicGroup, ClassicGroupState, InitialDelay, millis};
+use super::{ClassicGroup, ClassicGroupState, InitialDelay};
 use crate::ids::Token;
 
 /// With these assignors members give up all their partitions in each rebalance.
@@ -284,7 +285,7 @@ impl GroupPlanner<'_> {
     }
 
     pub(super) fn arm_pending(&mut self, group: &ClassicGroup, member_id: &str, session_timeout_ms: i32) {
-        self.arm_session_for(group, member_id, millis(session_timeout_ms));
+        self.arm_session_for(group, member_id, from_millis(session_timeout_ms));
     }
 
     pub(in super::super) fn cancel_session(&mut self, group: &ClassicGroup, member_id: &str) {

@@ -6,9 +6,9 @@ use super::super::records::{PartitionOrTask, Role};
 use super::super::{AssignedGroup, Member, Partitions};
 use super::Progress;
 use crate::config::AssignedGroupConfig;
-use crate::coordinator::group::classic::millis;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use crate::time::from_millis;
 
 impl Progress {
     /// Whether the member has not reported yet, and is not known as one that never does.
@@ -20,7 +20,7 @@ impl Progress {
     pub(super) fn becomes_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
         let since = *self.first_heartbeat_at.get_or_insert(now);
         let is_late =
-            self.may_still_report() && now.since(since) > 2 * millis(config.task_offset_interval_ms);
+            self.may_still_report() && now.since(since) > 2 * from_millis(config.task_offset_interval_ms);
         self.is_overdue |= is_late;
         is_late
     }
