@@ -1,5 +1,6 @@
 //! The rules of ARCHITECTURE.md that neither compiler nor clippy sees, checked by reading the sources.
 
+mod habits;
 mod settings;
 
 use std::collections::BTreeSet;
