@@ -13,7 +13,6 @@ pub struct SegmentSummary {
     pub base_offset: Offset,
     /// The offset behind its last record: the base offset of the next segment, or the log's end.
     pub next_offset: Offset,
-    /// Its size.
     pub size_bytes: u64,
     /// Its largest record timestamp; of the file's last change if it has no record that has one.
     pub max_timestamp: Timestamp,

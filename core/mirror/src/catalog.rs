@@ -43,7 +43,6 @@ pub struct Catalog {
 /// A topic of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceTopic {
-    /// Its name.
     pub name: String,
     /// Its id; zero if the source has none.
     pub id: TopicId,

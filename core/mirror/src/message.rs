@@ -45,7 +45,6 @@ pub enum Command {
     /// One attempt to promote all these topics together. Answered by [`Answer::Waiting`] or [`Answer::Promoted`]. The promotion
     /// lapses if no further attempt comes for [`crate::promotion::LAPSE`].
     Promote {
-        /// Which.
         scope: Scope,
         /// First denies writes at the source by an ACL.
         fences: bool,
@@ -77,14 +76,12 @@ pub enum Command {
         name: String,
         /// What it copies.
         mirror: Box<Mirror>,
-        /// Its options.
         options: Box<MirrorOptions>,
     },
     /// What would a new mirror find, if its source had this catalog? Changes nothing. Answered by [`Answer::Found`].
     Preview {
         /// What it would copy.
         mirror: Box<Mirror>,
-        /// Its options.
         options: Box<MirrorOptions>,
         /// What the command has read.
         catalog: Box<Catalog>,
@@ -93,7 +90,6 @@ pub enum Command {
     Attach {
         /// The mirror's name.
         mirror: String,
-        /// The groups.
         groups: Vec<String>,
         /// Without this nothing changes.
         executes: bool,
@@ -112,7 +108,6 @@ pub struct AttachedOffset {
     pub group: String,
     /// The topic's name.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// What the group had here.
     pub from: Option<i64>,

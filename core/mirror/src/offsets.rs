@@ -31,9 +31,7 @@ pub struct SourceGroup {
 pub struct SourceOffset {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionIndex,
-    /// The offset.
     pub offset: Offset,
     /// What the client wrote beside it.
     pub metadata: String,

@@ -42,7 +42,6 @@ pub struct Selection {
 /// What becomes of a topic of the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// It is copied.
     Copied,
     /// Each cluster has its own.
     Internal,

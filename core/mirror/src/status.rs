@@ -15,7 +15,6 @@ pub type Reports = SortedMap<TopicPartition, PartitionReport>;
 /// A mirror as the active controller sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStatus {
-    /// Its name.
     pub name: String,
     /// What it copies. The client's settings are left out.
     pub mirror: Mirror,

@@ -155,7 +155,6 @@ macro_rules! apis {
 
         /// The body of a request that is served. Produce and Fetch are views, so that records are not copied.
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, reason = "each is the request of its name")]
         pub enum RequestBody {
             $($name($body),)*
         }
@@ -185,7 +184,6 @@ macro_rules! apis {
 
         /// The body of a response that is served.
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, reason = "each is the response of its name")]
         pub enum ResponseBody {
             $($name($response),)*
         }

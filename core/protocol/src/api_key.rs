@@ -5,7 +5,6 @@ macro_rules! api_keys {
         /// An API by Kafka's name and number. Having a number here says nothing of being served; see [`crate::API_TABLE`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        #[allow(missing_docs, reason = "the names are Kafka's")]
         pub enum ApiKey {
             $($name = $code,)*
         }

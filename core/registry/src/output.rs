@@ -13,7 +13,6 @@ pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// The status.
     pub status: u16,
     /// JSON, or the text of a schema.
     pub body: Bytes,

@@ -8,7 +8,6 @@ use highwater_schema::json::shortened;
 
 /// The `error_code` of a refusal. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "docs/schema-registry-api.md explains each")]
 pub enum Code {
     BadRequest = 400,
     Unauthenticated = 40101,

@@ -65,7 +65,6 @@ const APPENDED_TOGETHER_MAX: usize = 256;
 /// The result of an operation on a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogResult<T> {
-    /// It is done.
     Done(T),
     /// The log has failed. The host has logged why.
     Failed,
@@ -159,7 +158,6 @@ impl<W, L: 'static> Cell<W, L> {
         }
     }
 
-    /// The replica.
     pub const fn replica(&self) -> &Replica {
         &self.replica
     }

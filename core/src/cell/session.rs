@@ -21,7 +21,6 @@ use crate::time::Instant;
 /// What a session asks of a partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
-    /// Which.
     pub partition: TopicPartition,
     /// Who asks, and where that stands.
     pub fetch: FollowerFetch,

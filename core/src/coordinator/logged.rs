@@ -7,7 +7,6 @@ use crate::ids::{ProducerEpoch, ProducerId};
 /// The producer of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Producer {
-    /// Its id.
     pub id: ProducerId,
     /// Its session.
     pub epoch: ProducerEpoch,

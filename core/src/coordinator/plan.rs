@@ -22,7 +22,6 @@ pub(crate) struct PlannedReply<R> {
     pub(crate) token: Token,
     /// What they are told.
     pub(crate) reply: R,
-    /// When.
     pub(crate) when: ReplyWhen,
 }
 

@@ -88,14 +88,12 @@ pub enum Input<C: Coordinator> {
     },
     /// An append is in the log.
     Appended {
-        /// Which.
         id: AppendId,
         /// The offset after its last record.
         end: Offset,
     },
     /// An append is not in the log, or nobody knows.
     AppendFailed {
-        /// Which.
         id: AppendId,
         /// The replica's reason.
         error: ErrorCode,

@@ -23,7 +23,6 @@ const FINAL_EPOCH: i32 = -1;
 pub struct SessionRequest {
     /// The session's id; 0 for none.
     pub session_id: i32,
-    /// The epoch.
     pub epoch: i32,
     /// Whether the request names topics by id. A session never changes that.
     pub uses_topic_ids: bool,

@@ -50,7 +50,6 @@ impl BrokerRegistration {
 /// A setting for which the cluster does not follow a node's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overruled {
-    /// Which.
     pub name: &'static str,
     /// What the file says, or the default.
     pub own: String,

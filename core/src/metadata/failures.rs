@@ -51,7 +51,6 @@ impl Failures {
         self.remove(|of, broker, _| of == partition && !replicas.contains(&broker));
     }
 
-    /// A topic is gone.
     pub(super) fn topic_is_gone(&mut self, topic: TopicId) {
         self.remove(|of, _, _| of.topic_id == topic);
     }

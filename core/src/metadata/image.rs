@@ -22,9 +22,7 @@ use std::sync::Arc;
 /// A topic and its partitions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topic {
-    /// Its id.
     pub id: TopicId,
-    /// Its name.
     pub name: Arc<str>,
     /// Its partitions, 0 and on.
     pub partitions: CowMap<PartitionIndex, PartitionState>,

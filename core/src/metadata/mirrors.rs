@@ -59,7 +59,6 @@ pub struct MirrorOptions {
 /// The offsets of one partition that the source deleted before they were copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedOffsets {
-    /// Which partition.
     pub partition: PartitionIndex,
     /// How many, without those that the operator has accepted.
     pub count: i64,
@@ -107,7 +106,6 @@ pub enum MirrorPhase {
 /// An order to cut a partition's copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorCut {
-    /// Which partition.
     pub partition: PartitionIndex,
     /// The leader epoch that began with the order. A log that has batches of it, or of a later one, was cut already.
     pub leader_epoch: LeaderEpoch,
@@ -118,7 +116,6 @@ pub struct MirrorCut {
 /// A rule that a mirror has brought. Only those are removed when the source removes them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CopiedRule {
-    /// An ACL.
     Acl(Acl),
     /// One quota of some clients, by its key.
     Quota(QuotaEntity, String),

@@ -83,7 +83,6 @@ pub struct DiskReport {
 /// How a replica is on the broker that tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaHealth {
-    /// Of which partition.
     pub partition: TopicPartition,
     /// Whether its log failed or is corrupt. If not, it was made anew and holds nothing of the log that failed.
     pub is_failed: bool,
@@ -123,7 +122,6 @@ pub struct BrokerHeartbeat {
 /// A leader wants its partition's ISR changed, if nothing else has changed it since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartition {
-    /// Which partition.
     pub partition: TopicPartition,
     /// The epoch of the leadership that wants it.
     pub leader_epoch: LeaderEpoch,
@@ -202,7 +200,6 @@ pub struct AlteredPartition {
     pub leader_epoch: LeaderEpoch,
     /// The registration that says so.
     pub partition_epoch: PartitionEpoch,
-    /// Its ISR.
     pub isr: Vec<BrokerId>,
 }
 

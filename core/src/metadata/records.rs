@@ -28,49 +28,25 @@ pub enum Record {
         id: String,
     },
     /// A new topic, still without partitions.
-    Topic {
-        /// Its id.
-        id: TopicId,
-        /// Its name.
-        name: String,
-    },
+    Topic { id: TopicId, name: String },
     /// A topic ceased to exist, with its partitions and settings.
-    RemoveTopic {
-        /// Its id.
-        id: TopicId,
-    },
+    RemoveTopic { id: TopicId },
     /// A new partition.
     Partition {
-        /// Which.
         partition: TopicPartition,
         /// Who holds and leads it.
         state: PartitionState,
     },
     /// Leader, ISR or replicas of a partition changed.
     PartitionChange {
-        /// Which.
         partition: TopicPartition,
         /// Who holds and leads it from now on.
         state: PartitionState,
     },
     /// A setting was made or, without a value, unmade.
-    Config {
-        /// Whose.
-        resource: ConfigResource,
-        /// Which.
-        name: String,
-        /// To what.
-        value: Option<String>,
-    },
+    Config { resource: ConfigResource, name: String, value: Option<String> },
     /// A client quota was set or, without a value, removed (KIP-546).
-    ClientQuota {
-        /// Whose.
-        entity: QuotaEntity,
-        /// Which.
-        key: String,
-        /// To what.
-        value: Option<f64>,
-    },
+    ClientQuota { entity: QuotaEntity, key: String, value: Option<f64> },
     /// A broker's process announced itself. It is fenced until a `BrokerChange` says otherwise.
     RegisterBroker {
         /// Which broker.
@@ -103,13 +79,11 @@ pub enum Record {
     Feature {
         /// Such as `metadata.version`.
         name: String,
-        /// Its level.
         level: i16,
     },
     /// A replica's log failed, or was made anew after it had. It is failed no more, either, once its broker has
     /// another registration or the replica is removed.
     ReplicaHealth {
-        /// Of which partition.
         partition: TopicPartition,
         /// On which broker.
         broker: BrokerId,
@@ -124,7 +98,6 @@ pub enum Record {
     Security(SecurityRecord),
     /// The object store holds something else of a partition; from [`FORMAT_TIERING`](super::FORMAT_TIERING) on.
     Pointer {
-        /// The partition.
         partition: TopicPartition,
         /// What it holds from now on.
         pointer: Pointer,
@@ -143,7 +116,6 @@ pub enum Record {
     Mirror(MirrorRecord),
     /// A broker's disk has a fault, or is well again; from level 7 on.
     DiskHealth {
-        /// Which broker.
         broker: BrokerId,
         /// Of which registration; a change of an older one is void.
         epoch: BrokerEpoch,

@@ -26,7 +26,6 @@ const PRODUCER_ID_LEAP: i64 = 1 << 24;
 /// The node that begins a new quorum.
 #[derive(Clone, Debug)]
 pub struct Survivor<'a> {
-    /// Its id.
     pub id: BrokerId,
     /// The other voters of the lost quorum.
     pub lost_voters: &'a [BrokerId],
@@ -41,7 +40,6 @@ pub struct Survivor<'a> {
 pub struct FoundPartition {
     /// The name of its topic.
     pub topic: String,
-    /// Which it is.
     pub id: TopicPartition,
     /// The leader epoch of its last batch.
     pub last_epoch: LeaderEpoch,

@@ -39,7 +39,6 @@ const RESTORED: [&str; 3] =
 /// The cluster that is to take a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
-    /// Its id.
     pub cluster_id: String,
     /// See [`MetadataImage::store_mark`].
     pub store_mark: Option<u64>,
@@ -59,16 +58,13 @@ pub struct Survey {
     pub compacts_by_default: bool,
     /// Its brokers and voters that do not run.
     pub absent_nodes: Vec<BrokerId>,
-    /// Its topics.
     pub topics: Vec<PresentTopic>,
 }
 
 /// A topic of a [`Survey`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresentTopic {
-    /// Its id.
     pub id: TopicId,
-    /// Its name.
     pub name: String,
     /// Whether the cluster has it for itself.
     pub is_internal: bool,
@@ -79,7 +75,6 @@ pub struct PresentTopic {
 pub struct Restoration {
     /// For a whole cluster, the generation of the store that the new one has claimed. Without it, there are topics alone.
     pub generation: Option<u32>,
-    /// The topics.
     pub topics: Vec<RestoredTopic>,
     /// Default settings, settings of groups, quotas, users and ACLs: see [`is_restored`].
     pub records: Vec<Record>,

@@ -125,7 +125,6 @@ pub fn control_records(batch: &Bytes) -> Result<Vec<(Offset, ControlRecord)>, Ba
 /// A batch of the metadata log as it is stored, header first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
-    /// Its header.
     pub header: BatchHeader,
     /// All of it.
     pub bytes: Bytes,

@@ -10,11 +10,9 @@ use crate::time::Instant;
 pub struct QuorumStatus {
     /// The leader, if one is known.
     pub leader: Option<ReplicaKey>,
-    /// The epoch.
     pub epoch: LeaderEpoch,
     /// Exclusive; everything below is committed.
     pub high_watermark: Offset,
-    /// The voters.
     pub voters: Vec<ReplicaStatus>,
     /// Replicas that fetch and do not vote.
     pub observers: Vec<ReplicaStatus>,
@@ -23,7 +21,6 @@ pub struct QuorumStatus {
 /// How far one replica is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Which.
     pub replica: ReplicaKey,
     /// Its log end; `None` if it was not heard in this epoch.
     pub log_end: Option<Offset>,

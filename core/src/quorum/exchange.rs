@@ -78,7 +78,6 @@ pub enum Input {
     Received {
         /// Who.
         from: ReplicaKey,
-        /// What.
         message: Message,
         /// Batches or a piece of a snapshot.
         payload: Bytes,
@@ -100,7 +99,6 @@ pub enum Input {
     SnapshotTaken(SnapshotId),
     /// [`Effect::InstallSnapshot`] is done.
     SnapshotInstalled {
-        /// Which.
         id: SnapshotId,
         /// The voters at its end; `None` if it holds none.
         voters: Option<VoterSet>,
@@ -143,7 +141,6 @@ pub enum Effect {
     Send {
         /// Whom.
         to: BrokerId,
-        /// What.
         message: Message,
     },
     /// Answer a fetch with the log's batches in the range, as many whole ones as fit one frame.
@@ -177,7 +174,6 @@ pub enum Effect {
     AdvanceLogStart(SnapshotId),
     /// Write a piece of a snapshot that is being fetched. A storage effect.
     WriteSnapshot {
-        /// Which.
         id: SnapshotId,
         /// Where; 0 begins anew.
         position: u64,
@@ -198,7 +194,6 @@ pub enum Effect {
     },
     /// The answer to [`Input::AddVoter`] or [`Input::RemoveVoter`].
     VoterChange {
-        /// Which.
         token: Token,
         /// Done, or why not.
         result: Result<(), VoterChangeError>,
@@ -259,7 +254,6 @@ pub enum Event {
     Resigned {
         /// In which epoch it led.
         epoch: LeaderEpoch,
-        /// Why.
         why: &'static str,
         /// Whether it was asked to, as its node stops in good order.
         is_asked: bool,

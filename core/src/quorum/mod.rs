@@ -216,7 +216,6 @@ impl Quorum {
         self.stored
     }
 
-    /// What it is.
     pub const fn role(&self) -> &Role {
         &self.role
     }

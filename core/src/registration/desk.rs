@@ -106,7 +106,6 @@ pub enum Duty {
 pub struct Asker {
     /// Who.
     pub from: BrokerId,
-    /// What.
     pub request: Arc<BrokerRequest>,
 }
 

@@ -85,7 +85,6 @@ pub enum Input {
     ProposePointer(PointerProposal),
     /// A replica's log failed, or was made anew after that.
     Health {
-        /// Of which partition.
         partition: TopicPartition,
         /// Which of the two.
         is_failed: bool,
@@ -108,7 +107,6 @@ pub enum Effect {
     Send {
         /// Who that is.
         to: BrokerId,
-        /// The request.
         request: BrokerRequest,
     },
     /// The broker is registered under this epoch, which its requests carry from now on. It is to be remembered on the disk:

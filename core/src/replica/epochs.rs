@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// One epoch's first offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The epoch.
     pub epoch: LeaderEpoch,
     /// The offset of its first record, or where it would be.
     pub start: Offset,

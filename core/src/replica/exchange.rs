@@ -32,7 +32,6 @@ pub enum Input {
     Follow {
         /// The new leader; none while there is no one to lead.
         leader: Option<BrokerId>,
-        /// Its epoch.
         leader_epoch: LeaderEpoch,
         /// The registration that says so.
         partition_epoch: PartitionEpoch,
@@ -246,11 +245,8 @@ pub struct IsrMember {
 /// A partition's registration after an accepted proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrAccepted {
-    /// Its leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its partition epoch.
     pub partition_epoch: PartitionEpoch,
-    /// Its ISR.
     pub isr: Vec<BrokerId>,
 }
 

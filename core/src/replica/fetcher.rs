@@ -68,36 +68,24 @@ pub enum FetcherInput {
 pub enum PartitionChange {
     /// It is followed here, and stands there.
     Follow {
-        /// Which.
         partition: TopicPartition,
         /// Where its log ends.
         position: FetchPosition,
     },
     /// It stands there, if it is still followed here in that epoch.
     Moved {
-        /// Which.
         partition: TopicPartition,
         /// Where its log ends.
         position: FetchPosition,
     },
     /// It is not followed here any more.
-    Unfollow {
-        /// Which.
-        partition: TopicPartition,
-    },
+    Unfollow { partition: TopicPartition },
     /// What was delivered is not done with; where it stands will be told.
-    Busy {
-        /// Which.
-        partition: TopicPartition,
-    },
+    Busy { partition: TopicPartition },
     /// What was delivered could not be taken; it is asked for again after a pause.
-    Failed {
-        /// Which.
-        partition: TopicPartition,
-    },
+    Failed { partition: TopicPartition },
     /// It is throttled, and the quota is used up (KIP-73): nothing is asked until then. The others go on.
     Throttled {
-        /// Which.
         partition: TopicPartition,
         /// From when on it may be asked for again.
         until: Instant,

@@ -26,7 +26,6 @@ use crate::{guard, planted};
 pub struct FollowerState {
     /// Whom it follows, if there is a leader.
     pub leader: Option<BrokerId>,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// The registration that says so.
     pub partition_epoch: PartitionEpoch,

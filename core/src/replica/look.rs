@@ -9,7 +9,6 @@ use crate::ids::TopicPartition;
 pub struct Dirty {
     /// Its place in the session.
     pub slot: Slot,
-    /// Which.
     pub partition: TopicPartition,
     /// Where the follower stands.
     pub position: FetchPosition,
@@ -22,7 +21,6 @@ pub struct Dirty {
 pub struct Told<T> {
     /// Its place in the session.
     pub slot: Slot,
-    /// The answer.
     pub answer: PartitionAnswer,
     /// There are batches, for which this look had no room.
     pub is_cut: bool,

@@ -31,14 +31,12 @@ pub struct FetchPosition {
     pub safe_end: Offset,
     /// The epoch of its last batch; [`LeaderEpoch::NONE`] of an empty log.
     pub last_epoch: LeaderEpoch,
-    /// Its log start.
     pub log_start: Offset,
 }
 
 /// A partition in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionFetch {
-    /// Which.
     pub partition: TopicPartition,
     /// From where.
     pub position: FetchPosition,
@@ -84,7 +82,6 @@ pub enum ReplicaFetchBody {
 /// What a leader says of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionAnswer {
-    /// Which.
     pub partition: TopicPartition,
     /// The epoch that the fetch named.
     pub leader_epoch: LeaderEpoch,

@@ -37,7 +37,6 @@ pub struct Copied {
     pub leader_epoch: LeaderEpoch,
     /// The end that the log had then.
     pub end: Offset,
-    /// The change.
     pub change: CopyChange,
 }
 

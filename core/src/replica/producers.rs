@@ -102,7 +102,6 @@ pub(crate) struct LastMarker {
 /// A transaction that a marker has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndedTransaction {
-    /// Its producer.
     pub producer_id: ProducerId,
     /// The offset of its first record in this partition.
     pub first_offset: Offset,

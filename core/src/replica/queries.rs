@@ -46,11 +46,8 @@ pub struct FetchFrom {
 pub struct FetchBounds {
     /// Read up to here, exclusively. At or below the position: nothing for now.
     pub end: Offset,
-    /// The high watermark.
     pub high_watermark: Offset,
-    /// The last stable offset.
     pub last_stable_offset: Offset,
-    /// The log start.
     pub log_start: Offset,
     /// The reader's last record is not in this log; it must go back to this end (KIP-595). Nothing is read then.
     pub diverging: Option<EpochEnd>,
@@ -63,7 +60,6 @@ pub enum ListedOffset {
     Found {
         /// The timestamp found, −1 for the special ones.
         timestamp: Timestamp,
-        /// The offset.
         offset: Offset,
         /// The epoch of that offset, −1 if unknown.
         leader_epoch: LeaderEpoch,
@@ -86,7 +82,6 @@ pub enum ListedOffset {
 /// One producer as DescribeProducers tells (KIP-664).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its id.
     pub id: ProducerId,
     /// Its newest epoch.
     pub epoch: ProducerEpoch,

@@ -46,9 +46,7 @@ impl Kind {
 /// What became of neighbouring records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
-    /// The first.
     pub first: Offset,
-    /// The last.
     pub last: Offset,
     /// One for all of them, or one for each.
     pub kinds: Vec<Kind>,

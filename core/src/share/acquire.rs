@@ -17,9 +17,7 @@ pub struct AcquireLimits {
 /// Records that a member has now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first.
     pub first: Offset,
-    /// The last.
     pub last: Offset,
     /// How often each has been delivered, this time included.
     pub deliveries: u16,

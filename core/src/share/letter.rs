@@ -58,11 +58,8 @@ pub const REDRIVES_GROUP: &str = "highwater-redrive";
 /// Where a dead letter comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetterFrom {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionIndex,
-    /// The offset.
     pub offset: Offset,
     /// The group that has given up.
     pub group_id: String,
@@ -93,7 +90,6 @@ pub struct GivenUp<'a> {
     pub partition: PartitionIndex,
     /// The record itself.
     pub record: &'a Record,
-    /// The group.
     pub group_id: &'a str,
 }
 

@@ -167,9 +167,7 @@ pub enum Effect {
 /// Records whose dead letters are to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bury {
-    /// The first.
     pub first: Offset,
-    /// The last.
     pub last: Offset,
     /// How often each was delivered.
     pub deliveries: u16,

@@ -52,7 +52,6 @@ pub struct ShareTurn {
 /// A session that is over: what its member has here goes back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndedShareSession {
-    /// Its group.
     pub group_id: String,
     /// The member here.
     pub holder: Holder,

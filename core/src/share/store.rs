@@ -23,7 +23,6 @@ pub enum StoredFate {
     Available,
     /// Its dead letter is owed.
     Dying(Death),
-    /// It is done.
     Done,
 }
 

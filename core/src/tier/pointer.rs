@@ -109,7 +109,6 @@ impl Pointer {
 /// A leader asks the controller for the next version of its partition's pointer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PointerProposal {
-    /// The partition.
     pub partition: TopicPartition,
     /// The epoch in which the sender leads it.
     pub leader_epoch: LeaderEpoch,

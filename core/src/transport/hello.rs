@@ -78,7 +78,6 @@ pub enum HandshakeRefusal {
     },
     /// Another node with the same id is alive, on another data directory.
     IdInUse {
-        /// The id.
         id: BrokerId,
         /// The directory of the one that is alive.
         directory_id: [u8; 16],

@@ -97,7 +97,6 @@ pub struct PeerIdentity {
 pub struct PeerAddress {
     /// A name or an address, without brackets.
     pub host: String,
-    /// Its port.
     pub port: u16,
 }
 

@@ -97,7 +97,6 @@ pub enum ClaimError {
     Store(StoreError),
     /// The newest claim cannot be read, so its owner is unknown.
     Unreadable {
-        /// Its generation.
         generation: u32,
         /// What is wrong with it.
         why: FormatError,

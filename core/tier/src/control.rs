@@ -98,7 +98,6 @@ pub struct Status {
 /// A topic of a [`Status`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicStatus {
-    /// Its name.
     pub name: String,
     /// Whether its new records are uploaded.
     pub is_uploaded: bool,

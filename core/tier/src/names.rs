@@ -41,7 +41,6 @@ impl ObjectKind {
 /// The name of an object of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
-    /// The partition.
     pub partition: TopicPartition,
     /// Which of its objects.
     pub id: ObjectId,

@@ -54,7 +54,6 @@ impl Block {
 /// An aborted transaction with records in a piece. Its marker may lie in a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortedRange {
-    /// Its producer.
     pub producer_id: ProducerId,
     /// The offset of its first record, or of the first that the uploading replica had.
     pub first_offset: Offset,
@@ -124,7 +123,6 @@ impl Footer {
 /// A piece that is ready to be uploaded.
 #[derive(Clone, Debug)]
 pub struct Piece {
-    /// Its batches.
     pub batches: Bytes,
     /// What describes them.
     pub footer: Footer,

@@ -12,6 +12,7 @@
 //! Programs that compile with one release compile with the next: `docs/stability.md` has the promise and its limits.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod cluster;
 mod connection;

@@ -14,6 +14,7 @@
 //! has `--cfg internal_docs`.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod authority;
 mod blocking;

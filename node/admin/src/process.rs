@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
-/// The process.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     started: SystemTime,

@@ -487,7 +487,6 @@ impl Node {
         &self.data_dir
     }
 
-    /// The controller.
     pub const fn controller(&self) -> &Arc<ControllerCell> {
         &self.controller
     }

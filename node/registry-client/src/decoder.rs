@@ -27,9 +27,7 @@ pub struct Decoder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Part {
-    /// The key.
     Key,
-    /// The value.
     Value,
 }
 
@@ -49,9 +47,7 @@ pub struct Decoded {
 /// As JSON it has the fields that stand beside those of the record's bytes: `value_schema`, and `value_decoded` or `value_undecoded`.
 #[derive(Clone, Debug, Default)]
 pub struct DecodedRecord {
-    /// Its key.
     pub key: Option<Decoded>,
-    /// Its value.
     pub value: Option<Decoded>,
 }
 

@@ -35,9 +35,7 @@ pub struct Definition {
 pub struct Reference {
     /// What the text calls it: a type, an imported file or a `$ref`.
     pub name: String,
-    /// Its subject.
     pub subject: String,
-    /// Its version.
     pub version: i32,
 }
 

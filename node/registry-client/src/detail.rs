@@ -32,7 +32,6 @@ pub struct Detail {
     pub deleted_versions: Vec<i32>,
     /// This version's number.
     pub version: i32,
-    /// Its id.
     pub id: i32,
     /// Its GUID, if the registry gives any.
     pub guid: Option<String>,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 pub struct Earlier {
     /// Such as `version 3`, or a file's name.
     pub name: String,
-    /// The schema.
     pub schema: Arc<Schema>,
 }
 

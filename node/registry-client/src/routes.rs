@@ -21,7 +21,6 @@ pub type Config = serde_json::Map<String, Value>;
 /// Whether a question is also about what is deleted, though not for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
-    /// It is.
     Included,
     /// It is not.
     Hidden,
@@ -30,9 +29,7 @@ pub enum Deleted {
 /// A place at which a schema is registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectVersion {
-    /// The subject.
     pub subject: String,
-    /// The version.
     pub version: i32,
 }
 

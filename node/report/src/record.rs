@@ -12,15 +12,12 @@ pub struct RecordJson<'a> {
     pub topic: Option<&'a str>,
     /// Its partition, where that is known.
     pub partition: Option<i32>,
-    /// Its offset.
     pub offset: i64,
     /// Its timestamp, in milliseconds since 1970.
     pub timestamp: i64,
-    /// Its key.
     pub key: Option<&'a [u8]>,
     /// Its value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
     pub headers: &'a [Header],
 }
 

@@ -16,6 +16,7 @@
 //! Under `--cfg madsim`, `simulate` takes the place of `Cluster`: then clients, time and network follow from a seed, too.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 #[doc(hidden)]
 pub mod access;

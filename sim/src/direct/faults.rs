@@ -14,18 +14,11 @@ use serde::{Deserialize, Serialize};
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Fault {
     /// The process dies; its page cache stays.
-    Kill {
-        /// Which.
-        node: usize,
-    },
+    Kill { node: usize },
     /// The machine loses power: what was not flushed may be gone.
-    PowerCut {
-        /// Which.
-        node: usize,
-    },
+    PowerCut { node: usize },
     /// The process dies between two disk operations.
     DieAfter {
-        /// Which.
         node: usize,
         /// So many operations from now.
         operations: u32,
@@ -33,18 +26,11 @@ pub enum Fault {
         loses_power: bool,
     },
     /// The next flush fails, and the node takes itself down.
-    FlushError {
-        /// Which.
-        node: usize,
-    },
+    FlushError { node: usize },
     /// The next write or sync of one partition's log fails. The node goes on without that replica.
-    LogError {
-        /// Which.
-        node: usize,
-    },
+    LogError { node: usize },
     /// The process dies, and one of its partitions' logs is found corrupt when it is opened. The direct driver only.
     CorruptLog {
-        /// Which.
         node: usize,
         /// Which of its logs: they are counted from 0, and over again.
         log: usize,
@@ -52,51 +38,26 @@ pub enum Fault {
     /// A batch in one of its partitions' logs is overwritten on the device, and nobody knows before it is read. The direct
     /// driver only.
     DamageLog {
-        /// Which.
         node: usize,
         /// Which of its logs, and which batch: both are counted from 0, and over again.
         log: usize,
     },
     /// The process is asked to stop in good order.
-    Stop {
-        /// Which.
-        node: usize,
-    },
+    Stop { node: usize },
     /// A process that is not running starts.
-    Start {
-        /// Which.
-        node: usize,
-    },
+    Start { node: usize },
     /// The process dies and its disk is replaced by an empty one, under the same node id.
-    EmptyDisk {
-        /// Which.
-        node: usize,
-    },
+    EmptyDisk { node: usize },
     /// The process stands still.
-    Pause {
-        /// Which.
-        node: usize,
-    },
+    Pause { node: usize },
     /// It goes on, with old timers.
-    Resume {
-        /// Which.
-        node: usize,
-    },
+    Resume { node: usize },
     /// A client stands still.
-    PauseClient {
-        /// Which.
-        client: usize,
-    },
+    PauseClient { client: usize },
     /// It goes on.
-    ResumeClient {
-        /// Which.
-        client: usize,
-    },
+    ResumeClient { client: usize },
     /// A member of a group dies for good, or where the scenario `varies` a producer or consumer. The direct driver only.
-    KillClient {
-        /// Which.
-        client: usize,
-    },
+    KillClient { client: usize },
     /// One direction of a link is cut, or mended.
     Cut {
         /// From this node.
@@ -108,21 +69,18 @@ pub enum Fault {
     },
     /// A node is cut off from the other nodes, or joined again. Clients still reach it.
     Isolate {
-        /// Which.
         node: usize,
         /// Whether it is cut off.
         is_cut: bool,
     },
     /// Everything from and to a node takes so many times as long.
     SlowLinks {
-        /// Which.
         node: usize,
         /// 1 is as usual.
         factor: u32,
     },
     /// A disk takes its time.
     SlowDisk {
-        /// Of which node.
         node: usize,
         /// Of a thousand appends, so many take longer.
         permille: u32,
@@ -131,7 +89,6 @@ pub enum Fault {
     },
     /// A machine's wall clock is set wrong, or right again.
     SetClock {
-        /// Which.
         node: usize,
         /// How far it is ahead from now on; behind if negative.
         ahead_ms: i64,
@@ -152,7 +109,6 @@ pub enum Fault {
     PutBackObjects,
     /// A disk is short of room, so that uploaded segments leave it early, or has room again. The direct driver only.
     LowDisk {
-        /// Of which node.
         node: usize,
         /// Whether it begins or ends. It outlasts the other faults unless it is ended.
         is_low: bool,
@@ -201,7 +157,6 @@ impl Fault {
 pub struct PlannedFault {
     /// Milliseconds since the run began.
     pub at_ms: u64,
-    /// What.
     #[serde(flatten)]
     pub fault: Fault,
 }

@@ -108,7 +108,6 @@ pub struct RunResult {
 /// How often a guard was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GuardCount {
-    /// Its name.
     pub name: &'static str,
     /// Times that its condition held.
     pub accepts: u64,

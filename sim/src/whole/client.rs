@@ -106,7 +106,6 @@ impl World {
         self.trace().tell(format_args!("{}{event}", self.label));
     }
 
-    /// The trace.
     pub fn trace(&self) -> MutexGuard<'_, Trace> {
         self.trace.lock()
     }
@@ -145,9 +144,7 @@ impl World {
 /// A topic that clients use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: Uuid,
     /// How many partitions it has.
     pub partitions: i32,
@@ -165,7 +162,6 @@ impl TopicInfo {
 pub enum To<'a> {
     /// Any broker.
     Any,
-    /// This broker.
     Broker(i32),
     /// The leader of a partition.
     Leader(PartitionKey),

@@ -88,9 +88,7 @@ pub struct MirrorTotals {
     pub crashes_at_steps: u64,
     /// Promotions that were given up, because their command was gone.
     pub lapses: u64,
-    /// Promotions.
     pub promotions: u64,
-    /// Failovers.
     pub failovers: u64,
     /// Copied transactions that a failover aborted.
     pub aborted: u64,

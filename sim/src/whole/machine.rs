@@ -74,7 +74,6 @@ enum Started {
     Failed(String),
 }
 
-/// The machine.
 pub struct Machine {
     id: i32,
     ip: IpAddr,

@@ -18,7 +18,6 @@ const SHOWN_MAX: usize = 20;
 /// What is swept.
 #[derive(Clone, Debug)]
 pub struct Sweep {
-    /// The seeds.
     pub seeds: Range<u64>,
     /// The guards that are switched off.
     pub off: Vec<Guard>,

@@ -3,8 +3,6 @@
 //! Structs are version-free: a field that a version lacks has Kafka's default after decoding, and is not written.
 //! Parts whose names Kafka uses for several things carry their message's name before them.
 
-#![allow(missing_docs, reason = "fields are named and described by Kafka's protocol guide")]
-
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;

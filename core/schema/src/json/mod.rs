@@ -19,7 +19,6 @@ use crate::Position;
 /// A value and where it begins. `Display` prints it without spaces. Equality ignores positions and the order of keys.
 #[derive(Clone, Debug)]
 pub struct Json {
-    /// The value.
     pub value: Value,
     /// Its first character, or [`Position::START`] if it was not parsed.
     pub position: Position,
@@ -32,13 +31,9 @@ pub enum Value {
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A number.
     Number(Number),
-    /// A string.
     String(String),
-    /// An array.
     Array(Vec<Json>),
-    /// An object.
     Object(Object),
 }
 

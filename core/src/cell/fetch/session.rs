@@ -129,11 +129,9 @@ impl<S: SessionLock> SessionSet for S {
 pub enum FetchHome<S: SessionLock> {
     /// The request's own. Their watches end with the fetch.
     Own(FetchSessionCell<S>),
-    /// A session's.
     Session {
         /// The way to it.
         session: S,
-        /// Its id.
         id: SessionId,
         /// The epoch that it must still have.
         epoch: i32,

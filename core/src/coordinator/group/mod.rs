@@ -87,31 +87,15 @@ pub fn may_tell_offsets(holds_lease: bool) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupTimer {
     /// A member's heartbeat, or a pending member's join.
-    Session {
-        /// Its group.
-        group_id: String,
-        /// Its id.
-        member_id: String,
-    },
+    Session { group_id: String, member_id: String },
     /// The members of a group to join.
-    Join {
-        /// The group.
-        group_id: String,
-    },
+    Join { group_id: String },
     /// The members of a group to ask for their assignment.
-    Sync {
-        /// The group.
-        group_id: String,
-    },
+    Sync { group_id: String },
     /// The next look for expired offsets.
     OffsetExpiry,
     /// A member to let go of partitions, or to join again.
-    Release {
-        /// Its group.
-        group_id: String,
-        /// Its id.
-        member_id: String,
-    },
+    Release { group_id: String, member_id: String },
 }
 
 /// What an operator wants to know of groups.
@@ -119,7 +103,6 @@ pub enum GroupTimer {
 pub enum GroupEvent {
     /// A group rebalances.
     RebalanceStarted {
-        /// Which.
         group_id: String,
         /// The state it was in.
         state: &'static str,
@@ -134,9 +117,7 @@ pub enum GroupEvent {
     },
     /// A generation is complete.
     Stabilized {
-        /// Of which group.
         group_id: String,
-        /// Which.
         generation: i32,
         /// How many members it has.
         members: usize,
@@ -145,19 +126,14 @@ pub enum GroupEvent {
     },
     /// The last member is gone.
     Emptied {
-        /// Of which group.
         group_id: String,
         /// The generation without members.
         generation: i32,
     },
     /// A group was deleted by request.
-    Deleted {
-        /// Which.
-        group_id: String,
-    },
+    Deleted { group_id: String },
     /// A share group has other members, or reads other topics.
     ShareChanged {
-        /// Which.
         group_id: String,
         /// The epoch that begins.
         epoch: i32,
@@ -169,13 +145,9 @@ pub enum GroupEvent {
         cause: String,
     },
     /// A share group was created without members, because somebody set where it begins.
-    ShareCreated {
-        /// Which.
-        group_id: String,
-    },
+    ShareCreated { group_id: String },
     /// A group that the broker assigns has other members or topics.
     Changed {
-        /// Which.
         group_id: String,
         /// The epoch that begins.
         epoch: i32,
@@ -186,7 +158,6 @@ pub enum GroupEvent {
     },
     /// Each member of such a group has its target.
     Settled {
-        /// Which.
         group_id: String,
         /// In which epoch.
         epoch: i32,
@@ -194,10 +165,7 @@ pub enum GroupEvent {
         members: usize,
     },
     /// A group without members lost its last offset.
-    Expired {
-        /// Which.
-        group_id: String,
-    },
+    Expired { group_id: String },
 }
 
 impl std::fmt::Display for GroupEvent {

@@ -18,7 +18,6 @@ pub struct LoweredOffset {
     pub group_id: String,
     /// The topic's name.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionIndex,
     /// Where the backup has the group.
     pub from: Offset,

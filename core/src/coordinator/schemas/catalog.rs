@@ -58,7 +58,6 @@ pub struct Versions {
 /// A version that has some id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
-    /// Its subject.
     pub subject: Subject,
     /// Its number.
     pub version: i32,

@@ -23,7 +23,6 @@ pub enum Change {
     Register(Box<Registration>),
     /// Hides a version, or removes a hidden one.
     DeleteVersion {
-        /// Its subject.
         subject: Subject,
         /// Its number; `None` for the latest.
         version: Option<i32>,
@@ -32,7 +31,6 @@ pub enum Change {
     },
     /// Hides all versions of a subject, or removes them if all are hidden.
     DeleteSubject {
-        /// The subject.
         subject: Subject,
         /// Whether to remove them.
         is_permanent: bool,
@@ -41,11 +39,9 @@ pub enum Change {
     UpdateSettings(Subject, Settings),
     /// Removes all its settings.
     DeleteSettings(Subject),
-    /// Sets its mode.
     SetMode {
         /// A subject or a context.
         scope: Subject,
-        /// The mode.
         mode: Mode,
         /// Whether an import may begin although there are versions.
         is_forced: bool,
@@ -57,9 +53,7 @@ pub enum Change {
 /// A new version that the broker has checked.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
-    /// Its subject.
     pub subject: Subject,
-    /// Its schema.
     pub schema: Arc<StoredSchema>,
     /// The id that an import asks for.
     pub id: Option<i32>,

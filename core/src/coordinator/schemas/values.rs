@@ -47,7 +47,6 @@ pub struct Version {
 /// Which earlier versions a new one has to fit, and in which direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compatibility {
-    /// None.
     None,
     /// It reads what the latest version wrote.
     #[default]

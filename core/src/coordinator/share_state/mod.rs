@@ -28,9 +28,7 @@ use crate::{guard, planted};
 /// A partition as one group sees it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShareKey {
-    /// The group's id.
     pub group_id: String,
-    /// The partition.
     pub partition: TopicPartition,
 }
 
@@ -143,7 +141,6 @@ pub enum ShareStateRequest {
     },
     /// A group, or its part of a topic, is no more.
     Delete {
-        /// The group.
         group_id: String,
         /// The topics; none for all.
         topics: Option<Vec<TopicId>>,

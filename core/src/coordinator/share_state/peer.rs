@@ -21,19 +21,13 @@ pub struct PeerRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ShareQuestion {
     /// Something of the coordinator on this partition of `__share_group_state`.
-    State {
-        /// The partition.
-        partition: TopicPartition,
-        /// What.
-        request: ShareStateRequest,
-    },
+    State { partition: TopicPartition, request: ShareStateRequest },
     /// How far the partitions that the broker leads can be read.
     Ends(Vec<TopicPartition>),
     /// An operator has moved what groups have read: whoever serves them begins anew with what is kept.
     Moved(Vec<ShareKey>),
     /// Dead letters for a partition that the broker leads.
     Letters {
-        /// The partition.
         partition: TopicPartition,
         /// One batch of them.
         batch: Vec<u8>,

@@ -36,7 +36,6 @@ pub struct Decision {
 /// Names a question of a partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asking {
-    /// The partition.
     pub partition: TopicPartition,
     /// Who wants to write there.
     pub producer: Producer,
@@ -91,7 +90,6 @@ pub enum TxnMessage {
 pub struct Route {
     /// The partition.
     pub to: TopicPartition,
-    /// The message.
     pub message: TxnMessage,
 }
 

@@ -28,7 +28,6 @@ const VALUE_BYTES_MAX: usize = 32767;
 const ELECTORAL: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// Kafka's numbers of the resource types.
-#[allow(missing_docs, reason = "each is the type of its name")]
 pub mod resource_type {
     pub const TOPIC: i8 = 2;
     pub const BROKER: i8 = 4;

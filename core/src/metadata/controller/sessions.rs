@@ -36,7 +36,6 @@ impl Default for SessionLimits {
 /// A session that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expired {
-    /// Whose.
     pub id: BrokerId,
     /// For how long nothing was heard.
     pub silence: Duration,

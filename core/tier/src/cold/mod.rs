@@ -184,7 +184,6 @@ pub enum Effect {
 /// A part of the store that could not be read several times in a row, although the store answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The object.
     pub object: ObjectName,
     /// The first offset that cannot be read.
     pub first: Offset,

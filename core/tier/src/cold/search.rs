@@ -20,9 +20,7 @@ pub enum Found {
 /// A record that a search has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedRecord {
-    /// Its offset.
     pub offset: Offset,
-    /// Its timestamp.
     pub timestamp: Timestamp,
     /// The epoch of its batch.
     pub leader_epoch: LeaderEpoch,

@@ -13,7 +13,6 @@ use highwater_core::tier::Pointer;
 pub struct Broken {
     /// The first such object.
     pub object: ObjectName,
-    /// The pointer.
     pub pointer: Pointer,
 }
 

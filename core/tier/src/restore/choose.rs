@@ -9,7 +9,6 @@ use highwater_core::time::Timestamp;
 /// A backup that can be read.
 #[derive(Debug)]
 pub struct Chosen {
-    /// The backup.
     pub backup: Backup,
     /// The newer ones that cannot be read, each with its name and the reason.
     pub unreadable: Vec<String>,

@@ -111,7 +111,6 @@ pub struct PartitionEnd {
     pub topic: String,
     /// Whether that is an internal topic.
     pub is_internal: bool,
-    /// The partition.
     pub partition: TopicPartition,
     /// Its pointer in the backup, with the end and its age. Without one, nothing of the partition was saved.
     pub saved: Option<Pointer>,

@@ -19,13 +19,10 @@ pub(super) const ATTEMPTS: usize = 3;
 /// An object of a backup that is missing or cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Its topic.
     pub topic: String,
-    /// Its partition.
     pub partition: PartitionIndex,
     /// The offsets that cannot be read without it.
     pub offsets: Range<Offset>,
-    /// The object.
     pub object: ObjectName,
     /// What is wrong with it.
     pub why: String,

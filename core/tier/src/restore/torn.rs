@@ -21,7 +21,6 @@ use highwater_protocol::messages::{TransactionLogKey, TransactionLogValue};
 pub struct TornTransaction {
     /// Its transactional id, if the backup has that.
     pub transactional_id: Option<String>,
-    /// Its producer id.
     pub producer_id: ProducerId,
     /// How many transactions are known to be at risk. Later ones of the producer may be, too.
     pub transactions: u64,

@@ -32,9 +32,7 @@ pub trait LocalLog: fmt::Debug {
 /// A replica and what surrounds it, at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Local<'a> {
-    /// The replica.
     pub replica: &'a Replica,
-    /// Its log.
     pub log: &'a dyn LocalLog,
     /// The settings of its topic and its broker.
     pub rules: &'a Rules,

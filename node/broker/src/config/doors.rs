@@ -20,7 +20,6 @@ pub enum Port {
     Clients(String),
     /// The listener for other nodes.
     Nodes,
-    /// The page.
     Page,
     /// Metrics and health, on the page's port.
     Metrics,

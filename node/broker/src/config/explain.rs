@@ -7,7 +7,6 @@ use serde::Serialize;
 /// A broker setting as it holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Explanation {
-    /// Its name.
     pub name: &'static str,
     /// Its value; `None` if there is none, or if it is never shown.
     pub value: Option<String>,
@@ -24,7 +23,6 @@ pub struct Explanation {
 /// A topic setting, and what is done with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TopicSetting {
-    /// Its name.
     pub name: &'static str,
     /// `honoured`, `accepted` (kept and shown, without effect yet) or `refused` (any value but the default).
     pub class: &'static str,

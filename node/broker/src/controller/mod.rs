@@ -124,7 +124,6 @@ impl fmt::Debug for ControllerCell {
 /// What a quorum starts with.
 #[derive(Debug)]
 pub(crate) struct ControllerSetup<'a> {
-    /// This node.
     pub(crate) node_id: BrokerId,
     /// Where its files are.
     pub(crate) data_dir: &'a DataDir,

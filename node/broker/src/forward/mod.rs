@@ -130,7 +130,6 @@ pub(crate) fn key_of(api_key: i16) -> Option<ApiKey> {
 /// A request as it came.
 #[derive(Clone, Debug)]
 pub struct Raw {
-    /// Its header.
     pub header: RequestHeader,
     /// What follows the header.
     pub body: Bytes,

@@ -177,7 +177,6 @@ pub(crate) struct Opening<'a> {
 /// An open partition, and what it took.
 #[derive(Debug)]
 pub(crate) struct Opened {
-    /// The partition.
     pub(crate) partition: Arc<Partition>,
     /// What recovery did to its log.
     pub(crate) report: RecoveryReport,

@@ -8,7 +8,6 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard};
 
-/// A cell's lock.
 pub struct CellLock<T> {
     inner: Mutex<T>,
     /// Whether the node goes on without this cell.

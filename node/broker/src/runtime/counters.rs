@@ -54,7 +54,6 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Counts a request.
     pub(crate) fn count_request(&self, key: ApiKey) {
         if let Some(counter) = usize::try_from(key.code()).ok().and_then(|at| self.requests.get(at)) {
             counter.fetch_add(1, Relaxed);
@@ -79,7 +78,6 @@ impl Counters {
 /// How long the node takes to answer the requests for which applications wait.
 #[derive(Debug)]
 pub struct RequestLatencies {
-    /// Produce.
     pub produce: Arc<Latency>,
     /// Fetch. Followers do not send it.
     pub fetch: Arc<Latency>,

@@ -43,7 +43,6 @@ impl Stored {
 pub(super) struct Batch {
     /// Its first offset.
     pub(super) first: Offset,
-    /// Its last.
     pub(super) last: Offset,
     stored: Stored,
 }

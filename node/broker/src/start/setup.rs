@@ -47,7 +47,6 @@ pub struct NodeSetup {
 
 /// What a node stands on.
 pub struct Platform {
-    /// Its disk.
     pub disk: Arc<dyn Disk>,
     /// Opens its store of what can be rebuilt, below the data directory and under its lock.
     pub open_meta_store: OpenMetaStore,

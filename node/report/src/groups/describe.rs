@@ -38,7 +38,6 @@ pub struct Group {
     pub lag: Option<i64>,
     /// Age of the oldest of them; `null` if nothing is committed, or that cannot be known.
     pub lag_seconds: Option<f64>,
-    /// Its members.
     pub members: Vec<Member>,
     /// The partitions that it reads, or has committed offsets for.
     pub partitions: Vec<Partition>,

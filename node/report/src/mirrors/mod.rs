@@ -17,11 +17,9 @@ use serde::{Serialize, Serializer};
 /// A mirror, with sums over its topics.
 #[derive(Clone, Debug, Serialize)]
 pub struct MirrorView {
-    /// Its name.
     pub name: String,
     /// The brokers of the source that are asked first.
     pub source: String,
-    /// The source's id.
     pub source_cluster_id: String,
     /// The regular expression for topics.
     pub topics_pattern: String,
@@ -67,7 +65,6 @@ pub struct MirrorView {
 /// A mirror topic, with sums over its partitions.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicView {
-    /// Its name.
     pub name: String,
     /// The state that needs the most attention among its partitions.
     pub state: State,

@@ -19,7 +19,6 @@ use std::sync::Arc;
 /// One batch as it lies in a log.
 #[derive(Clone, Debug)]
 pub struct DumpedBatch {
-    /// Its header.
     pub header: BatchHeader,
     /// All of it, header included.
     pub bytes: Bytes,

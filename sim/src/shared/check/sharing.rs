@@ -26,7 +26,6 @@ const UNNOTICED_MAX: Duration = Duration::from_secs(1);
 pub struct Reign {
     /// The broker.
     pub leader: i32,
-    /// The epoch.
     pub epoch: i32,
     /// The process.
     pub incarnation: [u8; 8],

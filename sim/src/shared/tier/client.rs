@@ -25,7 +25,6 @@ pub trait StoreClock: Debug + Send + Sync {
 /// The store, as one node sees it. A request leaves when its future is polled first, as with a real store.
 #[derive(Clone, Debug)]
 pub struct StoreClient {
-    /// The store.
     pub store: SharedStore,
     /// The node, as outages name it.
     pub node: usize,

@@ -113,9 +113,7 @@ impl StoredList {
 pub struct StoredPiece {
     /// Its object.
     pub name: ObjectName,
-    /// Its footer.
     pub footer: Footer,
-    /// Its batches.
     pub batches: Vec<(BatchHeader, Bytes)>,
 }
 

@@ -124,7 +124,6 @@ pub async fn find_coordinator(client: &mut Client, group: &str) {
     while !client.world.is_stopping() && client.coordinator(group).await.is_none() {}
 }
 
-/// An operator.
 #[derive(Debug)]
 pub struct Operator {
     client: Client,

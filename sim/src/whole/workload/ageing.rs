@@ -7,7 +7,6 @@ use crate::whole::client::{Client, To, TopicInfo, World};
 use highwater_protocol::messages::DescribeGroupsRequest;
 use std::sync::Arc;
 
-/// The group.
 pub const GROUP: &str = "group-ageing";
 
 /// What it commits.

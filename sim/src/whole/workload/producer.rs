@@ -56,7 +56,6 @@ enum SendResult {
     Again,
 }
 
-/// A producer.
 #[derive(Debug)]
 pub struct Producer {
     client: Client,

@@ -27,7 +27,6 @@ pub struct Remains {
 #[derive(Debug)]
 pub struct Salvager {
     client: Client,
-    /// Its topic.
     pub topic: TopicInfo,
     /// What was acknowledged, by offset.
     pub acked: SortedMap<i64, Bytes>,

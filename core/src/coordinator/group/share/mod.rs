@@ -56,7 +56,6 @@ pub struct ShareContext {
 pub struct ShareGroupDurable {
     /// Its epoch; `None` if there is no such group.
     pub metadata: Option<ShareGroupMetadataValue>,
-    /// Its members.
     pub members: SortedMap<String, ShareGroupMemberMetadataValue>,
 }
 

@@ -101,7 +101,6 @@ pub enum EntryKind {
 pub struct DirEntry {
     /// Its name, without the directory.
     pub name: String,
-    /// What it is.
     pub kind: EntryKind,
     /// A file's length.
     pub len: u64,

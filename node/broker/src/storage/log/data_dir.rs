@@ -135,7 +135,6 @@ pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error
 pub struct FoundLog {
     /// The topic's name at the time the directory was made.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionIndex,
     /// The topic's id; `None` if `partition.metadata` is missing or damaged.
     pub topic_id: Option<TopicId>,

@@ -69,7 +69,6 @@ pub struct FlushNote {
 /// A log start on its way into the recovery points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartNote {
-    /// The start.
     pub start: Offset,
     cuts: u64,
 }

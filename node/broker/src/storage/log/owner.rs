@@ -29,7 +29,6 @@ pub(super) struct Properties {
 /// Whose a directory is, as it says itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundOwner {
-    /// The node.
     pub node_id: Option<BrokerId>,
     /// The cluster, if it has one yet.
     pub cluster_id: Option<String>,

@@ -69,7 +69,6 @@ impl ReadPlan {
 pub struct TimestampOffset {
     /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp.
     pub timestamp: Timestamp,
     /// The epoch of its batch.
     pub epoch: LeaderEpoch,

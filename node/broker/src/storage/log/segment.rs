@@ -54,7 +54,6 @@ pub(super) fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
 /// What a node's logs share.
 #[derive(Clone, Debug)]
 pub struct LogContext {
-    /// The disk.
     pub disk: Arc<dyn Disk>,
     /// The bound on open segment files.
     pub files: Arc<OpenFiles>,

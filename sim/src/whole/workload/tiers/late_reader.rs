@@ -30,7 +30,6 @@ struct Target {
     reads_committed: bool,
 }
 
-/// The reader.
 #[derive(Debug)]
 pub(crate) struct LateReader {
     client: Client,
