@@ -4,6 +4,7 @@ use super::ledger::{Migration, Side, Stage};
 use super::{LOOSE, ORDERS, RETAINED};
 use crate::shared::rng::Rng;
 use crate::whole::client::{BROKER_PORT, Client, To};
+use highwater_client::ClientError;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_mirror::message::{Answer, Command, Scope, seal_client};
@@ -42,6 +43,11 @@ pub(super) fn truncate() -> Command {
 
 /// Sends a command once, to any node.
 pub(super) async fn ask(client: &mut Client, command: &Command) -> Option<Answer> {
+    send(client, command).await?.ok()
+}
+
+/// `None` if no node can be reached.
+async fn send(client: &mut Client, command: &Command) -> Option<Result<Answer, ClientError>> {
     let connection = client.connection(To::Any).await?;
     let answer = highwater_mirror_link::ask(&connection, command).await;
     match &answer {
@@ -52,18 +58,20 @@ pub(super) async fn ask(client: &mut Client, command: &Command) -> Option<Answer
     if answer.is_err() {
         client.disconnect();
     }
-    answer.ok()
+    Some(answer)
 }
 
-/// Sends a command until it is carried out. If a promotion waits for a stopped partition, the operator follows its advice.
+/// Sends a command until it is carried out. If a stopped partition holds a promotion up, the operator follows its advice.
 pub(super) async fn insist(mut client: Client, command: Command) -> Answer {
     loop {
-        match ask(&mut client, &command).await {
-            Some(Answer::Waiting(waits)) if waits.iter().any(|wait| wait.contains("resume --truncate")) => {
-                ask(&mut client, &truncate()).await;
-            }
-            Some(Answer::Waiting(_)) | None => {}
-            Some(answer) => return answer,
+        let said = match send(&mut client, &command).await {
+            Some(Ok(Answer::Waiting(waits))) => waits.concat(),
+            Some(Ok(answer)) => return answer,
+            Some(Err(refusal)) => refusal.to_string(),
+            None => String::new(),
+        };
+        if said.contains("resume --truncate") {
+            ask(&mut client, &truncate()).await;
         }
         client.rest(100, 400).await;
     }
