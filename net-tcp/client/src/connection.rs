@@ -4,7 +4,7 @@
 //! connection closes. A request that is not answered in time ends the connection, as in Kafka's own clients: all
 //! behind it on the same stream would be late, too.
 
-use super::{ClientError, Dial, Login};
+use super::{Call, ClientError, Dial, Login};
 use crate::frames::Frames;
 use crate::stream::Stream;
 use bytes::Bytes;
@@ -94,11 +94,17 @@ struct Waiting {
 #[derive(Debug)]
 #[must_use = "the answer may be an error"]
 pub struct Pending<R> {
-    answer: oneshot::Receiver<Result<Bytes, ClientError>>,
-    deadline: Instant,
+    answer: Answer,
     version: i16,
-    shared: Arc<Shared>,
     request: PhantomData<fn() -> R>,
+}
+
+/// The part of a [`Pending`] that is the same for all requests.
+#[derive(Debug)]
+struct Answer {
+    frame: oneshot::Receiver<Result<Bytes, ClientError>>,
+    deadline: Instant,
+    shared: Arc<Shared>,
 }
 
 impl Connection {
@@ -131,11 +137,17 @@ impl Connection {
         });
         let (frames, queue) = mpsc::unbounded_channel();
         tokio::spawn(drive(stream, queue, shared.clone()));
-        let first = ApiVersionsRequest::VERSIONS.max;
-        let versions = BTreeMap::from([(ApiKey::ApiVersions.code(), (0, first))]);
-        let mut connection = Self { shared, frames, versions: Arc::new(versions) };
-        connection.versions = Arc::new(connection.negotiate().await?);
-        Ok(connection)
+        Self::negotiated(shared, frames).await
+    }
+
+    fn negotiated(shared: Arc<Shared>, frames: mpsc::UnboundedSender<Bytes>) -> Call<'static, Self> {
+        Box::pin(async move {
+            let first = ApiVersionsRequest::VERSIONS.max;
+            let versions = BTreeMap::from([(ApiKey::ApiVersions.code(), (0, first))]);
+            let mut connection = Self { shared, frames, versions: Arc::new(versions) };
+            connection.versions = Arc::new(connection.negotiate().await?);
+            Ok(connection)
+        })
     }
 
     /// Logs in, and again before each session ends (KIP-368).
@@ -189,7 +201,7 @@ impl Connection {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         let newest = ApiVersionsRequest::VERSIONS.max;
-        let frame = self.begin_in(&request, newest).await?.frame().await?;
+        let frame = self.begin_in(&request, newest).await?.answer.frame().await?;
         let answer = if frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
             // The refusal comes in version 0. Kafka lists only ApiVersions itself there, and before 2.4 nothing at all.
             let (_, refusal) = decode_response::<ApiVersionsRequest>(&frame, 0)?;
@@ -245,7 +257,7 @@ impl Connection {
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.begin_frame(None, SchemaRegistryRequest::VERSION, frame).await?;
-        Ok(SchemaRegistryResponse::from_frame(&pending.frame().await?)?)
+        Ok(SchemaRegistryResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
     /// One step of `highwater restore`.
@@ -259,7 +271,7 @@ impl Connection {
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.begin_frame(None, RestoreRequest::VERSION, frame).await?;
-        Ok(RestoreResponse::from_frame(&pending.frame().await?)?)
+        Ok(RestoreResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
     /// One step of `highwater mirror`.
@@ -273,7 +285,7 @@ impl Connection {
         }
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.begin_frame(None, MirrorRequest::VERSION, frame).await?;
-        Ok(MirrorResponse::from_frame(&pending.frame().await?)?)
+        Ok(MirrorResponse::from_frame(&pending.answer.frame().await?)?)
     }
 
     /// Sends the frame that `encode` makes from a correlation id and the client id.
@@ -281,13 +293,29 @@ impl Connection {
         &self,
         key: Option<ApiKey>,
         version: i16,
-        encode: impl FnOnce(i32, &str) -> Result<Bytes, EncodeError>,
+        encode: impl Fn(i32, &str) -> Result<Bytes, EncodeError>,
     ) -> Result<Pending<R>, ClientError> {
-        let permits = u32::from(!key.is_some_and(is_login));
-        let room = self.shared.room.clone();
-        let room = timeout(self.shared.options.request_max, room.acquire_many_owned(permits)).await;
-        let room = room.map_err(|_| ClientError::TimedOut)?;
-        let room = room.map_err(|_| self.shared.closed())?;
+        let room = self.wait_for_room(key).await?;
+        let answer = self.send_frame(key, room, &encode)?;
+        Ok(Pending { answer, version, request: PhantomData })
+    }
+
+    fn wait_for_room(&self, key: Option<ApiKey>) -> Call<'_, OwnedSemaphorePermit> {
+        Box::pin(async move {
+            let permits = u32::from(!key.is_some_and(is_login));
+            let room = self.shared.room.clone();
+            let room = timeout(self.shared.options.request_max, room.acquire_many_owned(permits)).await;
+            let room = room.map_err(|_| ClientError::TimedOut)?;
+            room.map_err(|_| self.shared.closed())
+        })
+    }
+
+    fn send_frame(
+        &self,
+        key: Option<ApiKey>,
+        room: OwnedSemaphorePermit,
+        encode: &dyn Fn(i32, &str) -> Result<Bytes, EncodeError>,
+    ) -> Result<Answer, ClientError> {
         let (waiting, answer) = oneshot::channel();
         {
             let mut calls = self.shared.calls();
@@ -302,7 +330,7 @@ impl Connection {
             self.enqueue(&mut calls, frame, Some(waiting))?;
         }
         let deadline = Instant::now() + self.shared.options.request_max;
-        Ok(Pending { answer, deadline, version, shared: self.shared.clone(), request: PhantomData })
+        Ok(Answer { frame: answer, deadline, shared: self.shared.clone() })
     }
 
     /// Sends a request that the broker does not answer (a produce without acks).
@@ -357,21 +385,23 @@ impl<R: Request> Pending<R> {
     /// Waits for the answer.
     pub async fn answer(self) -> Result<R::Response, ClientError> {
         let version = self.version;
-        let frame = self.frame().await?;
+        let frame = self.answer.frame().await?;
         Ok(decode_response::<R>(&frame, version)?.1)
     }
 }
 
-impl<R> Pending<R> {
+impl Answer {
     /// Waits for the answer as it came.
-    async fn frame(self) -> Result<Bytes, ClientError> {
-        match timeout(left_until(self.deadline), self.answer).await {
-            Ok(answered) => answered.map_err(|_| ClientError::Closed)?,
-            Err(_) => {
-                self.shared.overdue.notify_one();
-                Err(ClientError::TimedOut)
+    fn frame(self) -> Call<'static, Bytes> {
+        Box::pin(async move {
+            match timeout(left_until(self.deadline), self.frame).await {
+                Ok(answered) => answered.map_err(|_| ClientError::Closed)?,
+                Err(_) => {
+                    self.shared.overdue.notify_one();
+                    Err(ClientError::TimedOut)
+                }
             }
-        }
+        })
     }
 }
 
@@ -478,7 +508,7 @@ where
     loop {
         match timeout(left_until(deadline), call()).await {
             Ok(Err(error)) if error.is_retriable() && Instant::now() + pause < deadline => {
-                tracing::debug!(%error, ?pause, "trying again");
+                log_retry(&error, pause);
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(backoff_max);
             }
@@ -486,4 +516,9 @@ where
             Err(_) => return Err(ClientError::TimedOut),
         }
     }
+}
+
+/// Apart from [`retry`], which is compiled again for each of its callers.
+fn log_retry(error: &ClientError, pause: Duration) {
+    tracing::debug!(%error, ?pause, "trying again");
 }

@@ -3,8 +3,9 @@
 //! Everything happens in [`Consumer::poll`], except the heartbeats of a group's member. Offsets are those of the next
 //! record to read, as everywhere in Kafka.
 
+use super::cluster::Brokers;
 use super::membership::{Membership, MembershipOptions};
-use super::{ClientError, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
+use super::{Call, ClientError, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
 use highwater_core::batch::Header;
 use highwater_core::client::consumer::{self, Position};
 use highwater_core::client::producer::Lane;
@@ -14,6 +15,7 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -84,11 +86,18 @@ pub struct ConsumedRecord {
 /// Reads records from a cluster.
 #[derive(Debug)]
 pub struct Consumer<D: Dial> {
-    cluster: Cluster<D>,
+    reader: Reader,
+    dial: PhantomData<Cluster<D>>,
+}
+
+/// A consumer without the type of its [`Dial`], so that it is compiled once.
+#[derive(Debug)]
+struct Reader {
+    cluster: Brokers,
     options: ConsumerOptions,
     /// The partitions read, with the position once it is known.
     positions: BTreeMap<Lane, Option<Position>>,
-    group: Option<Group<D>>,
+    group: Option<Group>,
     /// When it last asked who leads a partition that nobody led.
     looked_at: Option<Instant>,
     /// What was skipped.
@@ -99,8 +108,8 @@ pub struct Consumer<D: Dial> {
 }
 
 #[derive(Debug)]
-struct Group<D: Dial> {
-    membership: Membership<D>,
+struct Group {
+    membership: Membership,
     committed_at: Instant,
 }
 
@@ -113,16 +122,8 @@ impl<D: Dial> Consumer<D> {
     ) -> Self {
         let position = |offset| Position { offset, leader_epoch: LeaderEpoch::NONE };
         let positions = partitions.into_iter().map(|(lane, offset)| (lane, offset.map(position))).collect();
-        Self {
-            cluster,
-            options,
-            positions,
-            group: None,
-            looked_at: None,
-            lost: Vec::new(),
-            unreadable: BTreeMap::new(),
-            isolation: Isolation::default(),
-        }
+        let reader = Reader::new(cluster.brokers, options, positions, None);
+        Self { reader, dial: PhantomData }
     }
 
     /// A member of a group, which shares the topics' partitions out among its members.
@@ -132,59 +133,53 @@ impl<D: Dial> Consumer<D> {
         membership: MembershipOptions,
         topics: impl IntoIterator<Item = String>,
     ) -> Self {
-        let membership = Membership::new(cluster.clone(), membership, topics.into_iter().collect());
+        let membership = Membership::new(cluster.brokers.clone(), membership, topics.into_iter().collect());
         let group = Some(Group { membership, committed_at: Instant::now() });
-        Self {
-            cluster,
-            options,
-            positions: BTreeMap::new(),
-            group,
-            looked_at: None,
-            lost: Vec::new(),
-            unreadable: BTreeMap::new(),
-            isolation: Isolation::default(),
-        }
+        let reader = Reader::new(cluster.brokers, options, BTreeMap::new(), group);
+        Self { reader, dial: PhantomData }
     }
 
     /// Skips the records of aborted transactions, and waits for those of open ones (`isolation.level=read_committed`).
     #[must_use]
-    pub fn read_committed(self) -> Self {
-        Self { isolation: Isolation::ReadCommitted, ..self }
+    pub fn read_committed(mut self) -> Self {
+        self.reader.isolation = Isolation::ReadCommitted;
+        self
     }
 
     /// What [`Consumer::commit`] would commit, for a transaction to commit it instead; `None` without a group.
     ///
     /// Set `auto_commit` to `None`, and end the transaction before the next poll: that may hand the partitions to another member.
     pub fn group_offsets(&self) -> Option<GroupOffsets> {
-        self.group.as_ref().map(|group| group.membership.offsets(self.read()))
+        self.reader.group.as_ref().map(|group| group.membership.offsets(self.reader.read()))
     }
 
     /// Goes back to the committed offsets, or to where [`Reset`] says: the transaction that had the records was not committed.
     pub fn rewind(&mut self) {
-        self.positions.values_mut().for_each(|position| *position = None);
+        self.reader.positions.values_mut().for_each(|position| *position = None);
     }
 
     /// The partitions read now, with the next offset of each once it is known.
     pub fn positions(&self) -> impl Iterator<Item = (&Lane, Option<Offset>)> {
-        self.positions.iter().map(|(lane, position)| (lane, position.map(|position| position.offset)))
+        self.reader.positions.iter().map(|(lane, position)| (lane, position.map(|position| position.offset)))
     }
 
     /// The lost records that were skipped since this was last asked.
     pub fn take_lost(&mut self) -> Vec<LostRecords> {
-        std::mem::take(&mut self.lost)
+        std::mem::take(&mut self.reader.lost)
     }
 
     /// The partition whose broker has failed longest to read it from its disk or its object store, and for how long.
     /// [`Consumer::poll`] goes on asking for it.
     pub fn unreadable(&self) -> Option<(&Lane, Duration)> {
-        let assigned = self.unreadable.iter().filter(|(lane, _)| self.positions.contains_key(lane));
+        let assigned =
+            self.reader.unreadable.iter().filter(|(lane, _)| self.reader.positions.contains_key(lane));
         assigned.min_by_key(|(_, since)| **since).map(|(lane, since)| (lane, since.elapsed()))
     }
 
     /// Reads on from `offset`. False if the partition is not one of this consumer's.
     pub fn seek(&mut self, lane: &Lane, offset: Offset) -> bool {
         let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
-        match self.positions.get_mut(lane) {
+        match self.reader.positions.get_mut(lane) {
             Some(at) => {
                 *at = Some(position);
                 true
@@ -198,25 +193,62 @@ impl<D: Dial> Consumer<D> {
     /// In a group: joins first, and again when the group rebalances. Not cancel-safe: positions may have advanced past
     /// records that a dropped call would have returned.
     pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        match self.try_poll().await {
-            Err(error) if error.is_retriable() => {
-                tracing::debug!(%error, "poll");
-                for lane in self.positions.keys() {
-                    self.cluster.forget(&lane.topic);
-                }
-                sleep(self.cluster.options().retry_backoff).await;
-                Ok(Vec::new())
-            }
-            result => result,
-        }
+        self.reader.poll().await
     }
 
     /// Commits the positions of a group's consumer: what was returned by [`Consumer::poll`] counts as read.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        let positions = self.read();
-        let Some(group) = &mut self.group else { return Ok(()) };
-        group.committed_at = Instant::now();
-        group.membership.commit(&positions).await
+        self.reader.commit().await
+    }
+
+    /// Commits, if the consumer does so by itself, and leaves the group, so that others need not wait for it.
+    pub async fn close(self) -> Result<(), ClientError> {
+        self.reader.close().await
+    }
+}
+
+impl Reader {
+    fn new(
+        cluster: Brokers,
+        options: ConsumerOptions,
+        positions: BTreeMap<Lane, Option<Position>>,
+        group: Option<Group>,
+    ) -> Self {
+        Self {
+            cluster,
+            options,
+            positions,
+            group,
+            looked_at: None,
+            lost: Vec::new(),
+            unreadable: BTreeMap::new(),
+            isolation: Isolation::default(),
+        }
+    }
+
+    fn poll(&mut self) -> Call<'_, Vec<ConsumedRecord>> {
+        Box::pin(async move {
+            match self.try_poll().await {
+                Err(error) if error.is_retriable() => {
+                    tracing::debug!(%error, "poll");
+                    for lane in self.positions.keys() {
+                        self.cluster.forget(&lane.topic);
+                    }
+                    sleep(self.cluster.options().retry_backoff).await;
+                    Ok(Vec::new())
+                }
+                result => result,
+            }
+        })
+    }
+
+    fn commit(&mut self) -> Call<'_, ()> {
+        Box::pin(async move {
+            let positions = self.read();
+            let Some(group) = &mut self.group else { return Ok(()) };
+            group.committed_at = Instant::now();
+            group.membership.commit(&positions).await
+        })
     }
 
     /// The positions behind all that counts as read.
@@ -224,13 +256,14 @@ impl<D: Dial> Consumer<D> {
         self.positions.iter().filter_map(|(lane, at)| Some((lane.clone(), (*at)?))).collect()
     }
 
-    /// Commits, if the consumer does so by itself, and leaves the group, so that others need not wait for it.
-    pub async fn close(self) -> Result<(), ClientError> {
-        let positions = if self.options.auto_commit.is_some() { self.read() } else { BTreeMap::new() };
-        match self.group {
-            Some(group) => group.membership.close(&positions).await,
-            None => Ok(()),
-        }
+    fn close(self) -> Call<'static, ()> {
+        Box::pin(async move {
+            let positions = if self.options.auto_commit.is_some() { self.read() } else { BTreeMap::new() };
+            match self.group {
+                Some(group) => group.membership.close(&positions).await,
+                None => Ok(()),
+            }
+        })
     }
 
     async fn try_poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
@@ -283,9 +316,9 @@ impl<D: Dial> Consumer<D> {
             Reset::Refuse if unknown(&self.positions).is_empty() => return Ok(()),
             Reset::Refuse => return Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
         };
+        let lanes = unknown(&self.positions);
         let found =
-            offsets::list_readable(&self.cluster, &unknown(&self.positions), timestamp, self.isolation)
-                .await?;
+            offsets::list_boxed(&self.cluster, lanes.iter().collect(), timestamp, self.isolation).await?;
         for (lane, found) in found.offsets {
             let position = Position { offset: found.offset, leader_epoch: LeaderEpoch::NONE };
             self.positions.insert(lane, Some(position));

@@ -59,7 +59,11 @@ pub use highwater_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Messag
 
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
 use tokio::net::TcpStream;
+
+/// The compiler builds the future of an `async fn` again in each crate that awaits it. A boxed one is built only here.
+type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + Send + 'a>>;
 
 /// How a client reaches a broker.
 pub trait Dial: Send + Sync + 'static {

@@ -4,7 +4,8 @@
 //! [`assign_ranges`]. A task per generation sends the heartbeats and notes when the generation ends; whoever owns the
 //! membership looks with [`Membership::must_join`] and joins again.
 
-use super::{ClientError, Cluster, Connection, Dial, GroupOffsets};
+use super::cluster::Brokers;
+use super::{ClientError, Connection, GroupOffsets};
 use highwater_core::client::consumer::{Assignment, Position, Subscriber, assign_ranges};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
@@ -61,8 +62,8 @@ impl MembershipOptions {
 }
 
 #[derive(Debug)]
-pub(super) struct Membership<D: Dial> {
-    cluster: Cluster<D>,
+pub(super) struct Membership {
+    cluster: Brokers,
     options: MembershipOptions,
     topics: Vec<String>,
     /// A connection of its own: a join may take as long as the slowest member, and answers come in order.
@@ -80,8 +81,8 @@ struct Generation {
     _heartbeats: oneshot::Sender<()>,
 }
 
-impl<D: Dial> Membership<D> {
-    pub(super) fn new(cluster: Cluster<D>, options: MembershipOptions, topics: Vec<String>) -> Self {
+impl Membership {
+    pub(super) fn new(cluster: Brokers, options: MembershipOptions, topics: Vec<String>) -> Self {
         Self { cluster, options, topics, coordinator: None, member_id: String::new(), generation: None }
     }
 

@@ -1,6 +1,7 @@
 //! ListOffsets, as a consumer and the command line need it.
 
-use super::{ClientError, Cluster, Dial, Topic};
+use super::cluster::Brokers;
+use super::{Call, ClientError, Cluster, Dial, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
@@ -67,6 +68,25 @@ pub async fn list_readable<'a, D: Dial>(
     timestamp: Timestamp,
     isolation: Isolation,
 ) -> Result<FoundOffsets, ClientError> {
+    let lanes = Vec::from_iter(lanes);
+    list_boxed(&cluster.brokers, lanes, timestamp, isolation).await
+}
+
+pub(crate) fn list_boxed<'a>(
+    cluster: &'a Brokers,
+    lanes: Vec<&'a Lane>,
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Call<'a, FoundOffsets> {
+    Box::pin(ask_leaders(cluster, lanes, timestamp, isolation))
+}
+
+async fn ask_leaders(
+    cluster: &Brokers,
+    lanes: Vec<&Lane>,
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Result<FoundOffsets, ClientError> {
     let mut found = FoundOffsets::default();
     let mut requests: BTreeMap<BrokerId, ListOffsetsRequest> = BTreeMap::new();
     let mut topic: Option<Arc<Topic>> = None;
@@ -125,7 +145,7 @@ fn add(request: &mut ListOffsetsRequest, lane: &Lane, leader_epoch: LeaderEpoch,
 }
 
 impl FoundOffsets {
-    fn take<D: Dial>(&mut self, cluster: &Cluster<D>, answer: ListOffsetsResponse) {
+    fn take(&mut self, cluster: &Brokers, answer: ListOffsetsResponse) {
         for topic in answer.topics {
             let name: Arc<str> = topic.name.into();
             for partition in topic.partitions {
@@ -145,7 +165,7 @@ impl FoundOffsets {
     }
 
     /// Notes why a partition is not there. The next attempt asks who leads.
-    fn fail<D: Dial>(&mut self, cluster: &Cluster<D>, topic: &str, error: ClientError) {
+    fn fail(&mut self, cluster: &Brokers, topic: &str, error: ClientError) {
         cluster.forget(topic);
         self.failed.get_or_insert(error);
     }

@@ -3,6 +3,7 @@
 //! One task drives the [`Accumulator`], which decides everything; one task per broker sends its requests in the order
 //! decided. Handles are cheap to clone; what they sent is delivered or given up even if they are dropped.
 
+use super::cluster::Brokers;
 use super::{ClientError, Cluster, Dial, Pending, Topic};
 use highwater_core::client::partitioner::Partitioner;
 use highwater_core::client::producer::{
@@ -174,7 +175,7 @@ impl<D> Inner<D> {
 impl<D: Dial> Producer<D> {
     /// A producer; an idempotent one gets its identity first.
     pub async fn new(cluster: Cluster<D>, options: ProducerOptions) -> Result<Self, ClientError> {
-        let identity = if options.idempotent { Some(identify(&cluster).await?) } else { None };
+        let identity = if options.idempotent { Some(identify(&cluster.brokers).await?) } else { None };
         let accumulator = Accumulator::new(options.settings, identity);
         Ok(Self::start(cluster, options, accumulator, None))
     }
@@ -186,8 +187,8 @@ impl<D: Dial> Producer<D> {
         transaction: Option<Arc<Sending>>,
     ) -> Self {
         let (commands, queue) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster.clone(), &options, accumulator, transaction);
-        tokio::spawn(driver.run(queue));
+        let driver = Driver::new(cluster.brokers.clone(), &options, accumulator, transaction);
+        driver.spawn(queue);
         let room = Arc::new(Semaphore::new(options.buffer_bytes_max as usize));
         Self { inner: Arc::new(Inner { cluster, options, partitioners: Mutex::default(), room, commands }) }
     }
@@ -209,7 +210,7 @@ impl<D: Dial> Producer<D> {
         let known = inner.cluster.topic(topic).await?;
         if !inner.partitioners().contains_key(topic) {
             // Records wait for a broker that is down, but none comes to an address that is wrong.
-            inner.cluster.check_addresses().await?;
+            inner.cluster.brokers.check_addresses().await?;
         }
         let partition = self.choose(&known, partition, &record)?;
         let lane = Lane { topic: topic.into(), partition };
@@ -250,7 +251,7 @@ impl<D: Dial> Producer<D> {
     }
 }
 
-async fn identify<D: Dial>(cluster: &Cluster<D>) -> Result<(ProducerId, ProducerEpoch), ClientError> {
+async fn identify(cluster: &Brokers) -> Result<(ProducerId, ProducerEpoch), ClientError> {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
     cluster
         .retry(|| async {
@@ -278,8 +279,8 @@ struct Shipment {
     batches: Vec<(Outgoing, Uuid)>,
 }
 
-struct Driver<D> {
-    cluster: Cluster<D>,
+struct Driver {
+    cluster: Brokers,
     accumulator: Accumulator,
     transaction: Option<Arc<Sending>>,
     acks: Acks,
@@ -293,9 +294,9 @@ struct Driver<D> {
     settlements: mpsc::UnboundedReceiver<Vec<Settled>>,
 }
 
-impl<D: Dial> Driver<D> {
+impl Driver {
     fn new(
-        cluster: Cluster<D>,
+        cluster: Brokers,
         options: &ProducerOptions,
         accumulator: Accumulator,
         transaction: Option<Arc<Sending>>,
@@ -314,6 +315,11 @@ impl<D: Dial> Driver<D> {
             settled,
             settlements,
         }
+    }
+
+    /// Not generic, so that the task is compiled in this crate.
+    fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
+        tokio::spawn(self.run(commands));
     }
 
     /// Runs until every handle is dropped and everything sent has its fate.
@@ -463,8 +469,8 @@ impl<D: Dial> Driver<D> {
 }
 
 /// Sends one broker's requests in order. Answers are waited for elsewhere, so that several are under way.
-async fn serve_broker<D: Dial>(
-    cluster: &Cluster<D>,
+async fn serve_broker(
+    cluster: &Brokers,
     broker: BrokerId,
     acks: Acks,
     transactional_id: Option<String>,
@@ -497,8 +503,8 @@ async fn serve_broker<D: Dial>(
     }
 }
 
-async fn answer<D: Dial>(
-    cluster: &Cluster<D>,
+async fn answer(
+    cluster: &Brokers,
     pending: Pending<ProduceRequest>,
     batches: Vec<(Outgoing, Uuid)>,
     settled: &Settlements,
@@ -554,7 +560,7 @@ fn refusal(answer: &PartitionProduceResponse) -> ProduceRefusal {
 }
 
 /// Whatever failed, the leaders may be others by now.
-fn forget_topics<D: Dial>(cluster: &Cluster<D>, batches: &[(Outgoing, Uuid)]) {
+fn forget_topics(cluster: &Brokers, batches: &[(Outgoing, Uuid)]) {
     for (Outgoing { lane, .. }, _) in batches {
         cluster.forget(&lane.topic);
     }

@@ -3,6 +3,7 @@
 //! One task drives the [`Member`], which decides everything; one task per broker sends its requests, so that one that is
 //! down holds up no other.
 
+use super::cluster::Brokers;
 use super::{ClientError, Cluster, Connection, Dial};
 use highwater_core::client::share::{Delivery, Effect, FoundTopic, Input, Member, Settings};
 use highwater_core::ids::{BrokerId, Token, TopicId};
@@ -127,8 +128,8 @@ impl ShareConsumer {
     ) -> Self {
         let (commands, queue) = mpsc::unbounded_channel();
         let (arrive, arrivals) = mpsc::unbounded_channel();
-        let driver = Driver::new(cluster, &options, topics.into_iter().collect(), arrive);
-        tokio::spawn(driver.run(queue));
+        let driver = Driver::new(cluster.brokers, &options, topics.into_iter().collect(), arrive);
+        driver.spawn(queue);
         let (waiting, unsaid) = (VecDeque::new(), SortedMap::new());
         Self { options, commands, arrivals, waiting, returned: 0, unsaid }
     }
@@ -262,8 +263,8 @@ enum Call {
     Acknowledge(ShareAcknowledgeRequest),
 }
 
-struct Driver<D> {
-    cluster: Cluster<D>,
+struct Driver {
+    cluster: Brokers,
     member: Member,
     group_id: String,
     topics: Vec<String>,
@@ -281,9 +282,9 @@ struct Driver<D> {
     is_over: bool,
 }
 
-impl<D: Dial> Driver<D> {
+impl Driver {
     fn new(
-        cluster: Cluster<D>,
+        cluster: Brokers,
         options: &ShareOptions,
         topics: Vec<String>,
         arrive: mpsc::UnboundedSender<Result<Vec<SharedRecord>, ClientError>>,
@@ -317,6 +318,11 @@ impl<D: Dial> Driver<D> {
             heard,
             is_over: false,
         }
+    }
+
+    /// Not generic, so that the task is compiled in this crate.
+    fn spawn(self, commands: mpsc::UnboundedReceiver<Command>) {
+        tokio::spawn(self.run(commands));
     }
 
     /// Runs until the member has left, or cannot go on.
@@ -461,8 +467,8 @@ impl<D: Dial> Driver<D> {
 }
 
 /// Sends heartbeats, each to whoever coordinates the group then.
-async fn serve_coordinator<D: Dial>(
-    cluster: Cluster<D>,
+async fn serve_coordinator(
+    cluster: Brokers,
     mut heartbeats: mpsc::UnboundedReceiver<ShareGroupHeartbeatRequest>,
     hear: mpsc::UnboundedSender<Heard>,
 ) {
@@ -478,8 +484,8 @@ async fn serve_coordinator<D: Dial>(
     }
 }
 
-async fn heartbeat<D: Dial>(
-    cluster: &Cluster<D>,
+async fn heartbeat(
+    cluster: &Brokers,
     coordinator: &mut Option<BrokerId>,
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, ClientError> {
@@ -501,8 +507,8 @@ async fn heartbeat<D: Dial>(
 
 /// Sends one broker's requests, one after the other, by a connection of their own: the broker gives back what the member has
 /// when it ends.
-async fn serve_broker<D: Dial>(
-    cluster: Cluster<D>,
+async fn serve_broker(
+    cluster: Brokers,
     broker: BrokerId,
     mut calls: mpsc::UnboundedReceiver<Call>,
     hear: mpsc::UnboundedSender<Heard>,
@@ -525,8 +531,8 @@ async fn serve_broker<D: Dial>(
     }
 }
 
-async fn ask<D: Dial, R: Request + Sync>(
-    cluster: &Cluster<D>,
+async fn ask<R: Request + Sync>(
+    cluster: &Brokers,
     broker: BrokerId,
     connection: &mut Option<Connection>,
     request: &R,

@@ -1,11 +1,12 @@
 //! Asks for metadata while brokers start. One that the cluster has not let in yet names no broker, and knows nothing that is current.
 
-use super::{AGE_MS_MAX, Awaited, BrokerAddress, ClientError, Cluster, Dial};
+use super::{AGE_MS_MAX, BrokerAddress, Brokers};
+use crate::{Awaited, ClientError};
 use highwater_core::ids::PartitionIndex;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{MetadataRequest, MetadataResponse};
 
-impl<D: Dial> Cluster<D> {
+impl Brokers {
     /// The first answer of a broker that is not starting. If all that answer are, only a request for no topics gets their answer.
     pub(super) async fn ask_for_metadata(
         &self,

@@ -1,5 +1,6 @@
 //! What the view keeps of answers to Metadata.
 
+use super::view::View;
 use super::*;
 use highwater_protocol::messages::{MetadataResponseBroker, MetadataResponsePartition};
 
