@@ -3,7 +3,6 @@
 use crate::ids::{LeaderEpoch, Offset};
 use crate::{BatchHeader, StampedBatch, crc_holds};
 use bytes::Bytes;
-use std::fmt;
 
 /// Every record format begins with an offset and a length, and has its number at the same place.
 const LENGTH_END: usize = 12;
@@ -13,27 +12,18 @@ const MAGIC_AT: usize = 16;
 const OFFSET_MAX: i64 = i64::MAX / 2;
 
 /// Why a batch of another cluster cannot be copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignFault {
     /// It has this record format, from before Kafka 0.11.
+    #[error("it has record format {0}, from before Kafka 0.11")]
     OldFormat(u8),
     /// It has so many bytes.
+    #[error("it has {0} bytes, which is too large to replicate")]
     TooLarge(usize),
     /// Its checksum does not hold, or its header makes no sense.
+    #[error("it is damaged")]
     Damaged,
 }
-
-impl fmt::Display for ForeignFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OldFormat(magic) => write!(f, "it has record format {magic}, from before Kafka 0.11"),
-            Self::TooLarge(bytes) => write!(f, "it has {bytes} bytes, which is too large to replicate"),
-            Self::Damaged => f.write_str("it is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for ForeignFault {}
 
 /// The whole batches at the beginning of a response.
 #[derive(Debug)]

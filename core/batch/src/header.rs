@@ -96,27 +96,18 @@ impl Attributes {
 }
 
 /// Why bytes are not the beginning of a v2 batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// Fewer bytes than a header has. The bytes may be the beginning of a good one.
+    #[error("fewer than {HEADER_BYTES} bytes")]
     Short,
     /// The length field is smaller than a header.
+    #[error("batch length {0} is less than a batch header's")]
     Length(i32),
     /// A format that is not served.
+    #[error("magic {0} where only {MAGIC} is known")]
     Magic(i8),
 }
-
-impl std::fmt::Display for HeaderError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Short => write!(f, "fewer than {HEADER_BYTES} bytes"),
-            Self::Length(length) => write!(f, "batch length {length} is less than a batch header's"),
-            Self::Magic(magic) => write!(f, "magic {magic} where only {MAGIC} is known"),
-        }
-    }
-}
-
-impl std::error::Error for HeaderError {}
 
 /// A v2 batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

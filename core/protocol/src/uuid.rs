@@ -57,16 +57,9 @@ impl std::str::FromStr for Uuid {
 }
 
 /// A text that is no id: not 22 digits of URL-safe base64.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not an id of 22 base64 digits")]
 pub struct UuidError;
-
-impl std::fmt::Display for UuidError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not an id of 22 base64 digits")
-    }
-}
-
-impl std::error::Error for UuidError {}
 
 #[cfg(test)]
 mod tests {

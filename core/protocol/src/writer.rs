@@ -5,16 +5,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::reader::Length;
 
 /// Why a message cannot be written in a version: it holds something longer than the length field before it can say.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a field is too long to be written")]
 pub struct EncodeError;
-
-impl std::fmt::Display for EncodeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a field is too long to be written")
-    }
-}
-
-impl std::error::Error for EncodeError {}
 
 /// A growing frame. What cannot be written is remembered and told by [`Writer::finish`], so that the many writes of
 /// a message need no check each.

@@ -42,16 +42,9 @@ const NOBODY_WAITS: Token = Token(0);
 
 /// This node is not the active controller, or ceased to be before what was planned was committed. Whether it will be
 /// is not known then: who retries must be able to find it done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this node is not the active controller")]
 pub struct NotController;
-
-impl fmt::Display for NotController {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this node is not the active controller")
-    }
-}
-
-impl std::error::Error for NotController {}
 
 /// Something in the metadata log that cannot be understood.
 #[derive(Debug)]

@@ -47,21 +47,14 @@ pub struct Partitioner {
 }
 
 /// Why a record has no partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("partition {partition} of a topic that has {partitions}")]
 pub struct NoSuchPartition {
     /// What was asked for.
     pub partition: PartitionIndex,
     /// How many there are.
     pub partitions: i32,
 }
-
-impl std::fmt::Display for NoSuchPartition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "partition {} of a topic that has {}", self.partition, self.partitions)
-    }
-}
-
-impl std::error::Error for NoSuchPartition {}
 
 impl Partitioner {
     /// A partitioner that moves on after `sticky_bytes`; its choices follow from the seed.

@@ -9,7 +9,6 @@ use super::{InvalidValue, TOPIC, UnknownName};
 use crate::batch::{Codec, Compression, Recompression, Rules, TimestampType};
 use crate::metadata::MirrorRole;
 use crate::time::Timestamp;
-use std::fmt;
 
 /// What is done with old records (`cleanup.policy`). Both, either or, since Kafka 4.1, neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -214,27 +213,18 @@ impl Reader<'_> {
 }
 
 /// Why a topic's overrides are refused: INVALID_CONFIG on the wire, with this text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicConfig {
     /// There is no such setting.
+    #[error("{0}")]
     Unknown(UnknownName),
     /// A value is none of its setting.
+    #[error("{0}")]
     Value(InvalidValue),
     /// Two values contradict each other.
+    #[error("{0}")]
     Conflict(String),
 }
-
-impl fmt::Display for InvalidTopicConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown(error) => error.fmt(f),
-            Self::Value(error) => error.fmt(f),
-            Self::Conflict(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for InvalidTopicConfig {}
 
 /// Checks a topic's overrides: names, values, and that they do not contradict each other.
 pub fn validate_topic(layers: &Layers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {

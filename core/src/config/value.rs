@@ -4,7 +4,6 @@
 
 use super::client_match;
 use super::definition::{Class, Definition, Kind, Valid};
-use std::fmt;
 
 /// The lowest that `highwater.segment.bytes.min` can be.
 pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
@@ -12,16 +11,9 @@ pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
 const SEGMENT_BYTES_MIN_DEFAULT: i64 = 1 << 20;
 
 /// Why a value cannot be one of its setting, for the person who wrote it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct InvalidValue(pub String);
-
-impl fmt::Display for InvalidValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for InvalidValue {}
 
 /// The classes that Kafka uses where these settings name none. This broker does what they do, so a file may write them out.
 const BUILT_IN_CLASSES: [(&str, &str); 2] = [

@@ -296,33 +296,21 @@ fn decode<M: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<M, MessageEr
 }
 
 /// Why bytes are no message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// Written by a newer release.
+    #[error(
+        "a message of version {0}, and this release reads versions up to \
+         {BROKER_MESSAGE_VERSION}"
+    )]
     Version(u8),
     /// Of an unknown kind, cut off, or followed by more.
+    #[error("a message that cannot be read")]
     Malformed,
     /// More items than [`BROKER_MESSAGE_ITEMS_MAX`].
+    #[error("a message of more than {BROKER_MESSAGE_ITEMS_MAX} items")]
     TooLarge,
 }
-
-impl fmt::Display for MessageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => {
-                write!(
-                    f,
-                    "a message of version {version}, and this release reads versions up to \
-                           {BROKER_MESSAGE_VERSION}"
-                )
-            }
-            Self::Malformed => f.write_str("a message that cannot be read"),
-            Self::TooLarge => write!(f, "a message of more than {BROKER_MESSAGE_ITEMS_MAX} items"),
-        }
-    }
-}
-
-impl std::error::Error for MessageError {}
 
 impl fmt::Display for BrokerRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

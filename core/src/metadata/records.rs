@@ -14,7 +14,6 @@ use crate::ids::{
 use crate::security::SecurityRecord;
 use crate::tier::Pointer;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The version that [`Record::encode`] writes.
 const VERSION: u8 = 1;
@@ -221,33 +220,21 @@ pub enum ConfigResource {
 pub struct QuotaEntity(pub Vec<(String, Option<String>)>);
 
 /// Why bytes are no record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// There are none.
+    #[error("an empty metadata record")]
     Empty,
     /// Written by a newer release.
+    #[error(
+        "a metadata record of version {0}, and this release reads versions up to \
+         {VERSION}"
+    )]
     Version(u8),
     /// Of an unknown kind, cut off, or followed by more.
+    #[error("a metadata record that cannot be read")]
     Malformed,
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("an empty metadata record"),
-            Self::Version(version) => {
-                write!(
-                    f,
-                    "a metadata record of version {version}, and this release reads versions up to \
-                           {VERSION}"
-                )
-            }
-            Self::Malformed => f.write_str("a metadata record that cannot be read"),
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 impl Record {
     /// The bytes that are kept in the log.

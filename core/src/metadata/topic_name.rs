@@ -2,7 +2,6 @@
 
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::TopicId;
-use std::fmt;
 
 /// The longest name of a topic, in bytes.
 pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -24,16 +23,9 @@ pub fn is_closed(name: &str, id: TopicId) -> bool {
 }
 
 /// Why a topic cannot have a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct InvalidTopicName(String);
-
-impl fmt::Display for InvalidTopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for InvalidTopicName {}
 
 /// Checks a topic's name as Kafka's `Topic.validate` does.
 pub fn validate(name: &str) -> Result<(), InvalidTopicName> {

@@ -7,7 +7,6 @@
 mod re2;
 
 use regex::{Regex, RegexBuilder};
-use std::fmt;
 
 /// In whose syntax a pattern is written.
 #[derive(Clone, Copy, Debug)]
@@ -44,24 +43,15 @@ impl PatternLimits {
 }
 
 /// Why a text is not accepted as a pattern.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// The text has more than this many bytes.
+    #[error("it is longer than {0} bytes")]
     TooLong(usize),
     /// The syntax is wrong or not supported, or the automaton would be too large. The text says which.
+    #[error("{0}")]
     Invalid(String),
 }
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong(bytes_max) => write!(f, "it is longer than {bytes_max} bytes"),
-            Self::Invalid(why) => f.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for PatternError {}
 
 /// A compiled pattern. Compiling and matching may be slow, so callers should hold no lock meanwhile.
 #[derive(Clone, Debug)]

@@ -51,16 +51,9 @@ pub struct SnapshotHeader {
 }
 
 /// Why a control batch cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a control batch of the metadata log cannot be read")]
 pub struct BadControlBatch;
-
-impl std::fmt::Display for BadControlBatch {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a control batch of the metadata log cannot be read")
-    }
-}
-
-impl std::error::Error for BadControlBatch {}
 
 impl ControlRecord {
     const fn kind(&self) -> i16 {

@@ -153,16 +153,9 @@ impl FetchOutcome {
 }
 
 /// Bytes that are no message of a known version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a replication message of a known version")]
 pub struct MalformedMessage;
-
-impl std::fmt::Display for MalformedMessage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not a replication message of a known version")
-    }
-}
-
-impl std::error::Error for MalformedMessage {}
 
 fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, MalformedMessage> {
     if version != REPLICATION_VERSION {

@@ -157,16 +157,9 @@ struct Snapshot {
 }
 
 /// A snapshot's bytes are not one. The state is then rebuilt from the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a producer-state snapshot of a known version")]
 pub struct SnapshotError;
-
-impl std::fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not a producer-state snapshot of a known version")
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 impl Producers {
     /// No producers.

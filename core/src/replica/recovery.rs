@@ -7,21 +7,14 @@ use crate::ids::Offset;
 use crate::planted;
 
 /// A batch of the log that cannot stand where it stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("batch at offset {base_offset}: {fault}")]
 pub struct CorruptLog {
     /// The batch's base offset.
     pub base_offset: Offset,
     /// What is wrong.
     pub fault: &'static str,
 }
-
-impl std::fmt::Display for CorruptLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "batch at offset {}: {}", self.base_offset, self.fault)
-    }
-}
-
-impl std::error::Error for CorruptLog {}
 
 /// A log as found at start, and what was derived from it.
 #[derive(Clone, Debug, Default)]

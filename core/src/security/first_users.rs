@@ -6,7 +6,6 @@ use super::scram::{self, Credential, Hash, ITERATIONS, SALT_BYTES};
 use super::{is_placeholder, jaas};
 use crate::config::ConfigMap;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
-use std::fmt;
 
 /// The setting that has them.
 pub const SETTING: &str = "highwater.sasl.first.users";
@@ -26,20 +25,13 @@ pub struct FirstUser {
 }
 
 /// What is wrong with one entry of the list.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("user {entry}: {why}")]
 pub struct FirstUserError {
     /// Counted from 1.
     entry: usize,
     why: String,
 }
-
-impl fmt::Display for FirstUserError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "user {}: {}", self.entry, self.why)
-    }
-}
-
-impl std::error::Error for FirstUserError {}
 
 /// An entry with a password.
 pub fn entry(hash: Hash, name: &str, password: &str) -> String {

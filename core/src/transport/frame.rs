@@ -157,19 +157,25 @@ impl fmt::Debug for Frame {
 }
 
 /// Why bytes are no frame, or a frame cannot become bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// It ends before its fixed fields or its part lengths do.
+    #[error("the frame ends within its lengths")]
     Truncated,
     /// A kind that this build does not know.
+    #[error("frame kind {0} is unknown")]
     Kind(u8),
     /// A header beyond [`FRAME_HEADER_BYTES_MAX`].
+    #[error("a header of {0} bytes is beyond {FRAME_HEADER_BYTES_MAX}")]
     HeaderLength(usize),
     /// More parts than [`FRAME_PARTS_MAX`].
+    #[error("{0} payload parts are more than {FRAME_PARTS_MAX}")]
     Parts(usize),
     /// A frame beyond [`Class::frame_bytes_max`].
+    #[error("a frame of {0} bytes is beyond its class's limit")]
     Length(u64),
     /// Header and parts promise this many bytes and so many are there.
+    #[error("the lengths promise {promised} bytes where {present} are")]
     Fill {
         /// What the lengths add up to.
         promised: u64,
@@ -177,28 +183,9 @@ pub enum FrameError {
         present: usize,
     },
     /// The transport's own message does not parse.
+    #[error("a link notice does not parse")]
     Notice,
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("the frame ends within its lengths"),
-            Self::Kind(code) => write!(f, "frame kind {code} is unknown"),
-            Self::HeaderLength(bytes) => {
-                write!(f, "a header of {bytes} bytes is beyond {FRAME_HEADER_BYTES_MAX}")
-            }
-            Self::Parts(parts) => write!(f, "{parts} payload parts are more than {FRAME_PARTS_MAX}"),
-            Self::Length(bytes) => write!(f, "a frame of {bytes} bytes is beyond its class's limit"),
-            Self::Fill { promised, present } => {
-                write!(f, "the lengths promise {promised} bytes where {present} are")
-            }
-            Self::Notice => f.write_str("a link notice does not parse"),
-        }
-    }
-}
-
-impl std::error::Error for FrameError {}
 
 impl Frame {
     /// A frame without payload.

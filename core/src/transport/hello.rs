@@ -122,29 +122,18 @@ impl fmt::Display for HandshakeRefusal {
 }
 
 /// Why bytes are no hello, or no answer to one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// It does not begin as one: something else speaks here, a Kafka client perhaps.
+    #[error("it begins with {0:02x?}, not as a Highwater node does")]
     Magic([u8; 4]),
     /// A length beyond [`HELLO_BYTES_MAX`].
+    #[error("a hello of {0} bytes is beyond {HELLO_BYTES_MAX}")]
     Length(usize),
     /// The fields do not parse.
+    #[error("the hello does not parse")]
     Malformed,
 }
-
-impl fmt::Display for HelloError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Magic(bytes) => {
-                write!(f, "it begins with {:02x?}, not as a Highwater node does", bytes)
-            }
-            Self::Length(bytes) => write!(f, "a hello of {bytes} bytes is beyond {HELLO_BYTES_MAX}"),
-            Self::Malformed => f.write_str("the hello does not parse"),
-        }
-    }
-}
-
-impl std::error::Error for HelloError {}
 
 /// How many bytes a hello or an answer has, once its first bytes are there; `None` if more are needed to know.
 /// Refuses what is none before anything is waited or allocated for.

@@ -77,31 +77,21 @@ struct Stored {
 }
 
 /// Why a backup cannot be loaded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// The request has failed, or the object is gone.
+    #[error("the backup {0} cannot be read: {1}")]
     Store(BackupName, StoreError),
     /// Its bytes are damaged, or no backup.
+    #[error("the backup {0} cannot be read: {1}")]
     Format(BackupName, FormatError),
     /// Its cluster had this level of `highwater.metadata.version`, which this release does not know.
+    #[error(
+        "the backup {0} needs a newer release: its cluster had level {1} of {FORMAT_FEATURE}, and \
+         this release knows up to {FORMAT_NEWEST}"
+    )]
     NewerLevel(BackupName, i16),
 }
-
-impl fmt::Display for BackupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Store(name, error) => write!(f, "the backup {name} cannot be read: {error}"),
-            Self::Format(name, error) => write!(f, "the backup {name} cannot be read: {error}"),
-            Self::NewerLevel(name, level) => write!(
-                f,
-                "the backup {name} needs a newer release: its cluster had level {level} of {FORMAT_FEATURE}, and \
-                 this release knows up to {FORMAT_NEWEST}"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for BackupError {}
 
 /// The name and the bytes of a backup of committed metadata.
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {

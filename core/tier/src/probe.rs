@@ -6,7 +6,6 @@ use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use std::cmp::Reverse;
-use std::fmt;
 use std::time::Duration;
 
 /// How long a caller waits for a check. A forwarded request is sent again after twice this time.
@@ -19,35 +18,24 @@ pub const PROBE: &str = "probe";
 const LISTS_CHECKED: usize = 32;
 
 /// Why a cluster cannot change to a store.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// A request has failed, or the claim cannot be read.
+    #[error("{0}")]
     Claim(ClaimError),
     /// The store belongs to the cluster with this id.
+    #[error(
+        "it belongs to another cluster, {0}. Choose another prefix; only a cluster without topics \
+         can take a store over, with `highwater restore`"
+    )]
     Foreign(String),
     /// The store lacks this object, which the cluster needs.
+    #[error(
+        "it lacks objects that this cluster has uploaded, such as {0}. Copy all objects of the present \
+         store there first"
+    )]
     Lacks(String),
 }
-
-impl fmt::Display for Unfit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Claim(error) => error.fmt(f),
-            Self::Foreign(cluster_id) => write!(
-                f,
-                "it belongs to another cluster, {cluster_id}. Choose another prefix; only a cluster without topics \
-                 can take a store over, with `highwater restore`"
-            ),
-            Self::Lacks(name) => write!(
-                f,
-                "it lacks objects that this cluster has uploaded, such as {name}. Copy all objects of the present \
-                 store there first"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Unfit {}
 
 impl From<StoreError> for Unfit {
     fn from(error: StoreError) -> Self {

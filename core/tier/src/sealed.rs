@@ -8,7 +8,6 @@ use bytes::Bytes;
 use highwater_core::batch::crc32c;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt;
 
 /// The version that this release writes, and the newest that it reads.
 const VERSION: u8 = 1;
@@ -17,29 +16,18 @@ const VERSION: u8 = 1;
 pub type Tag = [u8; 4];
 
 /// Why bytes from the store cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// They are not what was written.
+    #[error("it is damaged or cut off: its checksum does not hold")]
     Checksum,
     /// A newer release wrote them, in this version.
+    #[error("a newer release wrote it in format {0}, and this one reads up to {VERSION}")]
     Newer(u8),
     /// Their checksum holds, but they are not what was expected.
+    #[error("it is malformed: {0}")]
     Malformed(&'static str),
 }
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Checksum => f.write_str("it is damaged or cut off: its checksum does not hold"),
-            Self::Newer(version) => {
-                write!(f, "a newer release wrote it in format {version}, and this one reads up to {VERSION}")
-            }
-            Self::Malformed(why) => write!(f, "it is malformed: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for FormatError {}
 
 /// The bytes of a value.
 pub fn seal<T: Serialize>(tag: Tag, value: &T) -> Bytes {

@@ -58,7 +58,8 @@ pub enum StoreErrorKind {
 }
 
 /// Why a request has failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct StoreError {
     /// What kind of failure it is.
     pub kind: StoreErrorKind,
@@ -77,11 +78,3 @@ impl StoreError {
         Self::new(StoreErrorKind::NotFound, format!("the store has no object {name}"))
     }
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for StoreError {}

@@ -19,36 +19,24 @@ pub enum Legacy {
 }
 
 /// Why bytes are no text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoText {
     /// They are marked as UTF-32.
+    #[error("the text is UTF-32; save it as UTF-8")]
     Utf32,
     /// They begin as UTF-16, and go on with something else.
+    #[error("the text is damaged UTF-16: half a character is missing")]
     BrokenUtf16,
     /// This byte on this line (from 1) belongs to no UTF-8.
+    #[error(
+        "the text is not UTF-8: line {1} has the byte 0x{0:02x}, as Latin-1 and Windows code pages \
+         do; save it as UTF-8"
+    )]
     NoUtf8(u8, usize),
     /// There is a zero byte on this line (from 1).
+    #[error("the text cannot be read: line {0} has a zero byte, as binary files have")]
     Binary(usize),
 }
-
-impl fmt::Display for NoText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Utf32 => f.write_str("the text is UTF-32; save it as UTF-8"),
-            Self::BrokenUtf16 => f.write_str("the text is damaged UTF-16: half a character is missing"),
-            Self::NoUtf8(byte, line) => write!(
-                f,
-                "the text is not UTF-8: line {line} has the byte 0x{byte:02x}, as Latin-1 and Windows code pages \
-                 do; save it as UTF-8"
-            ),
-            Self::Binary(line) => {
-                write!(f, "the text cannot be read: line {line} has a zero byte, as binary files have")
-            }
-        }
-    }
-}
-
-impl std::error::Error for NoText {}
 
 /// Opens a file, or standard input for `-`.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {

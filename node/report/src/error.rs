@@ -8,7 +8,8 @@ use std::io;
 use std::process::ExitCode;
 
 /// A failure in words, with the exit code that it ends with.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct CliError {
     message: String,
     kind: Kind,
@@ -86,14 +87,6 @@ impl From<io::Error> for CliError {
         Self { message: format!("standard output: {error}"), kind, is_told: false }
     }
 }
-
-impl fmt::Display for CliError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for CliError {}
 
 /// A client's error, with the name of a broker's code before its message.
 pub fn error_text(error: &ClientError) -> String {

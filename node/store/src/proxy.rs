@@ -10,7 +10,6 @@ use hyper::header::HeaderValue;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use percent_encoding::percent_decode_str;
-use std::fmt;
 use tokio::net::TcpStream;
 use tower_service::Service;
 use url::Url;
@@ -25,16 +24,9 @@ pub(crate) struct Proxy {
 }
 
 /// A proxy that cannot be reached, or refuses the tunnel.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct ProxyFailure(String);
-
-impl fmt::Display for ProxyFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ProxyFailure {}
 
 impl Proxy {
     /// The error does not show the setting, which may have a password.

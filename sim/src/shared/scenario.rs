@@ -208,7 +208,8 @@ impl Default for Scenario {
 }
 
 /// Why a file is no scenario.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ScenarioError(String);
 
 impl ScenarioError {
@@ -221,14 +222,6 @@ impl ScenarioError {
         ))
     }
 }
-
-impl std::fmt::Display for ScenarioError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ScenarioError {}
 
 impl Scenario {
     /// The mixed workload of the direct driver.

@@ -50,7 +50,6 @@ use highwater_core::time::Timestamp;
 use highwater_core::time::millis;
 use highwater_core::{guard, planted};
 use named::{Named, NamedError};
-use std::fmt;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -96,33 +95,24 @@ pub struct Collected {
 }
 
 /// Why a sweep has ended early. The next one does the rest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CollectionError {
     /// Another cluster has claimed the store, or another controller has taken the lease.
+    #[error("another cluster has taken ownership of the store")]
     Overtaken,
     /// A second cluster has run with this claim, and may need the objects.
+    #[error("a second cluster has run with the same ownership marker")]
     Contested,
     /// A request has failed.
+    #[error("{0}")]
     Store(StoreError),
     /// The basis cannot be read.
+    #[error("{0}")]
     Basis(BackupError),
     /// The basis has our generation, but another cluster wrote it.
+    #[error("another cluster has written the backup {0}")]
     ForeignBasis(BackupName),
 }
-
-impl fmt::Display for CollectionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Overtaken => f.write_str("another cluster has taken ownership of the store"),
-            Self::Contested => f.write_str("a second cluster has run with the same ownership marker"),
-            Self::Store(error) => error.fmt(f),
-            Self::Basis(error) => error.fmt(f),
-            Self::ForeignBasis(name) => write!(f, "another cluster has written the backup {name}"),
-        }
-    }
-}
-
-impl std::error::Error for CollectionError {}
 
 impl From<StoreError> for CollectionError {
     fn from(error: StoreError) -> Self {

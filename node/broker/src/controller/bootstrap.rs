@@ -59,16 +59,9 @@ impl fmt::Display for InitialController {
 }
 
 /// Why a text is no [`InitialController`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is no controller: id@host:port or id@host:port:directory-id is expected")]
 pub struct InitialControllerError(String);
-
-impl fmt::Display for InitialControllerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is no controller: id@host:port or id@host:port:directory-id is expected", self.0)
-    }
-}
-
-impl std::error::Error for InitialControllerError {}
 
 impl FromStr for InitialController {
     type Err = InitialControllerError;

@@ -18,36 +18,22 @@ use highwater_core::quorum::{ReplicaKey, SnapshotId, Voter, VoterSet, recovery_e
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
 /// Why a quorum cannot be recovered from a directory.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RescueError {
     /// Its files cannot be read or written.
+    #[error("{0}")]
     Metadata(MetadataError),
     /// It has neither metadata nor partitions.
+    #[error("it has no metadata and no partitions: use the directory of a node that has survived")]
     Empty,
     /// The quorum was recovered so often that its epochs are used up.
+    #[error("the quorum's epochs are used up: restore a backup into a new cluster")]
     NoEpochLeft,
 }
-
-impl fmt::Display for RescueError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Metadata(error) => error.fmt(f),
-            Self::Empty => f.write_str(
-                "it has no metadata and no partitions: use the directory of a node that has survived",
-            ),
-            Self::NoEpochLeft => {
-                f.write_str("the quorum's epochs are used up: restore a backup into a new cluster")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RescueError {}
 
 impl From<MetadataError> for RescueError {
     fn from(error: MetadataError) -> Self {

@@ -24,16 +24,9 @@ pub struct Held<'a, T> {
 
 /// A step of this cell's machine panicked, so its state cannot be trusted any more. The cell is offline; the
 /// rest of the node is not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a step of this partition panicked earlier; it stays offline until the node restarts")]
 pub struct CellBroken;
-
-impl fmt::Display for CellBroken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a step of this partition panicked earlier; it stays offline until the node restarts")
-    }
-}
-
-impl std::error::Error for CellBroken {}
 
 impl<T> CellLock<T> {
     /// A lock around something that the node cannot do without.

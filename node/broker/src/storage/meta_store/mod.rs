@@ -10,16 +10,9 @@ use std::fmt;
 pub type Put = (Vec<u8>, Option<Vec<u8>>);
 
 /// Why the store failed. It can always be done without.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the metadata store failed: {0}")]
 pub struct MetaStoreError(pub String);
-
-impl fmt::Display for MetaStoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the metadata store failed: {}", self.0)
-    }
-}
-
-impl std::error::Error for MetaStoreError {}
 
 /// A store of keys and values in key order.
 pub trait MetaStore: fmt::Debug + Send + Sync {
