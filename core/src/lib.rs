@@ -57,6 +57,7 @@ pub mod security;
 pub mod share;
 pub mod sorted;
 pub mod sync;
+pub mod text;
 pub mod tier;
 pub mod transport;
 

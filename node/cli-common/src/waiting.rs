@@ -7,6 +7,7 @@ use crate::output::note;
 use highwater_client::{Awaited, BrokerAddress, ClientOptions, Connection, Dial, Wait};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
+pub use highwater_core::text::listed;
 use highwater_protocol::ApiKey;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use highwater_report::client::Client;
@@ -32,9 +33,6 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// How old metadata may be for a broker to count as one that knows a controller.
 const AGE_MS_MAX: i64 = 2000;
-
-/// How many of the things that are missing are named.
-const NAMED_MAX: usize = 5;
 
 /// When to speak of one thing that goes on: soon, then after twice the time each time.
 #[derive(Debug)]
@@ -260,15 +258,6 @@ pub fn stale(answer: &MetadataResponse) -> Option<Duration> {
     Some(age).filter(|_| answer.age_ms > AGE_MS_MAX)
 }
 
-/// The first few of them, and how many more there are.
-pub fn listed(names: &[String]) -> String {
-    let first = names.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -306,10 +295,10 @@ mod tests {
         let lost = |index| wait(Awaited::Leader("riders".to_owned(), PartitionIndex(index)));
         let told = awaited(&[slow.clone(), lost(4)], &outlook);
         assert_eq!(told.as_deref(), Some("partition riders-4 has no leader"));
-        let many: Vec<_> = (0..7).map(lost).chain([slow]).collect();
+        let many: Vec<_> = (0..12).map(lost).chain([slow]).collect();
         let told = awaited(&many, &outlook).unwrap();
-        assert!(told.starts_with("7 partitions have no leader: riders-0, "), "{told}");
-        assert!(told.ends_with("riders-4 and 2 more"), "{told}");
+        assert!(told.starts_with("12 partitions have no leader: riders-0, "), "{told}");
+        assert!(told.ends_with("riders-9 and 2 more"), "{told}");
     }
 
     #[test]

@@ -19,26 +19,15 @@ use highwater_core::ids::{LeaderEpoch, PartitionEpoch, TopicId};
 use highwater_core::metadata::{
     FORMAT_FEATURE, MetadataImage, Mirror, MirrorRecord, MirrorTopic, PartitionState, Record, Topic,
 };
+pub use highwater_core::text::listed;
 
 const NAME_BYTES_MAX: usize = 64;
-
-/// How many names a message shows.
-const NAMES_MAX: usize = 10;
 
 /// Records, and sentences for the operator.
 pub type Planned = Result<(Vec<Record>, Vec<String>), Refusal>;
 
 /// A topic of a mirror.
 pub type Member<'a> = (&'a Topic, &'a MirrorTopic);
-
-/// The first few names, and how many more there are.
-pub fn listed<T: AsRef<str>>(names: &[T]) -> String {
-    let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(AsRef::as_ref)).join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
-}
 
 fn mirror_record(name: &str, mirror: Mirror) -> Record {
     Record::Mirror(MirrorRecord::Mirror(name.to_owned(), Some(Box::new(mirror))))

@@ -30,9 +30,6 @@ use highwater_protocol::messages::{
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// How many names a message shows.
-const NAMES_MAX: usize = 10;
-
 /// The most notes of one answer.
 const NOTES_MAX: usize = 100;
 
@@ -186,7 +183,7 @@ impl Draft<'_> {
             let message = format!(
                 "Only a cluster without topics can take a whole backup, and this one has {}. Stop the clients and \
                  delete these topics, or start the nodes with empty data directories.",
-                listed(&in_the_way)
+                shown_names(&in_the_way)
             );
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
         }
@@ -299,7 +296,7 @@ impl Draft<'_> {
             }
         }
         if !kept.is_empty() {
-            let users = listed(&Vec::from_iter(kept));
+            let users = shown_names(&Vec::from_iter(kept));
             self.notes
                 .push(format!("These users keep the passwords that they have in this cluster: {users}."));
         }
@@ -351,12 +348,12 @@ impl Draft<'_> {
             let message = format!(
                 "The default retention of this cluster would delete restored records of {}, and the backup does not \
                  tell the old default. Name it, for example with --set retention.ms=-1 --set retention.bytes=-1.",
-                listed(&in_doubt)
+                shown_names(&in_doubt)
             );
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         for (setting, names) in &added {
-            let names = listed(names);
+            let names = shown_names(names);
             self.notes.push(format!(
                 "These topics keep the old cluster's default {setting} as their own: {names}."
             ));
@@ -364,7 +361,7 @@ impl Draft<'_> {
         if !expiring.is_empty() {
             self.notes.push(format!(
                 "These topics have records beyond their retention, which are deleted as in the old cluster: {}.",
-                listed(&expiring)
+                shown_names(&expiring)
             ));
         }
         Ok(kept)
@@ -397,13 +394,13 @@ impl Draft<'_> {
         if !fewer_replicas.is_empty() {
             self.notes.push(format!(
                 "The replication factor is lowered to {factor_max}, as the cluster has no more brokers: {}.",
-                listed(&fewer_replicas)
+                shown_names(&fewer_replicas)
             ));
         }
         if !fewer_in_sync.is_empty() {
             self.notes.push(format!(
                 "{MIN_INSYNC_REPLICAS} is lowered to {factor_max}: {}.",
-                listed(&fewer_in_sync)
+                shown_names(&fewer_in_sync)
             ));
         }
         Ok(())
@@ -496,11 +493,6 @@ fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(topic_name::TOPIC_NAME_BYTES_MAX)]
 }
 
-/// The first few names, and how many more there are.
-fn listed(names: &[&str]) -> String {
-    let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(|name| shown(name))).join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
+fn shown_names(names: &[&str]) -> String {
+    crate::text::listed(&Vec::from_iter(names.iter().map(|name| shown(name))))
 }
