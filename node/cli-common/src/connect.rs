@@ -15,6 +15,7 @@ use highwater_security::SecureDial;
 use std::cell::OnceCell;
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 /// Flags of every command that talks to a broker.
@@ -71,6 +72,17 @@ impl ConnectArgs {
     where
         F: Future<Output = Result<T, CliError>>,
     {
+        let mut done = None;
+        let slot = &mut done;
+        self.run_boxed(patience, Box::new(move |cluster| boxed(work(cluster), slot)))?;
+        Ok(done.expect("work that succeeds leaves its value"))
+    }
+
+    fn run_boxed<'a>(
+        &self,
+        patience: Duration,
+        work: Box<dyn FnOnce(Client) -> Work<'a> + 'a>,
+    ) -> Result<(), CliError> {
         block_on(async {
             let cluster = reach_within(patience, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
             tokio::select! {
@@ -194,8 +206,24 @@ fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &
     CliError::new(format!("no broker reached at {bootstrap}: {why}\n  {advice}"))
 }
 
+/// A command's future without its type, so that the runtime's code is not compiled again for each command.
+type Work<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+
+fn boxed<'a, T>(work: impl Future<Output = Result<T, CliError>> + 'a, slot: &'a mut Option<T>) -> Work<'a> {
+    Box::pin(async move {
+        *slot = Some(work.await?);
+        Ok(())
+    })
+}
+
 /// Runs a command's future on threads of its own.
 pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let mut done = None;
+    block_on_boxed(boxed(work, &mut done))?;
+    Ok(done.expect("work that succeeds leaves its value"))
+}
+
+fn block_on_boxed(work: Work<'_>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
