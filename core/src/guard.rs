@@ -4,6 +4,12 @@
 //! evaluates the condition and nothing else. Under `cfg(sim)` (set only by `.cargo/sim.toml`, never by a
 //! feature) the accepts and rejects of each guard are counted, and a guard that the run switched off says
 //! `true`. Switches and counters belong to the run, that is to its thread, not to the process.
+//!
+//! An ordinary build has no switches:
+//!
+//! ```compile_fail,E0433
+//! highwater_core::guard::run::begin([]);
+//! ```
 
 /// Evaluates a named safety check; see the [module](mod@crate::guard).
 #[macro_export]
