@@ -182,6 +182,21 @@ fn crates_that_are_not_optimised_start_no_server() {
 }
 
 #[test]
+fn packages_and_parsers_of_unauthenticated_input_are_optimised() {
+    let manifest = include_str!("../../../../Cargo.toml");
+    let table = |name: &str| manifest.split("\n[").find(|table| table.starts_with(name)).expect("a table");
+    let parsers =
+        ["asn1-rs", "der-parser", "http", "httparse", "hyper", "jsonwebtoken", "nom", "x509-parser"];
+    for name in
+        table("profile.release.package").lines().filter_map(|line| line.strip_suffix(".opt-level = 0"))
+    {
+        assert!(!parsers.contains(&name), "{name} parses what unauthenticated clients send");
+        let is_overridden = table("profile.dist.package").contains(&format!("\n{name}.opt-level = \"s\""));
+        assert!(is_overridden, "add {name} to [profile.dist.package]");
+    }
+}
+
+#[test]
 fn the_commands_do_not_depend_on_the_broker() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node");
     for name in ["cli-common", "cli-records", "host", "mirror", "registry-client", "report"] {
