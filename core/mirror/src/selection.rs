@@ -83,10 +83,15 @@ impl Selection {
         if is_internal(name) || name == REMOTE_LOG_METADATA {
             return Choice::Internal;
         }
-        if !self.topics.matches(name) || matches(self.excluded_topics.as_ref(), name) {
+        if !self.topics.matches(name) || self.excludes_topic(name) {
             return Choice::Excluded;
         }
         self.unnamed_vendor(name, has_mirror_maker).map_or(Choice::Copied, Choice::Vendor)
+    }
+
+    /// Whether `--exclude-topics` names a topic. One of an earlier wave merely no longer matches `--topics`.
+    pub fn excludes_topic(&self, name: &str) -> bool {
+        matches(self.excluded_topics.as_ref(), name)
     }
 
     /// The vendor to whom a topic belongs, unless the operator has asked for it by its name or by the beginning of that.

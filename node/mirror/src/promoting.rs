@@ -4,6 +4,7 @@
 //! A slow source is read by a [job](crate::jobs). Only a command that still waits commits what that has prepared.
 
 use crate::jobs::Place;
+use crate::source::NoEnds;
 use crate::syncing::{self, Round};
 use crate::{Mirrors, Running};
 use highwater_core::ids::TopicId;
@@ -15,6 +16,7 @@ use highwater_mirror::message::{Answer, Refusal, STILL_READING, Scope, encode};
 use highwater_mirror::plan;
 use highwater_mirror::promotion::{LAPSE, STILLNESS, SourceEnds, hindrances, stops};
 use highwater_mirror::status::{CopyState, Reports};
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -262,8 +264,8 @@ async fn source_ends(run: &Running, closed: &Closed) -> Result<Vec<(TopicId, Sou
     let mut found = run.source()?.0.ends(&closed.names).await?;
     let mut ends = Vec::new();
     for (id, name) in closed.ids.iter().zip(&closed.names) {
-        let of_topic = found.remove(name).unwrap_or_else(|| Err("the source leaves it out".to_owned()));
-        ends.push((*id, of_topic.map_err(|why| SourceError::Unavailable(format!("{name}: {why}")))?));
+        let of_topic = found.remove(name).unwrap_or(Err(NoEnds::Refused(ErrorCode::UnknownServerError)));
+        ends.push((*id, of_topic.map_err(|why| why.error(name))?));
     }
     Ok(ends)
 }

@@ -217,7 +217,7 @@ async fn look_for_writers(
         return Ok(());
     }
     let before = run.syncing.seen.lock().writers.clone();
-    let writers = Writers::read(run.source()?.0, &mirrors.host.image(), &run.name, &before).await?;
+    let writers = Writers::read(run.source()?, &mirrors.host.image(), &run.name, &before).await?;
     run.syncing.seen.lock().writers = writers;
     memory.writers_at = Some(Instant::now());
     Ok(())

@@ -1,36 +1,49 @@
 //! Finds records that the source has behind the offsets at which producers were let in here.
 
-use crate::source::Source;
+use crate::source::{NoEnds, Source};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::plan;
+use highwater_mirror::selection::Selection;
 
-/// How many such offsets each topic has, if it has any.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Writers(SortedMap<TopicId, i64>);
+pub(crate) struct Writers {
+    /// How many such offsets each topic has, if it has any.
+    grown: SortedMap<TopicId, i64>,
+    /// The topics that may have such offsets, but whose ends the source does not tell.
+    unread: Vec<Finding>,
+}
 
 impl Writers {
     /// Asks the source. A topic whose ends it does not tell keeps the count that it had `before`.
     pub(crate) async fn read(
-        source: &Source,
+        (source, selection): (&Source, &Selection),
         image: &MetadataImage,
         name: &str,
         before: &Self,
     ) -> Result<Self, SourceError> {
         let mut opened = plan::members(image, name);
         opened.retain(|(_, copy)| copy.phase.is_own());
-        let mut grown = SortedMap::new();
         if opened.is_empty() {
-            return Ok(Self(grown));
+            return Ok(Self::default());
         }
         let found =
             source.ends(&Vec::from_iter(opened.iter().map(|(topic, _)| topic.name.to_string()))).await?;
+        let mut grown = SortedMap::new();
+        let mut unread = Vec::new();
         for (topic, copy) in opened {
-            let Some(Ok(now)) = found.get(&*topic.name) else {
-                grown.extend(before.0.get(&topic.id).map(|offsets| (topic.id, *offsets)));
+            let ends = found.get(&*topic.name);
+            if let Some(Err(why)) = ends
+                && *why != NoEnds::Deleted
+                && !selection.excludes_topic(&topic.name)
+            {
+                unread.push(unwatched(name, &topic.name, *why));
+            }
+            let Some(Ok(now)) = ends else {
+                grown.extend(before.grown.get(&topic.id).map(|offsets| (topic.id, *offsets)));
                 continue;
             };
             let then = |place: usize| match &copy.phase {
@@ -47,7 +60,7 @@ impl Writers {
                 .filter_map(|(place, now)| Some((now.end.0 - then(place)?.0).max(0)));
             let offsets = gains.fold(0, i64::saturating_add);
             if offsets > 0 {
-                if !before.0.contains_key(&topic.id) {
+                if !before.grown.contains_key(&topic.id) {
                     let topic = &*topic.name;
                     tracing::warn!(
                         mirror = name,
@@ -59,11 +72,11 @@ impl Writers {
                 grown.insert(topic.id, offsets);
             }
         }
-        Ok(Self(grown))
+        Ok(Self { grown, unread })
     }
 
     pub(crate) fn grown(&self, id: TopicId) -> i64 {
-        self.0.get(&id).copied().unwrap_or_default()
+        self.grown.get(&id).copied().unwrap_or_default()
     }
 
     pub(crate) fn findings(&self, image: &MetadataImage, name: &str) -> Vec<Finding> {
@@ -77,6 +90,15 @@ impl Writers {
             );
             Some(Finding::new(Verdict::Differs, sentence).about([topic]))
         };
-        self.0.iter().filter_map(finding).collect()
+        self.grown.iter().filter_map(finding).chain(self.unread.iter().cloned()).collect()
     }
+}
+
+fn unwatched(mirror: &str, topic: &str, why: NoEnds) -> Finding {
+    let text = format!(
+        "it is unknown whether a producer still writes at the source, because {}. `highwater mirror create {mirror} \
+         --exclude-topics TOPIC` leaves it out.",
+        why.cause()
+    );
+    Finding::of_topic(Verdict::Unknown, topic, text)
 }

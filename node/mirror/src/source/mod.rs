@@ -43,7 +43,38 @@ const FETCH_BY_NAME: i16 = 12;
 const LATEST: i64 = -1;
 
 /// The ends of topics by their names, or why a topic has none.
-pub type TopicEnds = SortedMap<String, Result<SourceEnds, String>>;
+pub type TopicEnds = SortedMap<String, Result<SourceEnds, NoEnds>>;
+
+/// Why the source does not tell where a topic ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoEnds {
+    /// It has no such topic.
+    Deleted,
+    /// The mirror's user may not describe the topic.
+    Denied,
+    /// No leader of this partition has answered.
+    NoLeader(usize),
+    /// The topic's metadata have another error.
+    Refused(ErrorCode),
+}
+
+impl NoEnds {
+    /// The error of whoever needs the ends of this topic.
+    pub(crate) fn error(self, topic: &str) -> SourceError {
+        let why = format!("{topic}: {}", self.cause());
+        // A broker may not have heard of a new topic yet. If it is gone, its partitions stop.
+        if self == Self::Denied { SourceError::Denied(why) } else { SourceError::Unavailable(why) }
+    }
+
+    pub(crate) fn cause(self) -> String {
+        match self {
+            Self::Deleted => Stop::Deleted.to_string(),
+            Self::Denied => "the mirror's user needs the describe permission on it at the source".to_owned(),
+            Self::NoLeader(index) => format!("no leader at the source tells the end of partition {index}"),
+            Self::Refused(code) => format!("the source answers {code}"),
+        }
+    }
+}
 
 /// See the [module](self). Clones share their connections.
 #[derive(Clone, Debug)]
@@ -173,7 +204,7 @@ impl Source {
             if let Some(index) =
                 topic.as_ref().ok().and_then(|topic| topic.partitions.iter().position(is_unknown))
             {
-                *topic = Err(format!("no leader at the source tells the end of partition {index}"));
+                *topic = Err(NoEnds::NoLeader(index));
             }
         }
         Ok(ends)
@@ -224,8 +255,9 @@ fn leaders(metadata: MetadataResponse) -> (TopicEnds, SortedMap<BrokerId, ListOf
         let name = topic.name.unwrap_or_default();
         if topic.error_code.is_error() {
             let why = match topic.error_code {
-                ErrorCode::UnknownTopicOrPartition => Stop::Deleted.to_string(),
-                code => format!("the source answers {code}"),
+                ErrorCode::UnknownTopicOrPartition => NoEnds::Deleted,
+                ErrorCode::TopicAuthorizationFailed => NoEnds::Denied,
+                code => NoEnds::Refused(code),
             };
             ends.insert(name, Err(why));
             continue;

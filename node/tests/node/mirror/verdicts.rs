@@ -197,3 +197,20 @@ fn an_exclusion_removes_a_copied_grant_and_keeps_a_copied_denial() {
     let acls = new.done("acl list");
     assert_eq!([acls.contains("granted"), acls.contains("denied")], [false, true]);
 }
+
+#[test]
+fn a_topic_that_the_source_hides_is_named_before_and_after_its_promotion() {
+    let (source, target) = (with_acls(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders payments");
+    new.mirror(&old);
+    new.done("mirror promote old orders");
+    old.done("acl allow --user shop --operation write --topic orders");
+    new.says("mirror status --wait", 0, "orders: it is unknown whether a producer still writes");
+    new.says("mirror verify old", 1, "--exclude-topics orders");
+    new.done("mirror create old --exclude-topics orders");
+    assert_eq!(new.json("mirror verify old")["topics"][0]["result"], "not-compared");
+
+    old.done("acl allow --user shop --operation write --topic payments");
+    new.says("mirror promote old", 1, "Nothing is promoted.\npayments: the mirror's user needs the describe");
+}

@@ -82,6 +82,13 @@ struct TopicCounts {
     not_copied: i64,
 }
 
+impl TopicCounts {
+    fn worsen(&mut self, result: TopicResult) {
+        self.result = self.result.max(result);
+        self.is_equal = self.result == TopicResult::Equal;
+    }
+}
+
 /// The later ones weigh more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -244,8 +251,23 @@ impl Verified {
             Mismatch::NotCompared(why) => (TopicResult::NotCompared, &mut self.found.not_compared, why),
         };
         sentences.push(format!("{place}: {why}"));
-        let topic = self.topic(name);
-        (topic.is_equal, topic.result) = (false, topic.result.max(result));
+        self.topic(name).worsen(result);
+    }
+
+    /// The source does not show a topic. People delete those of an earlier wave there, and then exclude them.
+    fn note_unlisted(&mut self, topic: &TopicStatus, selection: &Selection) {
+        let name = &topic.name;
+        let mut why = "the source has no such topic, or this user may not read it".to_owned();
+        if topic.phase.is_own() && selection.excludes_topic(name) {
+            self.found.excluded.push(format!("{name}: {why}"));
+            self.topic(name).worsen(TopicResult::NotCompared);
+            return;
+        }
+        if topic.phase.is_own() {
+            why +=
+                &format!("; `highwater mirror create {} --exclude-topics {name}` leaves it out", self.mirror);
+        }
+        self.note(name, name, Mismatch::NotCompared(why));
     }
 
     /// Finds the offsets that both clusters should have alike.
@@ -255,17 +277,12 @@ impl Verified {
         status: &MirrorStatus,
         catalog: &Catalog,
     ) -> Result<Vec<Pair>, CliError> {
+        let selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
         let mut shared = Vec::new();
         for topic in &status.topics {
             let name = &topic.name;
             let Some(source) = catalog.topic(name) else {
-                self.note(
-                    name,
-                    name,
-                    Mismatch::NotCompared(
-                        "the source has no such topic, or this user may not read it".to_owned(),
-                    ),
-                );
+                self.note_unlisted(topic, &selection);
                 continue;
             };
             let ours = topic.partitions.len();
