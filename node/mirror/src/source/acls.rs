@@ -13,6 +13,7 @@ use highwater_mirror::selection::Selection;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AclCreation, CreateAclsRequest, DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeTransactionsRequest,
 };
 
 /// In a filter of ACLs, this stands for any value.
@@ -21,7 +22,7 @@ const ANY: i8 = 1;
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// A name that no ACL is likely to have.
-const UNUSED_TOPIC: &str = "0-highwater-mirror-check";
+const UNUSED_NAME: &str = "0-highwater-mirror-check";
 
 /// Who may use a resource that has no ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +119,7 @@ impl Source {
 
     /// Whoever may describe the cluster is told of all groups, and then learns which of them it may not read.
     pub(super) async fn note_hidden_groups(&self, catalog: &mut Catalog) -> Result<(), SourceError> {
-        if matches!(self.acls_named(Some(UNUSED_TOPIC)).await?, Acls::Denied) {
+        if matches!(self.acls_named(Some(UNUSED_NAME)).await?, Acls::Denied) {
             let sentence = "The source hides the groups that the mirror's user may not describe, because that user lacks the \
                             describe permission on the cluster. `highwater mirror verify` as a user who sees all names them.";
             catalog.findings.push(Finding::new(Verdict::Note, sentence));
@@ -128,14 +129,24 @@ impl Source {
 
     /// What `allow.everyone.if.no.acl.found` says in this cluster, as far as a client can tell.
     pub async fn default_access(&self) -> Result<DefaultAccess, SourceError> {
-        let is_unused = match self.acls().await? {
+        let acls = match self.acls().await? {
             Acls::NoAuthorizer => return Ok(DefaultAccess::NoAuthorizer),
-            Acls::Read(acls, _) => !acls.iter().any(|acl| covers_topic(acl, UNUSED_TOPIC)),
-            Acls::Denied => false,
+            Acls::Read(acls, _) => Some(acls),
+            Acls::Denied => None,
         };
-        let probed = self.metadata(Some(&[UNUSED_TOPIC.to_owned()]), false).await?;
-        let gets_in =
-            probed.topics.iter().all(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed);
+        let has_no_acl = |kind| {
+            let covers = |acl: &Acl| acl.resource_type == kind && acl.covers_name(UNUSED_NAME);
+            acls.as_ref().is_some_and(|acls| !acls.iter().any(covers))
+        };
+        let probed = self.metadata(Some(&[UNUSED_NAME.to_owned()]), false).await?;
+        // Many clusters have an ACL for all topics, and few have one for all transactional ids.
+        let gets_in = if has_no_acl(ResourceType::Topic) {
+            Some(probed.topics.iter().all(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed))
+        } else if has_no_acl(ResourceType::TransactionalId) {
+            self.may_describe_transaction(UNUSED_NAME).await
+        } else {
+            None
+        };
         let broker = probed.brokers.first().map_or(0, |broker| broker.node_id);
         let resources = vec![DescribeConfigsResource {
             resource_type: resource_type::BROKER,
@@ -150,10 +161,17 @@ impl Source {
         Ok(match setting.flatten().and_then(|config| config.value) {
             Some(value) if value.trim().eq_ignore_ascii_case("true") => DefaultAccess::Open,
             Some(_) => DefaultAccess::Closed,
-            None if !is_unused => DefaultAccess::Unknown,
-            None if gets_in => DefaultAccess::OpenOrSuperUser,
+            None if gets_in.is_none() => DefaultAccess::Unknown,
+            None if gets_in == Some(true) => DefaultAccess::OpenOrSuperUser,
             None => DefaultAccess::Closed,
         })
+    }
+
+    /// Any broker checks the permission before it looks for the coordinator. `None` before Kafka 3.0 (KIP-664).
+    async fn may_describe_transaction(&self, id: &str) -> Option<bool> {
+        let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
+        let answer = self.send(&request).await.ok()?;
+        Some(answer.transaction_states.first()?.error_code != ErrorCode::TransactionalIdAuthorizationFailed)
     }
 
     /// Denies everybody to write to these topics. Super users still can.

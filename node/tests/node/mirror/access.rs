@@ -56,6 +56,7 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
     old.done("acl allow --user copier --operation read --topic orders");
     let right = format!("--source-config {}", file("right"));
     said += &new.says(&format!("mirror check {right}"), 0, "passwords cannot be copied: copier");
+    assert!(said.contains("The source has allow.everyone.if.no.acl.found=false"), "{said}");
     said += &new.says(&format!("mirror create old {right} --wait"), 0, "has 1 topic");
     said += &new.says(&format!("mirror verify old {right}"), 0, "no difference");
     // Options change without the file, and the nodes keep the password.
@@ -77,4 +78,23 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
     said += &new.done(&format!("log dump {} --records", file("ours/__cluster_metadata-0")));
     assert!(said.contains("[hidden]"), "the dump has the mirror's record");
     assert!(!said.contains(PASSWORD) && !said.contains(WRONG_PASSWORD), "{said}");
+}
+
+#[test]
+fn check_tells_who_may_use_a_resource_without_an_acl_although_all_topics_have_one() {
+    let target = fresh();
+    let source = quick(Serve::ephemeral())
+        .set("authorizer.class.name=StandardAuthorizer")
+        .set("allow.everyone.if.no.acl.found=true")
+        .start();
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    old.done("acl allow --user ANONYMOUS --operation all --topic *");
+    // This hides the setting, as Kafka always does.
+    old.done("acl allow --user ANONYMOUS --operation alter --cluster");
+    new.says(
+        &format!("mirror check --from {} --no-acls", old.address),
+        0,
+        "So it has allow.everyone.if.no.acl.found=true",
+    );
 }

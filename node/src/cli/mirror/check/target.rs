@@ -167,12 +167,15 @@ pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec
     let of_source = match theirs {
         DefaultAccess::Open => Some(format!("The source has {SETTING}=true. {WARNING}.")),
         DefaultAccess::OpenOrSuperUser => Some(format!(
-            "The source lets this user use a topic without any ACL. So it has {SETTING}=true, unless this is a super user. {WARNING}."
+            "The source lets this user use a resource without any ACL. So it has {SETTING}=true, unless this is a super user. {WARNING}."
         )),
         DefaultAccess::Unknown => Some(format!(
             "It is unknown whether the source has {SETTING}=true. Look that up before you add an ACL there."
         )),
-        DefaultAccess::Closed | DefaultAccess::NoAuthorizer => None,
+        DefaultAccess::Closed => {
+            Some(format!("The source has {SETTING}=false, so an ACL for the mirror's user locks nobody out."))
+        }
+        DefaultAccess::NoAuthorizer => None,
     };
     let of_move = match (theirs, ours) {
         (DefaultAccess::Closed, DefaultAccess::Open) => Some(format!(
