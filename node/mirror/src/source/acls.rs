@@ -3,7 +3,6 @@
 use super::catalog::lacks_on_cluster;
 use super::{Source, refused};
 use highwater_client::ClientError;
-use highwater_core::metadata::resource_type;
 use highwater_core::security::{Acl, ResourceType};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::{Catalog, fence};
@@ -12,8 +11,7 @@ use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::selection::Selection;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    AclCreation, CreateAclsRequest, DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeTransactionsRequest,
+    AclCreation, CreateAclsRequest, DescribeAclsRequest, DescribeTransactionsRequest,
 };
 
 /// In a filter of ACLs, this stands for any value.
@@ -147,18 +145,7 @@ impl Source {
         } else {
             None
         };
-        let broker = probed.brokers.first().map_or(0, |broker| broker.node_id);
-        let resources = vec![DescribeConfigsResource {
-            resource_type: resource_type::BROKER,
-            resource_name: broker.to_string(),
-            configuration_keys: Some(vec![ALLOW_EVERYONE.to_owned()]),
-        }];
-        let request = DescribeConfigsRequest { resources, ..Default::default() };
-        let described = self.cluster.send_to(highwater_core::ids::BrokerId(broker), &request).await;
-        let result =
-            described.ok().and_then(|mut it| it.results.pop()).filter(|it| !it.error_code.is_error());
-        let setting = result.map(|it| it.configs.into_iter().find(|config| config.name == ALLOW_EVERYONE));
-        Ok(match setting.flatten().and_then(|config| config.value) {
+        Ok(match self.broker_setting(ALLOW_EVERYONE).await {
             Some(value) if value.trim().eq_ignore_ascii_case("true") => DefaultAccess::Open,
             Some(_) => DefaultAccess::Closed,
             None if gets_in.is_none() => DefaultAccess::Unknown,

@@ -192,6 +192,19 @@ impl Source {
         Ok(described)
     }
 
+    /// A setting of one of the brokers that the last metadata have named. `None` if it does not tell.
+    pub async fn broker_setting(&self, name: &str) -> Option<String> {
+        let broker = self.cluster.brokers().into_keys().next()?;
+        let resources = vec![DescribeConfigsResource {
+            resource_type: resource_type::BROKER,
+            resource_name: broker.0.to_string(),
+            configuration_keys: Some(vec![name.to_owned()]),
+        }];
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let result = self.cluster.send_to(broker, &request).await.ok()?.results.pop()?;
+        result.configs.into_iter().find(|config| config.name == name)?.value
+    }
+
     async fn add_group_settings(
         &self,
         selection: &Selection,

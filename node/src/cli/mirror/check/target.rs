@@ -111,7 +111,7 @@ impl Target {
         is_tiered: impl Fn(&str) -> bool,
     ) -> Option<Finding> {
         let new = topics.iter().filter(|topic| !self.topics.contains(&topic.name) && !is_tiered(&topic.name));
-        let replicas = self.brokers.min(USUAL_REPLICAS) as u64;
+        let replicas = self.replication_factor().await.unwrap_or(self.brokers.min(USUAL_REPLICAS) as u64);
         let needed =
             new.filter_map(|topic| topic.bytes).fold(0, u64::saturating_add).saturating_mul(replicas);
         let Some(free) = self.free_bytes().await else {
@@ -127,6 +127,11 @@ impl Target {
             bytes(free)
         );
         (needed > free).then(|| Finding::new(Verdict::Differs, sentence))
+    }
+
+    /// How many replicas a copy gets. `None` if this user may not read the settings of brokers.
+    async fn replication_factor(&self) -> Option<u64> {
+        self.reader.broker_setting("default.replication.factor").await?.trim().parse().ok()
     }
 
     /// Replicas are spread evenly, so the fullest disk decides.
