@@ -4,6 +4,7 @@
 //! changed, and reading one whole takes five calls for each subject. So each round makes only two calls, which find new subjects
 //! and the next id. Everything is read when they find something, before a promotion, and now and then for settings and deletions.
 
+use crate::source::request_timeout;
 use crate::{Mirrors, Running};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
@@ -24,8 +25,6 @@ const IDLE_ROUNDS_MIN: u32 = 6;
 const REST_PER_READING: u32 = 100;
 const REST_MAX: Duration = Duration::from_secs(3600);
 
-/// How long `create` waits for the registry.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The most subjects that `status` names.
 const NOTES_MAX: usize = 100;
@@ -152,7 +151,9 @@ impl Mirrors {
             return Err(why.to_owned());
         }
         let mut copier = self.open_registry(url, mirror)?;
-        let answer = timeout(CHECK_TIME_MAX, copier.has_news()).await;
+        let settings = open_client(&mirror.client).unwrap_or_default();
+        let time_max = request_timeout(&settings).map_err(|why| why.to_string())?;
+        let answer = timeout(time_max, copier.has_news()).await;
         answer.unwrap_or_else(|_| Err("it does not answer in time".to_owned())).map(drop)
     }
 
