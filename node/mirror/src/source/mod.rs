@@ -6,9 +6,11 @@
 mod acls;
 mod catalog;
 mod groups;
+mod turns;
 
 pub use acls::DefaultAccess;
 pub use groups::SourceGroups;
+pub use turns::Turns;
 
 use crate::SourceDial;
 use futures_util::future::join_all;
@@ -80,6 +82,8 @@ impl NoEnds {
 #[derive(Clone, Debug)]
 pub struct Source {
     cluster: Cluster<SourceDial>,
+    /// For readers that fetch each partition by itself.
+    pub turns: Turns,
 }
 
 impl Source {
@@ -97,7 +101,10 @@ impl Source {
         };
         let options = ClusterOptions { client, call_max: request_max, ..ClusterOptions::default() };
         let cluster = Cluster::new(dial, bootstrap, options);
-        Ok(Self { cluster: cluster.map_err(|error| SourceError::Unusable(error.to_string()))? })
+        Ok(Self {
+            cluster: cluster.map_err(|error| SourceError::Unusable(error.to_string()))?,
+            turns: Turns::default(),
+        })
     }
 
     /// Sends a request to any broker.

@@ -103,40 +103,59 @@ pub(super) async fn fetch(
         topics: vec![topic],
         ..FetchRequest::default()
     };
+    let fetched = cluster
+        .turns
+        .take(|| fetch_patiently(cluster, lane, &request), |it| matches!(it, Ok(Fetched::Throttled)));
+    match fetched.await? {
+        Fetched::Batches(bytes) => Ok(Some(bytes)),
+        Fetched::OutOfRange => Ok(None),
+        Fetched::Throttled => Err(SourceError::Unavailable(
+            "a quota holds the batch back; raise this user's consumer_byte_rate, or request.timeout.ms"
+                .to_owned(),
+        )),
+    }
+}
+
+/// What a leader has answered.
+enum Fetched {
+    Batches(Bytes),
+    OutOfRange,
+    Throttled,
+}
+
+async fn fetch_patiently(
+    cluster: &Source,
+    lane: &Lane,
+    request: &FetchRequest,
+) -> Result<Fetched, SourceError> {
     // A quota holds a reader back for as long as a slow answer would.
     let deadline = Instant::now() + PATIENCE.max(cluster.cluster().options().client.request_max);
     loop {
-        let why = match fetch_once(cluster, lane, &request).await {
-            Ok((ErrorCode::None, bytes)) if !bytes.is_empty() => return Ok(Some(bytes)),
-            // A quota holds it back, or it has to come from an object store.
-            Ok((ErrorCode::None, _)) => {
-                SourceError::Unavailable(format!("the leader sends nothing from offset {offset} on"))
-            }
-            Ok((ErrorCode::OffsetOutOfRange, _)) => return Ok(None),
-            Ok((code, _)) if !code.is_retriable() => {
-                return Err(SourceError::Unusable(format!("the leader answers {code}")));
-            }
-            Ok((code, _)) => SourceError::Unavailable(format!("the leader answers {code}")),
-            Err(why) => why,
-        };
-        if Instant::now() >= deadline || !why.is_transient() {
-            return Err(why);
+        match fetch_once(cluster, lane, request).await {
+            outcome if Instant::now() >= deadline => return outcome,
+            Ok(Fetched::Throttled) => {}
+            Err(why) if why.is_transient() => cluster.cluster().forget(&lane.topic),
+            outcome => return outcome,
         }
-        cluster.cluster().forget(&lane.topic);
         sleep(PAUSE).await;
     }
 }
 
-async fn fetch_once(
-    cluster: &Source,
-    lane: &Lane,
-    request: &FetchRequest,
-) -> Result<(ErrorCode, Bytes), SourceError> {
+async fn fetch_once(cluster: &Source, lane: &Lane, request: &FetchRequest) -> Result<Fetched, SourceError> {
     let explain = |error: ClientError| cluster.explain(&error);
     let (leader, _) = cluster.cluster().leader(&lane.topic, lane.partition).await.map_err(explain)?;
     let answer = cluster.fetch(leader, request, false).await?;
-    Ok(match answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
+    let (code, bytes) = match answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
         Some(data) => (data.error_code, data.records.unwrap_or_default()),
         None => (answer.error_code, Bytes::new()),
-    })
+    };
+    match code {
+        ErrorCode::None if !bytes.is_empty() => Ok(Fetched::Batches(bytes)),
+        ErrorCode::None if answer.throttle_time_ms > 0 => Ok(Fetched::Throttled),
+        // The batch may have to come from an object store.
+        ErrorCode::None => Err(SourceError::Unavailable("the leader sends nothing".to_owned())),
+        ErrorCode::OffsetOutOfRange => Ok(Fetched::OutOfRange),
+        code if code.is_retriable() => Err(SourceError::Unavailable(format!("the leader answers {code}"))),
+        code => Err(SourceError::Unusable(format!("the leader answers {code}"))),
+    }
 }
