@@ -110,7 +110,7 @@ pub(crate) async fn copy(
     compared.findings.extend(read.findings);
 
     let mut changes = std::mem::take(&mut compared.changes);
-    keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?;
+    compared.findings.extend(keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?);
     for (offsets, outcome) in changes.iter().zip(send(mirrors, &changes, Question::Offsets).await?) {
         let group = &offsets.group;
         let why = match outcome {
@@ -161,29 +161,43 @@ fn unstable(groups: &[SourceGroup], promoting: &[String]) -> Vec<Finding> {
 
 /// A source drops the offsets of a topic that it deletes, and hides those of one that the mirror's user may not describe. The
 /// leaders may not have noticed either yet, and a failover needs those offsets. So the source is asked once more.
+///
+/// No leader watches the source of a promoted topic, so there any change needs that question.
 async fn keep_offsets_of_lost_topics(
     mirrors: &Mirrors,
     run: &Running,
     changes: &mut Vec<GroupOffsets>,
-) -> Result<(), SourceError> {
+) -> Result<Vec<Finding>, SourceError> {
     let image = mirrors.host.image();
-    let removals =
-        changes.iter().flat_map(|it| &it.offsets).filter(|(_, offset, _)| *offset == REMOVED_OFFSET);
-    let mut lost = SortedSet::from_iter(removals.map(|(at, ..)| at.topic_id));
+    let is_promoted = |id| image.mirrors().topic(id).is_some_and(|copy| copy.phase.is_own());
+    let doubtful = changes
+        .iter()
+        .flat_map(|it| &it.offsets)
+        .filter(|(at, offset, _)| *offset == REMOVED_OFFSET || is_promoted(at.topic_id));
+    let mut lost = SortedSet::from_iter(doubtful.map(|(at, ..)| at.topic_id));
+    let mut findings = Vec::new();
     if lost.is_empty() {
-        return Ok(());
+        return Ok(findings);
     }
     let names = Vec::from_iter(lost.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.to_string())));
     for found in run.source()?.0.metadata(Some(&names), false).await?.topics {
         let Some(topic) = found.name.as_deref().and_then(|name| image.topic(name)) else { continue };
-        let source_id = image.mirrors().topic(topic.id).map(|copy| copy.source_id);
-        if !found.error_code.is_error() && source_id == Some(TopicId(found.topic_id.0)) {
+        let Some(copy) = image.mirrors().topic(topic.id) else { continue };
+        let is_same = copy.source_id == TopicId(found.topic_id.0) || copy.source_id == TopicId::ZERO;
+        let why = if found.error_code.is_error() {
+            "the source no longer shows it"
+        } else if is_same {
             lost.remove(&topic.id);
-        }
+            continue;
+        } else {
+            "the source has another topic of this name now"
+        };
+        let text = format!("{why}, so groups keep the offsets that they have here.");
+        findings.push(Finding::of_topic(Verdict::Note, &topic.name, text));
     }
     changes.iter_mut().for_each(|group| group.offsets.retain(|(at, ..)| !lost.contains(&at.topic_id)));
     changes.retain(|group| !group.offsets.is_empty());
-    Ok(())
+    Ok(findings)
 }
 
 impl Mirrors {
@@ -215,6 +229,11 @@ impl Mirrors {
             changes.push(here.attachment(group)?);
         }
         changes.retain(|change| !change.offsets.is_empty());
+        if let Some(lost) =
+            keep_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable)?.first()
+        {
+            return Err(Refusal::invalid(format!("{lost} `highwater group reset-offsets` changes them.")));
+        }
         let attached = changes.iter().flat_map(|change| {
             change.offsets.iter().filter_map(|(at, to, _)| {
                 let ours = held.get(&change.group).and_then(|group| group.topics.get(&at.topic_id));

@@ -28,6 +28,11 @@ pub(super) fn fresh() -> Broker {
     quick(Serve::ephemeral()).start()
 }
 
+pub(super) fn with_acls() -> Broker {
+    let serve = quick(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
+    serve.set("allow.everyone.if.no.acl.found=true").start()
+}
+
 /// What the page shows of mirrors, in JSON.
 pub(super) fn on_the_page(broker: &Broker) -> String {
     let admin = broker.told("admin").unwrap();

@@ -6,3 +6,4 @@ mod moving;
 mod stops;
 mod tiering;
 mod verdicts;
+mod waves;

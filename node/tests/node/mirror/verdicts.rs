@@ -1,12 +1,7 @@
 //! What `verify`, `promote` and `delete` say when the source has more than the mirror took, and whether their remedies work.
 
-use super::harness::{Operator, eventually, fresh, numbers, quick};
-use crate::broker::harness::{Broker, Serve};
-
-fn with_acls() -> Broker {
-    let serve = quick(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
-    serve.set("allow.everyone.if.no.acl.found=true").start()
-}
+use super::harness::{Operator, eventually, fresh, numbers, quick, with_acls};
+use crate::broker::harness::Serve;
 
 #[test]
 fn a_topic_whose_name_is_taken_here_holds_up_all_but_the_named_topics() {

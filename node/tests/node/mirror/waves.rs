@@ -1,0 +1,32 @@
+//! A migration over weeks: some applications work here already, while the source changes or is taken apart.
+
+use super::harness::{Operator, fresh};
+use serde_json::Value;
+
+fn commit(at: &Operator, offset: i64) {
+    at.done(&format!("group reset-offsets billing --topic orders --to-offset {offset} --execute"));
+}
+
+fn committed(at: &Operator) -> Value {
+    at.json("group describe billing")["groups"][0]["partitions"][0]["committed_offset"].clone()
+}
+
+/// Creates `orders` with ten records, and gives `billing` an offset in it.
+fn create_orders(at: &Operator, offset: i64) {
+    at.done("topic create orders");
+    at.produce("orders", 0..10);
+    commit(at, offset);
+}
+
+#[test]
+fn offsets_in_a_new_topic_of_the_same_name_do_not_reach_a_promoted_one() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 9);
+    new.mirror(&old);
+    new.done("mirror promote old");
+    old.done("topic delete orders");
+    create_orders(&old, 2);
+    new.says("mirror verify old", 1, "the source has another topic of this name now");
+    assert_eq!(committed(&new), 9);
+}
