@@ -2,11 +2,11 @@
 
 use crate::finding::{Finding, Verdict};
 use crate::message::{GroupOffsets, Refusal};
-use crate::status::{CopyState, Reports};
+use crate::status::{CopyState, Reports, Stop};
 use highwater_core::coordinator::group::{HeldGroup, HeldTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, ReturnedGroups};
+use highwater_core::metadata::{Doubt, Doubts, MetadataImage, MirrorPhase, MirrorTopic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The committed offsets of a group at the source.
@@ -53,9 +53,87 @@ impl SourceGroup {
 
 type Positions = SortedMap<PartitionIndex, (Offset, String)>;
 
-/// Where the groups that work here stood at the last comparison, at the source and here, by group and topic.
+/// Where the groups stood when they were last compared, by group and topic.
 #[derive(Debug, Default)]
-pub struct Movements(SortedMap<(String, String), [Positions; 2]>);
+pub struct Movements(SortedMap<String, SortedMap<TopicId, Stand>>);
+
+/// One group in one topic.
+#[derive(Debug)]
+struct Stand {
+    theirs: Positions,
+    /// `None` while it follows the source.
+    ours: Option<Positions>,
+}
+
+/// What a group has done in one topic since the last comparison.
+#[derive(Clone, Copy, Debug, Default)]
+struct Movement {
+    has_moved_there: bool,
+    here: Step,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    None,
+    /// It has stopped following the source.
+    Arrived,
+    Forward,
+    /// Somebody has reset it.
+    Back,
+}
+
+impl Movements {
+    /// Forgets the groups that are gone.
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.0.retain(|id, _| exists(id));
+    }
+
+    fn note(&mut self, pair: &Pair<'_>) -> Movement {
+        let stands = self.0.entry(pair.group.id.clone()).or_default();
+        let ours = pair.ours.works_here.then(|| pair.ours.offsets.clone());
+        let Some(before) = stands.get_mut(&pair.id) else {
+            stands.insert(pair.id, Stand { theirs: pair.committed.clone(), ours });
+            return Movement::default();
+        };
+        // The start of an idle share group seems to go back when it gets a lag.
+        let has_moved_there = pair.committed.iter().any(|(at, now)| {
+            before
+                .theirs
+                .get(at)
+                .is_none_or(|then| now.0 > then.0 || (now.0 < then.0 && !pair.group.is_share))
+        });
+        let now = &pair.ours.offsets;
+        let here = match &before.ours {
+            None => Step::Arrived,
+            Some(then) if then == now => Step::None,
+            Some(then) if then.iter().any(|(at, then)| now.get(at).is_some_and(|now| now.0 < then.0)) => {
+                Step::Back
+            }
+            Some(_) => Step::Forward,
+        };
+        // An offset that expires at the source, or is hidden for a moment, is no commit.
+        before.theirs.extend(pair.committed.clone());
+        before.ours = ours;
+        Movement { has_moved_there, here }
+    }
+}
+
+impl Movement {
+    /// What is in doubt afterwards, for a group that is ahead here. A second trial looks like a move, so it settles no return.
+    fn doubt(self, before: Option<Doubt>, has_members_here: bool) -> Option<Doubt> {
+        match (before, self.here) {
+            (_, Step::Back) if !self.has_moved_there => None,
+            (Some(Doubt::Returned | Doubt::Truncated), _) => before,
+            (_, Step::Forward) if !self.has_moved_there => None,
+            _ if !self.has_moved_there => before,
+            // It has moved right after its last commit at the source.
+            (_, Step::Arrived) if has_members_here => None,
+            (_, Step::None) if !has_members_here => Some(Doubt::Returned),
+            _ => Some(Doubt::BothSides),
+        }
+    }
+}
 
 /// What a comparison has found.
 #[derive(Debug, Default)]
@@ -71,7 +149,7 @@ pub struct Compared {
     /// The groups that work on some topic here.
     pub moved: SortedSet<String>,
     /// What the metadata have to remember.
-    pub returned: ReturnedGroups,
+    pub doubts: Doubts,
 }
 
 /// This cluster's side of a comparison.
@@ -93,7 +171,9 @@ struct Pair<'a> {
     id: TopicId,
     name: &'a str,
     copy: &'a MirrorTopic,
-    /// The source's offsets, held back to what the copy has.
+    /// The source's offsets.
+    committed: Positions,
+    /// The same, held back to what the copy has.
     theirs: Positions,
     ours: &'a HeldTopic,
 }
@@ -104,14 +184,11 @@ const NOTHING_YET: &HeldTopic = &HeldTopic { works_here: true, offsets: SortedMa
 impl<'a> Here<'a> {
     /// Compares the groups that the source has told of.
     pub fn compare(&self, groups: &'a [SourceGroup], movements: &mut Movements) -> Compared {
-        let mut compared = Compared {
-            returned: (*self.image.mirrors().returned(self.mirror)).clone(),
-            ..Compared::default()
-        };
-        let mut before = std::mem::take(&mut movements.0);
+        let mut compared =
+            Compared { doubts: (*self.image.mirrors().doubts(self.mirror)).clone(), ..Compared::default() };
         for group in groups {
             let pairs = self.pairs(group);
-            compared.returned.retain(|(id, topic)| {
+            compared.doubts.retain(|(id, topic), _| {
                 *id != group.id || pairs.iter().any(|it| it.ours.works_here && it.name == topic)
             });
             if self.held.get(&group.id).is_some_and(|held| held.is_share != group.is_share)
@@ -131,15 +208,9 @@ impl<'a> Here<'a> {
             }
             let mut changed = Vec::new();
             for pair in &pairs {
+                let movement = movements.note(pair);
                 if pair.ours.works_here {
-                    let key = (group.id.clone(), pair.name.to_owned());
-                    let now = [raw_positions(group, pair.name), pair.ours.offsets.clone()];
-                    self.judge_moved(
-                        pair,
-                        before.remove(&key).map(|then| [0, 1].map(|side| then[side] != now[side])),
-                        &mut compared,
-                    );
-                    movements.0.insert(key, now);
+                    self.judge_moved(pair, movement, &mut compared);
                 } else {
                     changed.extend(self.follow(pair, &mut compared));
                 }
@@ -157,11 +228,13 @@ impl<'a> Here<'a> {
 
     /// The offsets by which a group that has worked here follows the source again. Where it has gone on in a promoted topic, it stays.
     pub fn attachment(&self, group: &'a SourceGroup) -> Result<GroupOffsets, Refusal> {
-        let (id, returned) = (&group.id, self.image.mirrors().returned(self.mirror));
+        let (id, doubts) = (&group.id, self.image.mirrors().doubts(self.mirror));
         let mut offsets = Vec::new();
-        for pair in self.pairs(group).iter().filter(|pair| pair.ours.works_here && !pair.theirs.is_empty()) {
-            let has_returned = returned.contains(&(id.clone(), pair.name.to_owned()));
-            if !pair.copy.phase.is_own() || has_returned || pair.first_behind().is_some() {
+        for pair in self.pairs(group).iter().filter(|pair| pair.ours.works_here) {
+            let is_doubted = doubts.contains_key(&(id.clone(), pair.name.to_owned()));
+            let has_moved_for_good =
+                pair.copy.phase.is_own() && !group.has_members && pair.first_behind().is_none();
+            if is_doubted || (!pair.theirs.is_empty() && !has_moved_for_good) {
                 offsets.extend(pair.replacement());
             }
         }
@@ -194,13 +267,9 @@ impl<'a> Here<'a> {
             else {
                 continue;
             };
-            let end = self
-                .shared_end(TopicPartition { topic_id: topic.id, partition: *partition })
-                .unwrap_or(*offset);
-            let offset = if guard!(CopiedOffsetsHeldBack, *offset <= end) { *offset } else { end };
-            by_topic.entry(topic.id).or_default().insert(*partition, (offset, metadata.clone()));
+            by_topic.entry(topic.id).or_default().insert(*partition, (*offset, metadata.clone()));
         }
-        let pair = |(id, theirs)| {
+        let pair = |(id, committed): (TopicId, Positions)| {
             let copy = self.image.mirrors().topic(id).filter(|copy| copy.mirror == self.mirror)?;
             // A share group works here as a whole.
             let is_used_share =
@@ -213,11 +282,22 @@ impl<'a> Here<'a> {
                 id,
                 name: &self.image.topic_by_id(id)?.name,
                 copy,
-                theirs,
+                theirs: self.held_back(id, committed.clone()),
+                committed,
                 ours,
             })
         };
         by_topic.into_iter().filter_map(pair).collect()
+    }
+
+    fn held_back(&self, topic_id: TopicId, mut positions: Positions) -> Positions {
+        for (partition, (offset, _)) in positions.iter_mut() {
+            let end = self.shared_end(TopicPartition { topic_id, partition: *partition }).unwrap_or(*offset);
+            if !guard!(CopiedOffsetsHeldBack, *offset <= end) {
+                *offset = end;
+            }
+        }
+        positions
     }
 
     /// Up to where an offset means the same record in both clusters, if that is known.
@@ -261,48 +341,94 @@ impl<'a> Here<'a> {
         if wanted.iter().any(|it| differs(&it)) { wanted } else { Vec::new() }
     }
 
-    /// Says what is wrong with a group that works on this topic here. `has_changed` is for the source, and for this cluster.
-    fn judge_moved(&self, pair: &Pair<'_>, has_changed: Option<[bool; 2]>, compared: &mut Compared) {
+    /// Says what is wrong with a group that works on this topic here.
+    fn judge_moved(&self, pair: &Pair<'_>, movement: Movement, compared: &mut Compared) {
         let group = pair.group;
-        if pair.theirs.is_empty() {
+        let key = (group.id.clone(), pair.name.to_owned());
+        let has_members = self.held.get(&group.id).is_some_and(|held| held.has_members);
+        let ahead = pair.first_ahead();
+        let doubt = ahead.and(movement.doubt(compared.doubts.remove(&key), has_members));
+        compared.doubts.extend(doubt.map(|doubt| (key, doubt)));
+        if pair.theirs.is_empty() && doubt.is_none() {
             return;
         }
         compared.moved.insert(group.id.clone());
-        let key = (group.id.clone(), pair.name.to_owned());
-        let [has_moved_there, has_moved_here] = has_changed.unwrap_or_default();
-        if has_moved_there {
-            compared.returned.insert(key.clone());
-        } else if has_moved_here {
-            compared.returned.remove(&key);
-        }
-        let is_working = has_moved_here || self.held.get(&group.id).is_some_and(|held| held.has_members);
-        let attach =
-            if group.is_share { "group delete".to_owned() } else { format!("mirror attach {}", self.mirror) };
-        let way_out = format!(
-            "`highwater {attach} {0}` gives it the source's offsets, and `highwater mirror create {1} --exclude-groups {0}` \
-             keeps these.",
-            group.id, self.mirror
-        );
-        let unequal =
-            pair.first(|ours, theirs| ours != Some(theirs)).filter(|_| compared.returned.contains(&key));
-        let finding = if let Some(at) = unequal {
-            pair.finding(
-                Verdict::Differs,
-                at,
-                &format!(" It has worked here, and then at the source again. {way_out}"),
-            )
+        let is_working = has_members || matches!(movement.here, Step::Forward | Step::Back);
+        let danger = match doubt {
+            Some(Doubt::BothSides) => Some("has worked in both clusters"),
+            Some(Doubt::Returned) => Some("has worked here, and then at the source again"),
+            Some(Doubt::Truncated) => Some("has read records here that were dropped since"),
+            None if group.has_members && !is_working => {
+                Some("has worked here, and has members only at the source")
+            }
+            None => None,
+        };
+        let way_out = self.way_out(group);
+        let finding = if let Some((at, danger)) = ahead.zip(danger) {
+            pair.finding(Verdict::Differs, at, &format!(" It {danger}, so it may skip records. {way_out}"))
         } else if let Some(at) = pair.first_behind() {
+            let may_catch_up = is_working && !movement.has_moved_there;
             let (verdict, state) =
-                if is_working { (Verdict::Pending, "works") } else { (Verdict::Differs, "has worked") };
+                if may_catch_up { (Verdict::Pending, "works") } else { (Verdict::Differs, "has worked") };
             pair.finding(verdict, at, &format!(" It {state} here, so its offsets do not follow. {way_out}"))
         } else if group.has_members {
             let text =
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
             Finding::of_topic(Verdict::Note, pair.name, text)
+        } else if ahead.is_some() && !has_members && !pair.copy.phase.is_own() {
+            let text = format!(
+                "the group {} has read further here than at the source. If that was a trial, {way_out}",
+                group.id
+            );
+            Finding::of_topic(Verdict::Note, pair.name, text)
         } else {
             return;
         };
         compared.findings.push(finding);
+    }
+
+    fn way_out(&self, group: &SourceGroup) -> String {
+        let attach =
+            if group.is_share { "group delete".to_owned() } else { format!("mirror attach {}", self.mirror) };
+        format!(
+            "`highwater {attach} {0}` gives it the source's offsets, and `highwater mirror create {1} --exclude-groups {0}` \
+             keeps these.",
+            group.id, self.mirror
+        )
+    }
+
+    /// The groups that have read records here which the cuts in `after` drop for good. Each comes with that topic.
+    pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
+        let is_dropped = |at: TopicPartition, offset: Offset| {
+            let (Some(old), Some(new)) =
+                (self.image.mirrors().topic(at.topic_id), after.mirrors().topic(at.topic_id))
+            else {
+                return false;
+            };
+            // After the other stops, the same records come again.
+            let has_diverged = self
+                .reports
+                .get(&at)
+                .is_some_and(|it| matches!(it.state, CopyState::Stopped(Stop::Diverged(_))));
+            let is_cut = new
+                .cuts
+                .iter()
+                .any(|cut| cut.partition == at.partition && cut.to < offset && !old.cuts.contains(cut));
+            is_cut && (has_diverged || old.source_id != new.source_id)
+        };
+        let mut groups = Vec::new();
+        for group in self.held.values() {
+            for (&topic_id, held) in group.topics.iter().filter(|(_, held)| held.works_here) {
+                if held.offsets.iter().any(|(&partition, (offset, _))| {
+                    is_dropped(TopicPartition { topic_id, partition }, *offset)
+                }) {
+                    groups.extend(
+                        after.topic_by_id(topic_id).map(|topic| (group.id.clone(), topic.name.to_string())),
+                    );
+                }
+            }
+        }
+        groups
     }
 }
 
@@ -324,6 +450,11 @@ impl Pair<'_> {
         self.theirs.iter().find(|(index, (theirs, _))| is_it(ours(*index), *theirs)).map(|(index, _)| *index)
     }
 
+    fn first_ahead(&self) -> Option<PartitionIndex> {
+        let theirs = |index| self.theirs.get(index).map_or(Offset::ZERO, |(offset, _)| *offset);
+        self.ours.offsets.iter().find(|(index, (ours, _))| *ours > theirs(*index)).map(|(index, _)| *index)
+    }
+
     fn first_behind(&self) -> Option<PartitionIndex> {
         self.first(|ours, theirs| ours.unwrap_or(Offset::ZERO) < theirs)
     }
@@ -336,15 +467,9 @@ impl Pair<'_> {
             "The group {} in {} partition {at}: its offset is {} at the source, and {} here.{rest}",
             self.group.id,
             self.name,
-            told(&raw_positions(self.group, self.name)),
+            told(&self.committed),
             told(&self.ours.offsets),
         );
         Finding::new(verdict, sentence).about([self.name])
     }
-}
-
-/// A group's offsets in one topic as the source has them. Those that are held back also move with the copy.
-fn raw_positions(group: &SourceGroup, topic: &str) -> Positions {
-    let offsets = group.offsets.iter().filter(|it| it.topic == topic);
-    offsets.map(|it| (it.partition, (it.offset, String::new()))).collect()
 }

@@ -9,7 +9,7 @@ use super::mirror_stop::MirrorStop;
 use super::records::QuotaEntity;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::security::{Acl, Secret};
-use crate::sorted::SortedSet;
+use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -134,8 +134,19 @@ pub enum ValueOwner {
     Group(String),
 }
 
-/// Groups, each with a topic in which it has worked here and then at the source again.
-pub type ReturnedGroups = SortedSet<(String, String)>;
+/// Why the offsets that a group has committed here may make it skip records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// It has committed in both clusters, in an unknown order. That ends when it goes on only here.
+    BothSides,
+    /// It has stopped here, and gone on at the source.
+    Returned,
+    /// `resume --truncate` has dropped records that it had read.
+    Truncated,
+}
+
+/// The doubts by group and topic.
+pub type Doubts = SortedMap<(String, String), Doubt>;
 
 /// A change of the mirrors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,8 +161,8 @@ pub enum MirrorRecord {
     Options(String, Box<MirrorOptions>),
     /// All that a mirror topic has missed, in the order of its partitions.
     Missed(TopicId, Vec<MissedOffsets>),
-    /// All groups that have gone back to the source of the mirror of this name.
-    Returned(String, ReturnedGroups),
+    /// All doubts about the groups of the mirror of this name.
+    Doubts(String, Doubts),
     /// All partitions of a mirror topic that have stopped, in order.
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
@@ -176,7 +187,7 @@ pub struct Mirrors {
     // These four have no entry that is equal to the default.
     options: CowMap<String, Arc<MirrorOptions>>,
     missed: CowMap<TopicId, Arc<Vec<MissedOffsets>>>,
-    returned: CowMap<String, Arc<ReturnedGroups>>,
+    doubts: CowMap<String, Arc<Doubts>>,
     stopped: CowMap<TopicId, Arc<Vec<(PartitionIndex, MirrorStop)>>>,
 }
 
@@ -300,9 +311,9 @@ impl Mirrors {
         })
     }
 
-    /// The groups that have gone back to the source of one mirror.
-    pub fn returned(&self, name: &str) -> Arc<ReturnedGroups> {
-        self.returned.get(name).cloned().unwrap_or_default()
+    /// The doubts about the groups of one mirror.
+    pub fn doubts(&self, name: &str) -> Arc<Doubts> {
+        self.doubts.get(name).cloned().unwrap_or_default()
     }
 
     /// The mirror that alone writes to a topic, if one does.
@@ -323,7 +334,7 @@ impl Mirrors {
             MirrorRecord::Mirror(name, None) => {
                 self.by_name.remove(name.as_str());
                 self.options.remove(name.as_str());
-                self.returned.remove(name.as_str());
+                self.doubts.remove(name.as_str());
                 for rule in Vec::from_iter(self.rules_of(name).cloned()) {
                     self.rules.remove(&(name.clone(), rule));
                 }
@@ -340,7 +351,7 @@ impl Mirrors {
             }
             MirrorRecord::Options(name, options) => set(&mut self.options, name, &**options),
             MirrorRecord::Missed(id, missed) => set(&mut self.missed, id, missed),
-            MirrorRecord::Returned(name, groups) => set(&mut self.returned, name, groups),
+            MirrorRecord::Doubts(name, groups) => set(&mut self.doubts, name, groups),
             MirrorRecord::Stopped(id, stopped) => set(&mut self.stopped, id, stopped),
         }
     }
@@ -361,8 +372,8 @@ impl Mirrors {
             if before.options(name) != self.options(name) {
                 records.push(MirrorRecord::Options(name.to_owned(), Box::new((*self.options(name)).clone())));
             }
-            if before.returned(name) != self.returned(name) {
-                records.push(MirrorRecord::Returned(name.to_owned(), (*self.returned(name)).clone()));
+            if before.doubts(name) != self.doubts(name) {
+                records.push(MirrorRecord::Doubts(name.to_owned(), (*self.doubts(name)).clone()));
             }
         }
         for (id, topic) in self.topics.iter() {
@@ -402,7 +413,7 @@ impl Mirrors {
             assert!(self.get(&topic.mirror).is_some(), "a mirror topic has its mirror");
         }
         let mut names =
-            self.options.iter().map(|(name, _)| name).chain(self.returned.iter().map(|(name, _)| name));
+            self.options.iter().map(|(name, _)| name).chain(self.doubts.iter().map(|(name, _)| name));
         assert!(names.all(|name| self.get(name).is_some()), "options and groups have their mirror");
         assert!(
             self.missed.iter().all(|(id, _)| self.topic(*id).is_some()),

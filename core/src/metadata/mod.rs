@@ -50,8 +50,8 @@ pub use following::{Changes, Replicas};
 pub use image::{MetadataImage, Topic};
 pub use mirror_stop::MirrorStop;
 pub use mirrors::{
-    CopiedRule, Mirror, MirrorCut, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic,
-    Mirrors, MissedOffsets, ReturnedGroups, SettingRule, ValueOwner, keeps_less,
+    CopiedRule, Doubt, Doubts, Mirror, MirrorCut, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole,
+    MirrorTopic, Mirrors, MissedOffsets, SettingRule, ValueOwner, keeps_less,
 };
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,

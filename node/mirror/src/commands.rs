@@ -1,5 +1,6 @@
 //! The commands of `highwater mirror`, on the active controller.
 
+use crate::groups::{self, Held, Unheld};
 use crate::jobs::Place;
 use crate::syncing::{self, Round};
 use crate::{Mirrors, Running, not_controller, schemas};
@@ -8,6 +9,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{Answer, Command, Refusal, Scope, decode, encode};
+use highwater_mirror::offsets::Here;
 use highwater_mirror::plan::{self, Truncation};
 use highwater_mirror::status::{Failure, MirrorStatus};
 use highwater_protocol::ErrorCode;
@@ -166,9 +168,22 @@ impl Mirrors {
                 read.await.map_err(|why| Refusal::invalid(format!("The source cannot be read: {why}")))?,
             );
         }
+        // A round that is under way would overwrite the new doubts.
+        let _turn = if truncates { Some(run.syncing.turn.lock().await) } else { None };
+        let held = if truncates { groups::held(&self, &run.name).await } else { Ok(Held::new()) };
+        if matches!(held, Err(Unheld::Coordinator(_))) {
+            return Err(Refusal::for_now("A coordinator of groups does not answer."));
+        }
+        let held = held.unwrap_or_default();
         let reports = self.reports(&scope.mirror).await;
         let cut = catalog.as_ref().map(|catalog| Truncation { catalog, now: self.host.now().wall });
-        let notes = self.commit(|image| plan::resume(image, scope, &reports, cut)).await?;
+        let notes = self.commit(|image| {
+            let (mut records, mut notes) = plan::resume(image, scope, &reports, cut)?;
+            let here = Here { image, mirror: &run.name, reports: &reports, held: &held };
+            notes.extend(plan::doubt_truncated_groups(here, &mut records));
+            Ok((records, notes))
+        });
+        let notes = notes.await?;
         for note in notes.iter().take(SENTENCES_MAX) {
             tracing::info!(mirror = scope.mirror, "resumed: {note}");
         }

@@ -12,7 +12,7 @@ use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::message::{
     Answer, AttachedOffset, GroupOffsets, GroupOutcome, Question, Refusal, Reply,
 };
-use highwater_mirror::offsets::{Compared, Here, SourceGroup};
+use highwater_mirror::offsets::{Compared, Here, Movements, SourceGroup};
 use highwater_mirror::plan;
 use highwater_mirror::status::Reports;
 use highwater_protocol::ErrorCode;
@@ -87,11 +87,25 @@ pub(crate) async fn copy(
     let ours = held.as_ref().unwrap_or(&nothing);
     let following = ours.values().filter(|group| group.topics.values().any(|topic| !topic.works_here));
     let known = Vec::from_iter(following.map(|group| (group.id.clone(), group.is_share)));
-    let read = source.groups(selection, &known, !promoting.is_empty()).await?;
+    let mut read = source.groups(selection, &known, !promoting.is_empty()).await?;
+    let told = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
+    let is_all_read = read.findings.iter().all(|finding| !finding.verdict.holds_up());
+    if is_all_read && held.is_ok() {
+        // A group that only this cluster has may yet commit at the source.
+        let only_here =
+            ours.values().filter(|group| selection.has_group(&group.id) && !told.contains(&group.id));
+        read.groups.extend(only_here.map(|group| SourceGroup {
+            id: group.id.clone(),
+            is_share: group.is_share,
+            ..SourceGroup::default()
+        }));
+        memory.movements.retain(|id| told.contains(id) || ours.contains_key(id));
+    }
 
     let image = mirrors.host.image();
     let here = Here { image: &image, mirror: &run.name, reports, held: ours };
-    let mut compared = here.compare(&read.groups, &mut memory.movements);
+    let movements = if held.is_ok() { &mut memory.movements } else { &mut Movements::default() };
+    let mut compared = here.compare(&read.groups, movements);
     compared.findings.extend(unstable(&read.groups, promoting));
     if let Err(why) = &held {
         // Without our side, only the coordinators' answers say what differs.
@@ -101,8 +115,8 @@ pub(crate) async fn copy(
             .filter(|it| it.verdict == Verdict::Differs)
             .for_each(|it| it.verdict = Verdict::Unknown);
         compared.findings.extend((!compared.copied.is_empty()).then(|| why.finding()));
-    } else if compared.returned != *image.mirrors().returned(&run.name) {
-        let record = Record::Mirror(MirrorRecord::Returned(run.name.clone(), compared.returned.clone()));
+    } else if compared.doubts != *image.mirrors().doubts(&run.name) {
+        let record = Record::Mirror(MirrorRecord::Doubts(run.name.clone(), compared.doubts.clone()));
         let noted =
             mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(&run.name).map(|_| record)), ())));
         noted.await.map_err(interrupted)?;
@@ -211,7 +225,7 @@ impl Mirrors {
         let unreadable = |why: SourceError| Refusal::invalid(format!("The source cannot be read: {why}"));
         plan::check_takes_options(&self.host.image(), "`attach`")?;
         let (source, selection) = run.source().map_err(unreadable)?;
-        let _turn = run.syncing.turn.lock().await;
+        let mut memory = run.syncing.turn.lock().await;
         let reports = self.reports(&run.name).await;
         let held = held(self, &run.name)
             .await
@@ -222,7 +236,9 @@ impl Mirrors {
         let here = Here { image: &image, mirror: &run.name, reports: &reports, held: &held };
         let mut changes = Vec::new();
         for id in SortedSet::from_iter(ids) {
-            let group = read.groups.iter().find(|group| group.id == *id && !group.offsets.is_empty());
+            let is_doubted = image.mirrors().doubts(&run.name).keys().any(|(group, _)| group == id);
+            let group =
+                read.groups.iter().find(|group| group.id == *id && (is_doubted || !group.offsets.is_empty()));
             let Some(group) = group else {
                 return Err(no_such_group(id, selection.has_group(id), &read.findings));
             };
@@ -257,6 +273,16 @@ impl Mirrors {
                     change.group
                 )));
             }
+            // They may start here before the next round has seen them follow.
+            let is_attached = |group: &str| ids.iter().any(|id| id == group);
+            memory.movements.retain(|group| !is_attached(group));
+            self.commit(|image| {
+                plan::mirror_of(image, &run.name)?;
+                let mut doubts = (*image.mirrors().doubts(&run.name)).clone();
+                doubts.retain(|(group, _), _| !is_attached(group));
+                Ok((vec![Record::Mirror(MirrorRecord::Doubts(run.name.clone(), doubts))], ()))
+            })
+            .await?;
         }
         Ok(Answer::Attached(attached))
     }

@@ -11,7 +11,7 @@ mod values;
 pub use definition::{check_definition, create, delete, set_options};
 pub use follow::{NEW_TOPICS_MAX, follow};
 pub use opening::{begin_failover, begin_promotion, fail_over, lapse, promote, promotion_scope};
-pub use pausing::{Truncation, pause, resume};
+pub use pausing::{Truncation, doubt_truncated_groups, pause, resume};
 pub use progress::{accept_missed, missed, note_progress, recall_stops};
 
 use crate::message::{Refusal, Scope};

@@ -3,11 +3,12 @@
 use super::{Planned, in_next_epoch, in_scope, mirror_of, mirror_record, topic_record};
 use crate::catalog::Catalog;
 use crate::message::{Refusal, Scope};
+use crate::offsets::Here;
 use crate::promotion::stopped_partitions;
 use crate::status::{PartitionReport, Reports, Stop};
 use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    ConfigResource, MetadataImage, Mirror, MirrorCut, MirrorRecord, MirrorTopic, Record, Topic,
+    ConfigResource, Doubt, MetadataImage, Mirror, MirrorCut, MirrorRecord, MirrorTopic, Record, Topic,
 };
 use highwater_core::time::Timestamp;
 
@@ -98,6 +99,22 @@ pub fn resume(
         notes.push("No partition has records to drop.".to_owned());
     }
     Ok((records, notes))
+}
+
+/// Adds to the `records` of [`resume`] which groups have read what it drops. Returns a sentence about those.
+pub fn doubt_truncated_groups(here: Here<'_>, records: &mut Vec<Record>) -> Option<String> {
+    let groups = here.truncated_groups(&here.image.replayed(records.iter()));
+    if groups.is_empty() {
+        return None;
+    }
+    let names = Vec::from_iter(groups.iter().map(|(group, topic)| format!("{group} in {topic}")));
+    let mut doubts = (*here.image.mirrors().doubts(here.mirror)).clone();
+    doubts.extend(groups.into_iter().map(|key| (key, Doubt::Truncated)));
+    records.push(Record::Mirror(MirrorRecord::Doubts(here.mirror.to_owned(), doubts)));
+    Some(format!(
+        "These groups have read dropped records here, and would skip new ones: {}. `highwater group reset-offsets` sets them back.",
+        super::listed(&names)
+    ))
 }
 
 pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {

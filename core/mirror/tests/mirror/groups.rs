@@ -18,12 +18,18 @@ struct Both {
     world: World,
     movements: Movements,
     works_here: bool,
+    has_members_there: bool,
 }
 
 impl Both {
     /// The copy has 30 records.
     fn new(works_here: bool) -> Self {
-        Self { world: copied(source(1, 10)), movements: Movements::default(), works_here }
+        Self {
+            world: copied(source(1, 10)),
+            movements: Movements::default(),
+            works_here,
+            has_members_there: false,
+        }
     }
 
     fn sides(
@@ -45,6 +51,7 @@ impl Both {
         let held = HeldGroup { id: GROUP.to_owned(), topics, ..HeldGroup::default() };
         let group = SourceGroup {
             id: GROUP.to_owned(),
+            has_members: self.has_members_there,
             offsets: Vec::from_iter(theirs.map(offset)),
             ..SourceGroup::default()
         };
@@ -56,10 +63,7 @@ impl Both {
         let ((groups, held), reports) = (self.sides(theirs, ours), self.world.reports());
         let here = Here { image: &self.world.image, mirror: NAME, reports: &reports, held: &held };
         let compared = here.compare(&groups, &mut self.movements);
-        add(
-            &mut self.world,
-            vec![Record::Mirror(MirrorRecord::Returned(NAME.to_owned(), compared.returned))],
-        );
+        add(&mut self.world, vec![Record::Mirror(MirrorRecord::Doubts(NAME.to_owned(), compared.doubts))]);
         (
             compared.changes.first().map(|it| it.offsets[0].1.0),
             compared.findings.iter().map(|it| it.verdict).max(),
@@ -106,11 +110,11 @@ fn nothing_is_removed_or_called_equal_while_the_partition_is_not_copied() {
 }
 
 #[test]
-fn a_group_that_has_moved_is_named_only_while_it_is_behind() {
+fn a_group_that_has_moved_differs_only_while_it_is_behind() {
     let mut both = Both::new(true);
     assert_eq!(both.compare(Some(9), Some(5)), (None, Some(Verdict::Differs)));
     assert_eq!(both.compare(Some(9), Some(6)), (None, Some(Verdict::Pending)));
-    assert_eq!(both.compare(Some(9), Some(12)), (None, None));
+    assert_eq!(both.compare(Some(9), Some(12)), (None, Some(Verdict::Note)));
     assert_eq!(both.attach(9, 12), Some(9));
     both.promote();
     assert_eq!(both.attach(9, 40), None, "it has moved for good");
@@ -119,9 +123,39 @@ fn a_group_that_has_moved_is_named_only_while_it_is_behind() {
 #[test]
 fn a_trial_that_has_read_ahead_is_named_once_the_source_moves_also_by_the_next_controller() {
     let mut both = Both::new(true);
-    assert_eq!(both.compare(Some(3), Some(30)), (None, None));
+    assert_eq!(both.compare(Some(3), Some(30)), (None, Some(Verdict::Note)));
     assert_eq!(both.compare(Some(9), Some(30)), (None, Some(Verdict::Differs)));
     both.movements = Movements::default();
     assert_eq!(both.compare(Some(9), Some(30)), (None, Some(Verdict::Differs)));
     assert_eq!(both.compare(Some(30), Some(30)), (None, None));
+}
+
+#[test]
+fn a_second_trial_does_not_settle_a_return_but_a_reset_does() {
+    let mut both = Both::new(true);
+    assert_eq!(both.compare(None, Some(20)).1, None);
+    assert_eq!(both.compare(Some(9), Some(20)).1, Some(Verdict::Differs));
+    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Differs));
+    assert_eq!(both.compare(Some(9), Some(10)).1, Some(Verdict::Note));
+}
+
+#[test]
+fn commits_on_both_sides_between_two_rounds_differ_until_the_group_goes_on_only_here() {
+    let mut both = Both::new(false);
+    both.compare(Some(3), Some(3));
+    both.works_here = true;
+    for _ in 0..2 {
+        assert_eq!(both.compare(Some(9), Some(20)).1, Some(Verdict::Differs));
+    }
+    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note));
+    assert_eq!(both.compare(None, Some(25)).1, None);
+    assert_eq!(both.compare(Some(9), Some(25)).1, Some(Verdict::Note), "it was only hidden");
+}
+
+#[test]
+fn a_group_that_is_ahead_here_and_has_members_only_at_the_source_differs() {
+    let mut both = Both { has_members_there: true, ..Both::new(true) };
+    both.promote();
+    assert_eq!(both.compare(Some(3), Some(20)).1, Some(Verdict::Differs));
+    assert_eq!(both.attach(3, 20), Some(3));
 }

@@ -30,3 +30,22 @@ fn offsets_in_a_new_topic_of_the_same_name_do_not_reach_a_promoted_one() {
     new.says("mirror verify old", 1, "the source has another topic of this name now");
     assert_eq!(committed(&new), 9);
 }
+
+#[test]
+fn a_group_that_has_read_dropped_records_holds_the_promotion_up() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    commit(&new, 6);
+    old.done("topic delete orders");
+    old.done("topic create orders");
+    old.produce("orders", 0..10);
+    new.until("mirror status", "stopped");
+    new.says("mirror resume old --truncate --execute", 0, "would skip new ones: billing in orders");
+    new.done("mirror status --wait");
+    new.says("mirror promote old", 1, "that were dropped since");
+    new.done("mirror attach old billing --execute");
+    new.done("mirror promote old");
+    assert_eq!(new.done("consume orders --group billing --from earliest").lines().count(), 10);
+}

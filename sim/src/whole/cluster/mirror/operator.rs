@@ -1,6 +1,7 @@
 //! The operator of our cluster, who sends the commands of `highwater mirror`.
 
 use super::ledger::{Migration, Side, Stage};
+use super::readers::LATE;
 use super::{LOOSE, ORDERS, RETAINED};
 use crate::shared::rng::Rng;
 use crate::whole::client::{BROKER_PORT, Client, To};
@@ -73,8 +74,19 @@ pub(super) async fn insist(mut client: Client, command: Command) -> Answer {
         if said.contains("resume --truncate") {
             ask(&mut client, &truncate()).await;
         }
+        if said.contains("may skip records") {
+            keep_offsets_of_early_group(&mut client).await;
+        }
         client.rest(100, 400).await;
     }
+}
+
+/// The early group has moved for good, which the mirror cannot always tell from a trial.
+async fn keep_offsets_of_early_group(client: &mut Client) {
+    let Some(Answer::Status(mut all)) = ask(client, &Command::Status { name: None }).await else { return };
+    let Some(status) = all.pop() else { return };
+    let mirror = Mirror { groups: LATE.to_owned(), client: seal_client(&ConfigMap::new()), ..status.mirror };
+    ask(client, &Command::Create { name: status.name, mirror: Box::new(mirror) }).await;
 }
 
 /// Pauses, resumes and truncates during the faults. A command that fails is not repeated.
