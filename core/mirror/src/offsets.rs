@@ -148,6 +148,8 @@ pub struct Compared {
     pub active: SortedSet<String>,
     /// The groups that work on some topic here.
     pub moved: SortedSet<String>,
+    /// The groups whose offsets here are not right, or not known to be.
+    pub unsettled: SortedSet<String>,
     /// What the metadata have to remember.
     pub doubts: Doubts,
 }
@@ -333,8 +335,12 @@ impl<'a> Here<'a> {
             pair.ours.offsets.get(&at.partition).is_none_or(|ours| (ours.0, &ours.1) != (*offset, metadata))
         };
         if let Some((at, ..)) = wanted.iter().filter(differs).find(|it| !can_follow(it)) {
-            let (verdict, why) =
-                if is_paused { (Verdict::Differs, "paused") } else { (Verdict::Pending, "not being copied") };
+            let (verdict, why) = if is_paused {
+                (Verdict::Differs, "paused until `highwater mirror resume`")
+            } else {
+                (Verdict::Pending, "not being copied")
+            };
+            compared.unsettled.insert(group.id.clone());
             compared.findings.push(pair.finding(verdict, at.partition, &format!(" The partition is {why}.")));
         }
         wanted.retain(can_follow);
@@ -384,6 +390,7 @@ impl<'a> Here<'a> {
         } else {
             return;
         };
+        compared.unsettled.extend((finding.verdict == Verdict::Differs).then(|| group.id.clone()));
         compared.findings.push(finding);
     }
 

@@ -46,6 +46,8 @@ pub struct Details {
     pub findings: Option<Vec<Finding>>,
     /// The groups that follow the source, and have members there.
     pub active_groups: Vec<String>,
+    /// The groups whose offsets here are not right, or not known to be.
+    pub unsettled_groups: Vec<String>,
     /// When each topic had everything at least, as the metadata remember it.
     pub current_at: SortedMap<String, Timestamp>,
 }

@@ -14,6 +14,7 @@ use highwater_mirror::message::{
 };
 use highwater_mirror::offsets::{Compared, Here, Movements, SourceGroup};
 use highwater_mirror::plan;
+use highwater_mirror::selection::Selection;
 use highwater_mirror::status::Reports;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
@@ -68,6 +69,13 @@ pub(crate) async fn held(mirrors: &Arc<Mirrors>, name: &str) -> Result<Held, Unh
     failure.map_or(Ok(held), |code| Err(Unheld::Coordinator(code)))
 }
 
+/// The groups that have yet to start here in some topic.
+pub(crate) fn following<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
+    held.values().filter(|group| {
+        selection.has_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
+    })
+}
+
 fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
@@ -85,8 +93,7 @@ pub(crate) async fn copy(
     let (source, selection) = run.source()?;
     let (held, nothing) = (held(mirrors, &run.name).await, Held::new());
     let ours = held.as_ref().unwrap_or(&nothing);
-    let following = ours.values().filter(|group| group.topics.values().any(|topic| !topic.works_here));
-    let known = Vec::from_iter(following.map(|group| (group.id.clone(), group.is_share)));
+    let known = Vec::from_iter(following(ours, selection).map(|group| (group.id.clone(), group.is_share)));
     let mut read = source.groups(selection, &known, !promoting.is_empty()).await?;
     let told = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
     let is_all_read = read.findings.iter().all(|finding| !finding.verdict.holds_up());
@@ -122,6 +129,9 @@ pub(crate) async fn copy(
         noted.await.map_err(interrupted)?;
     }
     compared.findings.extend(read.findings);
+    compared
+        .unsettled
+        .extend(following(ours, selection).map(|group| group.id.clone()).filter(|id| !told.contains(id)));
 
     let mut changes = std::mem::take(&mut compared.changes);
     compared.findings.extend(keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?);
@@ -138,6 +148,7 @@ pub(crate) async fn copy(
             GroupOutcome::WorksHere => "it is in use here".to_owned(),
             GroupOutcome::Failed(code) => error_code(code).to_string(),
         };
+        compared.unsettled.insert(group.clone());
         let sentence = format!("The offsets of the group {group} are not copied yet: {why}.");
         let topics =
             offsets.offsets.iter().filter_map(|(at, ..)| Some(&*image.topic_by_id(at.topic_id)?.name));

@@ -108,6 +108,7 @@ impl Mirrors {
                 options: (*image.mirrors().options(name)).clone(),
                 findings,
                 active_groups: seen.active_groups,
+                unsettled_groups: seen.unsettled_groups,
                 current_at,
             },
         })

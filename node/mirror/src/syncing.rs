@@ -44,6 +44,7 @@ pub(crate) struct Seen {
     pub(crate) findings: Option<Arc<[Finding]>>,
     pub(crate) copied_groups: Vec<String>,
     pub(crate) active_groups: Vec<String>,
+    pub(crate) unsettled_groups: Vec<String>,
     pub(crate) moved_groups: Vec<String>,
     pub(crate) writers: Writers,
     pub(crate) reports: Arc<Reports>,
@@ -166,7 +167,13 @@ async fn compare(
         Ok(findings) if !rests => findings,
         read => {
             // The copied offsets must not expire meanwhile. If a coordinator does not answer, the next round asks again.
-            let _ = groups::held(mirrors, &run.name).await;
+            let held = groups::held(mirrors, &run.name).await;
+            let mut seen = run.syncing.seen.lock();
+            // A controller that has never read the source does not know which groups still work there.
+            if let (None, Ok(held), Ok((_, selection))) = (&seen.findings, held, run.source()) {
+                seen.unsettled_groups =
+                    groups::following(&held, selection).map(|group| group.id.clone()).collect();
+            }
             return read.map(|nothing| (nothing, None));
         }
     };
@@ -191,6 +198,7 @@ async fn compare(
     }
     [seen.copied_groups, seen.active_groups, seen.moved_groups] =
         [groups.copied, groups.active, groups.moved].map(Vec::from_iter);
+    seen.unsettled_groups = Vec::from_iter(groups.unsettled);
     if unread.is_none() && !is_paused {
         seen.synced_at = Some(mirrors.host.now().wall);
     }

@@ -29,7 +29,12 @@ impl Page<'_> {
 
     fn mirror_sources(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
         let help = "Whether the controller fails to copy topics, settings and offsets that are still needed";
-        let is_failing = |mirror: &MirrorView| mirror.trouble.is_some() && !mirror.state.takes_writes();
+        let is_failing = |mirror: &MirrorView| {
+            let has_unread_part = mirror.findings.iter().any(|finding| finding.verdict == Verdict::Unknown);
+            let needs_source = !mirror.state.takes_writes() || mirror.has_waiting_groups;
+            mirror.state != State::FailedOver
+                && (has_unread_part || (needs_source && mirror.trouble.is_some()))
+        };
         let failing = mirrors.iter().map(|mirror| (&mirror.name, u8::from(is_failing(mirror))));
         self.gauges("highwater_mirror_source_failing", help, "mirror", failing)?;
         let help = "When topics, settings and the offsets of groups were last copied, in seconds since 1970";

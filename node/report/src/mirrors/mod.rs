@@ -58,6 +58,9 @@ pub struct MirrorView {
     pub copied_groups: Vec<String>,
     /// The groups that have worked here.
     pub moved_groups: Vec<String>,
+    /// Whether groups may still commit at the source, and have yet to move.
+    #[serde(skip)]
+    pub has_waiting_groups: bool,
     /// Its topics, by name.
     pub topics: Vec<TopicView>,
 }
@@ -213,6 +216,8 @@ impl MirrorView {
             options: status.details.options.clone(),
             copied_groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
+            has_waiting_groups: !status.details.active_groups.is_empty()
+                || !status.details.unsettled_groups.is_empty(),
             topics,
         }
     }

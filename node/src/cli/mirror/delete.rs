@@ -1,14 +1,16 @@
 //! `highwater mirror delete`
 
 use super::controller;
-use super::findings::Found;
+use super::findings::{Found, section};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_core::metadata::MirrorPhase;
+use highwater_mirror::finding::{Verdict, sentences};
 use highwater_mirror::message::{Command, Scope};
 use highwater_mirror::plan::listed;
+use highwater_mirror::status::{Details, MirrorStatus};
 use highwater_report::CliError;
 use serde::Serialize;
 
@@ -73,19 +75,19 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if !kept_topics.is_empty() && !is_refused {
             // This also copies the last offsets of groups.
             let status = controller::compared(&client, "delete", &scope).await?;
-            let active = &status.details.active_groups;
-            // Only a failover says that a source which does not answer is gone, with its groups.
-            let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
-            let is_source_gone = has_failed_over && status.trouble.is_some();
-            if !active.is_empty() && !is_source_gone && !args.force && !args.delete_topics {
-                return Err(CliError::new(format!(
-                    "nothing is deleted, because these groups worked at the source when it last answered, and their offsets would no longer \
-                     follow: {}\n  move them first; --force deletes the mirror all the same",
-                    listed(active)
-                )));
+            if !args.force && !args.delete_topics {
+                check_groups(&status)?;
             }
             let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
-            found = Found::of(&Vec::from_iter(status.findings().iter().filter_map(|finding| finding.within(is_kept))));
+            found = Found::of(&Vec::from_iter(
+                status.findings().iter().filter_map(|finding| finding.within(is_kept)),
+            ));
+            if !status.copied_groups.is_empty() {
+                let groups = listed(&status.copied_groups);
+                found.notes.push(format!(
+                    "These groups have not moved, and their offsets no longer follow: {groups}."
+                ));
+            }
         }
         if known.is_some() && !dry_run {
             let command = Command::Delete { name: args.name.clone(), deletes_topics: args.execute };
@@ -99,6 +101,28 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())
+}
+
+/// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.
+fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
+    // Only a failover says that a source which does not answer is gone, with its groups.
+    let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
+    let is_source_gone = has_failed_over && status.trouble.is_some();
+    let Details { active_groups, unsettled_groups, .. } = &status.details;
+    if is_source_gone || (active_groups.is_empty() && unsettled_groups.is_empty()) {
+        return Ok(());
+    }
+    let why = if active_groups.is_empty() {
+        let causes = section("mend this first", &sentences(&status.findings(), Verdict::holds_up));
+        format!("these groups may have wrong offsets here: {}{causes}", listed(unsettled_groups))
+    } else {
+        format!(
+            "these groups worked at the source when it last answered, and their offsets would no longer follow: {}\n  \
+             move them first; ",
+            listed(active_groups)
+        )
+    };
+    Err(CliError::new(format!("nothing is deleted, because {why}--force deletes the mirror all the same")))
 }
 
 fn human(deleted: &Deleted) -> String {

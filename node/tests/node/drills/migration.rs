@@ -192,7 +192,14 @@ pub(super) fn finish(drill: &mut Drill) -> Checked {
             Err(Failure::new(Oracle::ThereIsAWayOut, "a mirror cannot be promoted", ran.said()))
         })?;
         confirm_verdict(drill, name, &verdict)?;
-        drill.insist(&highwater_within(VERDICT_SECONDS, &format!("mirror delete {name}")))?;
+        drill.retry(drill.patience, |drill| {
+            let ran = drill.act(&highwater_within(VERDICT_SECONDS, &format!("mirror delete {name}")));
+            if ran.is_ok() {
+                return Ok(());
+            }
+            follow_advice(drill, name, &ran.said());
+            Err(Failure::new(Oracle::ThereIsAWayOut, "a mirror cannot be deleted", ran.said()))
+        })?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! A migration over weeks: some applications work here already, while the source changes or is taken apart.
 
-use super::harness::{Operator, fresh};
+use super::harness::{Operator, eventually, fresh, quick};
+use crate::broker::harness::Serve;
 use serde_json::Value;
 
 fn commit(at: &Operator, offset: i64) {
@@ -48,4 +49,26 @@ fn a_group_that_has_read_dropped_records_holds_the_promotion_up() {
     new.done("mirror attach old billing --execute");
     new.done("mirror promote old");
     assert_eq!(new.done("consume orders --group billing --from earliest").lines().count(), 10);
+}
+
+#[test]
+fn a_promoted_mirror_that_cannot_copy_offsets_alerts_and_is_not_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let serve = quick(Serve::at(dir.path())).listen(&crate::ports::lasting_address());
+    let (source, target) = (fresh(), serve.start());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    new.done("mirror promote old");
+    new.done("mirror pause old");
+    commit(&old, 7);
+    new.says("mirror delete old", 1, "paused until `highwater mirror resume`");
+    new.done("mirror resume old");
+
+    source.kill();
+    target.kill();
+    let target = serve.start();
+    eventually(r#"highwater_mirror_source_failing{mirror="old"} 1"#, || target.page("/metrics").1);
+    new.says("mirror delete old", 1, "may have wrong offsets here: billing");
+    new.done("mirror delete old --force");
 }
