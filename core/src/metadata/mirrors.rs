@@ -123,6 +123,8 @@ pub enum CopiedRule {
     Value(ValueOwner, String, String),
     /// The rule that it [only adds](Mirrors::only_adds), left to it by a deleted mirror of the same source. From level 7 on.
     OnlyAdds,
+    /// A deleted mirror of the same source has let producers into this topic. From level 7 on.
+    Promoted(TopicId),
 }
 
 /// Whose value a mirror has copied.

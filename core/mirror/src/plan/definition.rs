@@ -112,9 +112,18 @@ pub fn delete(image: &MetadataImage, name: &str, deletes_topics: bool) -> Planne
     let mut records = Vec::from_iter(copied.iter().map(|(topic, _)| Record::RemoveTopic { id: topic.id }));
     records.extend(own.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
     if image.mirrors().only_adds(name) && image.takes_mirror_options() {
-        let inherit =
-            |other: &str| Record::Mirror(MirrorRecord::Rule(other.to_owned(), CopiedRule::OnlyAdds, true));
-        records.extend(image.mirrors().siblings(name).map(inherit));
+        let mut legacy = vec![CopiedRule::OnlyAdds];
+        legacy.extend(own.iter().map(|(topic, _)| CopiedRule::Promoted(topic.id)));
+        legacy.extend(
+            image.mirrors().rules_of(name).filter(|rule| matches!(rule, CopiedRule::Promoted(_))).cloned(),
+        );
+        for heir in image.mirrors().siblings(name) {
+            records.extend(
+                legacy
+                    .iter()
+                    .map(|rule| Record::Mirror(MirrorRecord::Rule(heir.to_owned(), rule.clone(), true))),
+            );
+        }
     }
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
     let notes = (!copied.is_empty()).then(|| format!("These topics are deleted: {names}."));

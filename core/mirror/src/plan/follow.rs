@@ -12,6 +12,7 @@ use highwater_core::metadata::{
     ConfigResource, Controller, CopiedRule, MetadataImage, Mirror, MirrorOptions, MirrorPhase, MirrorRecord,
     MirrorTopic, PlanContext, Record, Topic, resource_type,
 };
+use highwater_core::replica::is_promoted;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest};
@@ -163,7 +164,7 @@ impl Draft<'_> {
     fn follow_topic(&mut self, source: &SourceTopic, topic: &Topic) {
         let copy = self.image().mirrors().topic(topic.id).cloned();
         let Some(copy) = copy.clone().filter(|copy| copy.mirror == self.name) else {
-            return self.note_other_topic(&source.name, copy.as_deref());
+            return self.note_other_topic(topic, copy.as_deref());
         };
         if copy.phase.is_own() || copy.phase == MirrorPhase::FailingOver {
             return;
@@ -195,13 +196,25 @@ impl Draft<'_> {
     }
 
     /// A topic of the source has a name that is taken here.
-    fn note_other_topic(&mut self, name: &str, copy: Option<&MirrorTopic>) {
+    fn note_other_topic(&mut self, topic: &Topic, copy: Option<&MirrorTopic>) {
+        let name = &*topic.name;
         let mirror = copy.and_then(|copy| Some((&copy.mirror, self.image().mirrors().get(&copy.mirror)?)));
         if let Some((other, _)) = mirror.filter(|(_, other)| other.cluster_id == self.mirror.cluster_id) {
             return self.say(Verdict::Excluded, name, format!("the mirror {other} has it."));
         }
+        let promoted = CopiedRule::Promoted(topic.id);
+        if self.copied.contains(&promoted) || self.copied_by_siblings.contains(&promoted) {
+            return self.say(Verdict::Excluded, name, "an earlier mirror has moved it here.");
+        }
+        let advice = if topic.partitions.values().any(|state| is_promoted(state.leader_epoch)) {
+            "It was promoted, so it may have records that exist nowhere else. Leave"
+        } else if copy.is_some() {
+            "It is a copy from another source. Leave"
+        } else {
+            "Delete it here if nobody needs its records, or leave"
+        };
         let text = format!(
-            "not copied, because a topic of that name exists here already. Delete it here, or leave it out with {}.",
+            "not copied, because a topic of that name exists here already. {advice} it out with {}.",
             self.how_to_exclude()
         );
         self.say(Verdict::Differs, name, text);

@@ -72,3 +72,18 @@ fn a_promoted_mirror_that_cannot_copy_offsets_alerts_and_is_not_deleted() {
     new.says("mirror delete old", 1, "may have wrong offsets here: billing");
     new.done("mirror delete old --force");
 }
+
+#[test]
+fn nobody_is_told_to_delete_the_topic_of_an_earlier_wave() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    new.mirror(&old);
+    new.done("mirror promote old");
+    let create = format!("mirror create later --from {}", old.address);
+    new.done(&create);
+    new.done("mirror delete old");
+    new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
+    new.done("mirror delete later");
+    assert!(!new.says(&create, 0, "records that exist nowhere else").contains("Delete"));
+}
