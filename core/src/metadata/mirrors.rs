@@ -125,6 +125,8 @@ pub enum CopiedRule {
     OnlyAdds,
     /// A deleted mirror of the same source has let producers into this topic. From level 7 on.
     Promoted(TopicId),
+    /// This group consumes this topic here, so the source cannot take its permissions away. From level 7 on.
+    Consumer(String, TopicId),
 }
 
 /// Whose value a mirror has copied.

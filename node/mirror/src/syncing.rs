@@ -239,7 +239,7 @@ pub(crate) fn copies(image: &MetadataImage, name: &str) -> SortedSet<String> {
 
 /// Reads the source's catalog if that is due, and makes this cluster follow. Returns what differs from the last catalog.
 async fn follow_catalog(
-    mirrors: &Mirrors,
+    mirrors: &Arc<Mirrors>,
     run: &Running,
     memory: &mut Memory,
     round: Round<'_>,
@@ -271,10 +271,18 @@ async fn follow_catalog(
 
 /// Commits batches until the catalog asks for no more. Returns what still differs.
 pub(crate) async fn follow(
-    mirrors: &Mirrors,
+    mirrors: &Arc<Mirrors>,
     name: &str,
     catalog: &Catalog,
 ) -> Result<Vec<Finding>, SourceError> {
+    if catalog.acls.is_some()
+        && let Ok(held) = groups::held(mirrors, name).await
+    {
+        mirrors
+            .commit(|image| Ok((plan::note_consumers(image, name, &held), ())))
+            .await
+            .map_err(interrupted)?;
+    }
     // The controller does nothing else while it plans, so it is spared a catalog that asks for nothing.
     let (records, findings) = mirrors.plan_following(&mirrors.host.image(), name, catalog);
     if records.is_empty() {

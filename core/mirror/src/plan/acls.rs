@@ -4,6 +4,7 @@
 //! source's policy all along has to come along. So a denial of writes is copied only before the topics that it covers, and any
 //! other is named instead. Likewise a grant of writes stays when the source removes it. Nothing is lost by that while only the mirror writes to those topics.
 
+use super::consumers::Consumers;
 use super::follow::Draft;
 use super::listed;
 use crate::finding::{Finding, Verdict};
@@ -90,9 +91,10 @@ impl Draft<'_> {
     pub(super) fn follow_acls(&mut self, at_source: &SortedSet<Acl>, excluded: &SortedSet<Acl>) {
         let image = self.image().clone();
         let topics = Topics::of(&image, &self.mirror.cluster_id);
-        let mut wanted = self.wanted_acls(at_source, &topics);
+        let consumers = Consumers::of(self);
+        let mut wanted = self.wanted_acls(at_source, &topics, &consumers);
         if !self.only_adds {
-            wanted.extend(self.kept_grants(at_source, excluded, &topics));
+            wanted.extend(self.kept_grants(at_source, excluded, &topics, &consumers));
         }
         let is_here = |acl: &Acl| image.security().acls.contains(acl);
         // An exclusion must not widen anybody's rights in silence.
@@ -134,12 +136,13 @@ impl Draft<'_> {
         self.note_reach(&wanted, &topics);
     }
 
-    /// The grants of writes that the source has taken from a writer of a copied topic. Each gets a finding.
+    /// The grants that the source has taken from a writer of a copied topic, or from a consumer that has moved. Each gets a finding.
     fn kept_grants(
         &mut self,
         at_source: &SortedSet<Acl>,
         excluded: &SortedSet<Acl>,
         topics: &Topics,
+        consumers: &Consumers,
     ) -> Vec<Acl> {
         let mut kept = Vec::new();
         for rule in &self.copied {
@@ -147,6 +150,9 @@ impl Draft<'_> {
             let is_removed = !at_source.contains(acl)
                 && !excluded.contains(acl)
                 && self.image().security().acls.contains(acl);
+            if is_removed && consumers.rely_on(acl, at_source) {
+                kept.push(Acl { operation: Operation::Read, ..acl.clone() });
+            }
             if !is_removed || !lets_write(acl) {
                 continue;
             }
@@ -168,8 +174,9 @@ impl Draft<'_> {
             }
         }
         let sentence = |acl: &Acl| {
+            let client = if acl.operation == Operation::Read { "consumer" } else { "producer" };
             format!(
-                "The source has removed this ACL, and it stays here so that the producer can move: {acl}. `highwater acl remove` ends that."
+                "The source has removed this ACL, and it stays here so that the {client} can move: {acl}. `highwater acl remove` ends that."
             )
         };
         self.findings.extend(kept.iter().map(|acl| Finding::new(Verdict::Note, sentence(acl))));
@@ -201,7 +208,12 @@ impl Draft<'_> {
     }
 
     /// The source's ACLs without those that would shut applications out here. Each of those gets a finding.
-    fn wanted_acls(&mut self, at_source: &SortedSet<Acl>, topics: &Topics) -> SortedSet<Acl> {
+    fn wanted_acls(
+        &mut self,
+        at_source: &SortedSet<Acl>,
+        topics: &Topics,
+        consumers: &Consumers,
+    ) -> SortedSet<Acl> {
         let image = self.image().clone();
         let is_known = |acl: &Acl| image.security().acls.contains(acl) || self.has_brought(acl);
         // Where the grants come only now, the denials are as old as they are.
@@ -214,7 +226,7 @@ impl Draft<'_> {
                 wanted.insert(acl.clone());
                 continue;
             }
-            let (parts, finding) = self.weigh_denial(acl, topics, is_first_copy);
+            let (parts, finding) = self.weigh_denial(acl, topics, consumers, is_first_copy);
             wanted.extend(parts);
             findings.extend(finding);
         }
@@ -223,12 +235,19 @@ impl Draft<'_> {
     }
 
     /// What is copied of a denial that this cluster does not have yet, and what is to be said of the rest.
-    fn weigh_denial(&self, acl: &Acl, topics: &Topics, is_first_copy: bool) -> (Vec<Acl>, Option<Finding>) {
+    fn weigh_denial(
+        &self,
+        acl: &Acl,
+        topics: &Topics,
+        consumers: &Consumers,
+        is_first_copy: bool,
+    ) -> (Vec<Acl>, Option<Finding>) {
         let [copied, promoted, unrelated] =
             [Kind::Copied, Kind::Promoted, Kind::Unrelated].map(|kind| topics.covered(acl, kind));
         let is_of_topics = acl.resource_type == ResourceType::Topic;
-        let hits_applications =
-            if is_of_topics { !promoted.is_empty() || !unrelated.is_empty() } else { self.only_adds };
+        let hits_consumers = consumers.are_hit_by(acl);
+        let hits_applications = hits_consumers
+            || if is_of_topics { !promoted.is_empty() || !unrelated.is_empty() } else { self.only_adds };
         let is_late = !is_first_copy && if is_of_topics { !copied.is_empty() } else { !topics.0.is_empty() };
         let may_be_fence = is_fence(acl) || (denies_writes(acl) && is_late && unrelated.is_empty());
         if !hits_applications && !may_be_fence {
@@ -254,7 +273,7 @@ impl Draft<'_> {
                 "This ACL is copied for all operations but writing, so that a producer can move: {acl}. {way_out}."
             );
             Finding::new(Verdict::Note, sentence)
-        } else if may_be_fence || copied.is_empty() {
+        } else if may_be_fence || hits_consumers || copied.is_empty() {
             let sentence =
                 format!("This ACL would shut applications out here, so it is not copied: {acl}. {way_out}.");
             Finding::new(Verdict::Note, sentence)

@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub const NEW_TOPICS_MAX: usize = 200;
 
 /// A batch is closed once it has so many records, because the controller does nothing else while it plans.
-const RECORDS_MAX: usize = 5000;
+pub(super) const RECORDS_MAX: usize = 5000;
 
 const TIERING: &str = "remote.storage.enable";
 

@@ -1,6 +1,7 @@
 //! The metadata records for the operator's commands, and for news from the source.
 
 mod acls;
+mod consumers;
 mod definition;
 mod follow;
 mod opening;
@@ -8,6 +9,7 @@ mod pausing;
 mod progress;
 mod values;
 
+pub use consumers::note_consumers;
 pub use definition::{check_definition, create, delete, set_options};
 pub use follow::{NEW_TOPICS_MAX, follow};
 pub use opening::{begin_failover, begin_promotion, fail_over, lapse, promote, promotion_scope};

@@ -50,7 +50,10 @@ impl Draft<'_> {
         let mut brought = SortedMap::new();
         for rule in rules {
             let (key, value) = match rule {
-                CopiedRule::Acl(_) | CopiedRule::OnlyAdds | CopiedRule::Promoted(_) => continue,
+                CopiedRule::Acl(_)
+                | CopiedRule::OnlyAdds
+                | CopiedRule::Promoted(_)
+                | CopiedRule::Consumer(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Level 6 does not remember the value, so any that is here counts as copied.
                 CopiedRule::Quota(entity, name) => {

@@ -1,6 +1,6 @@
 //! A migration over weeks: some applications work here already, while the source changes or is taken apart.
 
-use super::harness::{Operator, eventually, fresh, quick};
+use super::harness::{Operator, eventually, fresh, quick, with_acls};
 use crate::broker::harness::Serve;
 use serde_json::Value;
 
@@ -86,4 +86,30 @@ fn nobody_is_told_to_delete_the_topic_of_an_earlier_wave() {
     new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
     new.done("mirror delete later");
     assert!(!new.says(&create, 0, "records that exist nowhere else").contains("Delete"));
+}
+
+#[test]
+fn a_moved_consumer_that_is_shut_out_at_the_source_goes_on_here() {
+    let (source, target) = (with_acls(), with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    old.done("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
+    let grants = [
+        "--user moved --operation read --topic orders --group billing",
+        "--user former --operation read --topic orders",
+    ];
+    for grant in grants {
+        old.done(&format!("acl allow {grant}"));
+    }
+    new.mirror(&old);
+    new.done("mirror verify old");
+    commit(&new, 4);
+    for grant in grants {
+        old.done(&format!("acl remove {grant}"));
+    }
+    old.done("acl deny --user moved --operation read --group billing");
+    let said = new.says("mirror verify old", 0, "so that the consumer can move");
+    assert!(said.contains("would shut applications out here"), "{said}");
+    let acls = new.done("acl list");
+    assert_eq!([acls.matches("moved").count(), acls.matches("former").count()], [2, 0], "{acls}");
 }
