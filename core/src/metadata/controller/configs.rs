@@ -144,6 +144,8 @@ impl Controller {
         if validate_only {
             records.clear();
         }
+        let pins = self.pin_mirror_defaults(context, &records);
+        records.splice(0..0, pins);
         records.extend(self.consequences(context, &records));
         (records, responses)
     }

@@ -18,6 +18,7 @@ mod group_settings;
 mod isr;
 mod leaders;
 mod liveness;
+mod mirror_defaults;
 mod partitions;
 mod pointers;
 mod quotas;

@@ -169,11 +169,10 @@ fn a_copy_that_has_deleted_what_the_source_keeps_differs() {
     old.done("topic create orders");
     old.produce("orders", 0..5);
     new.done(&format!("mirror create old --from {} --keep-longer --wait", old.address));
-    // Otherwise the mirror gives the topic the source's longer retention.
-    new.done("mirror pause old");
+    new.done("mirror create old --exclude-settings retention.ms");
     new.done("config set log.retention.ms=1");
     eventually("[]", || format!("[{}]", new.done("consume orders")));
-    new.done("mirror resume old");
+    new.done("mirror create old --no-exclusions");
     new.done("mirror status --wait");
     new.says("mirror verify old", 1, "the offsets 0 to 4 were deleted here");
     new.says("mirror promote old", 0, "promoted without old records");

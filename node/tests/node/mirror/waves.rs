@@ -113,3 +113,17 @@ fn a_moved_consumer_that_is_shut_out_at_the_source_goes_on_here() {
     let acls = new.done("acl list");
     assert_eq!([acls.matches("moved").count(), acls.matches("former").count()], [2, 0], "{acls}");
 }
+
+#[test]
+fn a_new_default_here_does_not_reach_the_copies() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    new.done(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+    // No round can mend anything.
+    new.done("mirror pause old");
+    for (name, value, kept) in [("retention.ms", "1", "604800000"), ("cleanup.policy", "compact", "delete")] {
+        new.done(&format!("config set log.{name}={value}"));
+        assert_eq!(new.json(&format!("config get {name} --topic orders"))["settings"][0]["value"], kept);
+    }
+}

@@ -1,0 +1,66 @@
+//! Keeps a new default of this cluster from deleting records of mirror topics.
+//!
+//! The mirror would give them the source's value in its next round, but retention and the cleaner may come first.
+
+use super::{Controller, PlanContext};
+use crate::config::TOPIC;
+use crate::metadata::records::{ConfigResource, Record};
+use crate::metadata::{MetadataImage, SettingRule, keeps_less};
+use crate::sorted::SortedSet;
+
+/// The settings that decide which records are deleted.
+const DELETING: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+impl Controller {
+    /// Gives mirror topics the defaults that `changes` replace as their own settings.
+    pub(super) fn pin_mirror_defaults(&self, context: PlanContext<'_>, changes: &[Record]) -> Vec<Record> {
+        let brokers = SortedSet::from_iter(changes.iter().filter_map(|record| match record {
+            Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),
+            Record::Config { resource: ConfigResource::BrokerDefault, .. } => Some(context.node),
+            _ => None,
+        }));
+        let mirrors = self.latest.mirrors();
+        let mut records = Vec::new();
+        if brokers.is_empty() || mirrors.is_empty() {
+            return records;
+        }
+        let after = self.latest.replayed(changes);
+        for topic in self.latest.topics() {
+            let Some(role) = mirrors.role_of(topic.id) else { continue };
+            let resource = ConfigResource::Topic(topic.id);
+            let own = self.latest.config(&resource);
+            for name in DELETING {
+                let definition = TOPIC.definition(name).expect("it is a setting of topics");
+                let value = |image: &MetadataImage, broker| {
+                    image
+                        .layers(broker, context.fixed)
+                        .topic(own, definition)
+                        .text
+                        .unwrap_or_default()
+                        .into_owned()
+                };
+                let rule = SettingRule::of(name, role.keeps_longer, &mirrors.options(&role.name));
+                let mut values =
+                    brokers.iter().map(|broker| (value(&self.latest, *broker), value(&after, *broker)));
+                let replaced = values.find(|(old, new)| match rule {
+                    SettingRule::Follows | SettingRule::Once => old != new,
+                    SettingRule::OnlyRises => keeps_less(new, old),
+                    SettingRule::Excluded | SettingRule::Local => false,
+                });
+                records.extend(replaced.map(|(old, _)| Record::Config {
+                    resource: resource.clone(),
+                    name: name.to_owned(),
+                    value: Some(old),
+                }));
+            }
+        }
+        records
+    }
+}
