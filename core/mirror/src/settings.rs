@@ -143,6 +143,17 @@ impl TopicCopy<'_> {
             _ if is_fence(name, Some(theirs)) => {
                 Some((Verdict::Note, format!("{differs}, which would shut all producers out.")))
             }
+            SettingRule::Excluded
+                if name.starts_with("retention.")
+                    && !settings.contains_key(name)
+                    && keeps_less(&ours, theirs) =>
+            {
+                let loss = "so this cluster's default deletes records that the source keeps";
+                Some((
+                    Verdict::Note,
+                    format!("{differs}, {loss}. `highwater topic alter` sets another value."),
+                ))
+            }
             SettingRule::Excluded => Some((Verdict::Excluded, format!("{differs}, by --exclude-settings."))),
             SettingRule::OnlyRises => Some((Verdict::Excluded, format!("{differs}, by --keep-longer."))),
             SettingRule::Once if name == CLEANUP_POLICY => Some((

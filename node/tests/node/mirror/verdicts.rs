@@ -172,6 +172,8 @@ fn a_copy_that_has_deleted_what_the_source_keeps_differs() {
     new.done("mirror create old --exclude-settings retention.ms");
     new.done("config set log.retention.ms=1");
     eventually("[]", || format!("[{}]", new.done("consume orders")));
+    let said = new.says("mirror verify old", 0, "0 to 4 were deleted here, and the source still has them");
+    assert!(said.contains("default deletes records that the source keeps"), "{said}");
     new.done("mirror create old --no-exclusions");
     new.done("mirror status --wait");
     new.says("mirror verify old", 1, "the offsets 0 to 4 were deleted here");

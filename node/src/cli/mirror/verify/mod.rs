@@ -307,9 +307,12 @@ impl Verified {
         for (lane, topic, source) in shared {
             match pair(status, topic, source, &lane, [&ours, &theirs]) {
                 Ok(pair) => {
-                    let starts_later = theirs.get(&lane).is_some_and(|log| log.start < pair.from);
-                    if starts_later && let Err(why) = check_start(both, status, source, &pair).await {
-                        self.note(&topic.name, &place(&lane), why);
+                    let start = theirs.get(&lane).map_or(pair.from, |log| log.start);
+                    if start < pair.from {
+                        match check_start(both, status, source, &pair).await {
+                            Ok(()) => self.found.notes.push(deleted_here(&pair, start)),
+                            Err(why) => self.note(&topic.name, &place(&lane), why),
+                        }
                     }
                     pairs.push(pair);
                 }
@@ -410,6 +413,12 @@ fn pair(
         ends_at_promotion: recorded.is_none(),
         takes_writes: topic.phase.is_own(),
     })
+}
+
+fn deleted_here(pair: &Pair, first: Offset) -> String {
+    let place = place(&pair.lane);
+    let last = pair.from.0 - 1;
+    format!("{place}: the offsets {first} to {last} were deleted here, and the source still has them")
 }
 
 /// A copy with its own retention may start later than the source, but only by records that are due for deletion there.
