@@ -134,6 +134,26 @@ impl Draft<'_> {
         }
         self.change_acls(changes);
         self.note_reach(&wanted, &topics);
+        self.note_own_grants(at_source, &topics);
+    }
+
+    /// Names the grants on copied topics that only this cluster has. A deleted mirror may have left them.
+    fn note_own_grants(&mut self, at_source: &SortedSet<Acl>, topics: &Topics) {
+        let image = self.image().clone();
+        for acl in image
+            .security()
+            .acls
+            .iter()
+            .filter(|acl| acl.permission == Permission::Allow && !at_source.contains(*acl))
+        {
+            let covered = topics.covered(acl, Kind::Copied);
+            if !covered.is_empty() && !self.has_brought(acl) {
+                let sentence = format!(
+                    "This ACL opens copied topics, and does not follow the source: {acl}. `highwater acl remove` ends it."
+                );
+                self.findings.push(Finding::new(Verdict::Note, sentence).about(covered));
+            }
+        }
     }
 
     /// The grants that the source has taken from a writer of a copied topic, or from a consumer that has moved. Each gets a finding.

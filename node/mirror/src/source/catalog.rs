@@ -68,6 +68,7 @@ impl Source {
                 self.add_acls(selection, &mut rules).await?;
                 self.add_quotas(&mut rules).await?;
             } else {
+                rules.findings.push(Finding::new(Verdict::Excluded, "--no-acls leaves out ACLs and quotas."));
                 self.note_hidden_groups(&mut rules).await?;
             }
             self.add_group_settings(selection, &mut rules).await.map(|()| rules)

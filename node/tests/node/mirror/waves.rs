@@ -127,3 +127,19 @@ fn a_new_default_here_does_not_reach_the_copies() {
         assert_eq!(new.json(&format!("config get {name} --topic orders"))["settings"][0]["value"], kept);
     }
 }
+
+#[test]
+fn a_grant_that_a_trial_has_left_here_is_named() {
+    let (source, target) = (with_acls(), with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    old.done("acl allow --user ANONYMOUS --operation all --topic orders");
+    old.done("acl allow --user former --operation read --topic orders");
+    new.mirror(&old);
+    new.done("mirror delete old --delete-topics --execute");
+    old.done("acl remove --user former --operation read --topic orders");
+    new.mirror(&old);
+    assert!(new.says("mirror verify old", 0, "does not follow the source").contains("former"));
+    new.done("mirror create old --no-acls");
+    new.says("mirror verify old", 0, "--no-acls leaves out");
+}
