@@ -111,8 +111,10 @@ impl Mirrors {
     async fn compare(self: Arc<Self>, name: String) -> Result<Answer, Refusal> {
         let (run, begun) = (self.started(&name)?, Instant::now());
         let failure = syncing::round(&self, &run, Round::Complete).await.err();
-        if failure.is_none() {
-            schemas::compare_since(&self, &run, begun).await;
+        if failure.is_none()
+            && let Some(copier) = self.schema_copier(&run)
+        {
+            schemas::compare_since(&self, &copier, begun).await;
         }
         if !self.host.is_active_controller() {
             return Err(not_controller());

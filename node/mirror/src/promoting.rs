@@ -165,7 +165,7 @@ impl Mirrors {
         round: Round<'_>,
     ) -> Result<Vec<Finding>, SourceError> {
         let mut findings = syncing::round(self, run, round).await?;
-        findings.extend(run.schemas.findings());
+        findings.extend(self.schema_findings(run));
         let image = self.host.image();
         let members =
             SortedSet::from_iter(plan::members(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name));
@@ -196,7 +196,9 @@ impl Mirrors {
                 format!("the source must have no new records for a second: {}", plan::listed(&moving)),
             );
         }
-        waits.extend(still_since(run, closed).and_then(|since| crate::schemas::hindrance(run, since)));
+        if let Some((copier, since)) = self.schema_copier(run).zip(still_since(run, closed)) {
+            waits.extend(crate::schemas::hindrance(&copier, since));
+        }
         if !waits.is_empty() {
             return Ok(Ok(Prepared::Waiting(waits)));
         }

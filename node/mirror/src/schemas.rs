@@ -12,7 +12,6 @@ use highwater_core::metadata::Mirror;
 use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::message::open_client;
-use highwater_mirror::plan;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,9 +93,11 @@ impl State {
 
 impl Shared {
     /// In what the registries differ, as of the last copy.
-    pub(crate) fn findings(&self) -> Vec<Finding> {
-        const WAY_OUT: &str =
-            "Mend that here, or leave the registry behind with `highwater mirror create --schemas none`.";
+    fn findings(&self, mirror: &str) -> Vec<Finding> {
+        let way_out = format!(
+            "Delete what conflicts here permanently with `highwater schema delete`, unless records use it. `highwater mirror \
+             create {mirror} --schemas none` leaves the registry behind."
+        );
         let state = self.state.lock();
         let failure = state
             .failure
@@ -105,8 +106,22 @@ impl Shared {
         let conflicts = state
             .conflicts
             .iter()
-            .map(|conflict| Finding::new(Verdict::Differs, format!("{conflict} {WAY_OUT}")));
+            .map(|conflict| Finding::new(Verdict::Differs, format!("{conflict} {way_out}")));
         failure.chain(conflicts).collect()
+    }
+}
+
+impl Mirrors {
+    /// The mirror that copies the schemas for this one's topics: itself, or else another one of the same source.
+    pub(crate) fn schema_copier(&self, run: &Running) -> Option<Arc<Running>> {
+        let image = self.host.image();
+        let names = std::iter::once(run.name.as_str()).chain(image.mirrors().siblings(&run.name));
+        names.filter_map(|name| self.run_of(name)).find(|run| run.mirror.schemas_url.is_some())
+    }
+
+    /// In what the registries differ, as far as that concerns this mirror.
+    pub(crate) fn schema_findings(&self, run: &Running) -> Vec<Finding> {
+        self.schema_copier(run).map(|copier| copier.schemas.findings(&copier.name)).unwrap_or_default()
     }
 }
 
@@ -119,11 +134,15 @@ pub(crate) async fn compare_since(mirrors: &Mirrors, run: &Running, time: Instan
     }
 }
 
-/// The copy ends once all topics take writes here.
+/// The copy ends once all topics take writes here, also those of later waves whose mirrors copy no registry.
 fn is_still_copied(mirrors: &Mirrors, run: &Running) -> bool {
     let image = mirrors.host.image();
-    let members = plan::members(&image, &run.name);
-    members.is_empty() || members.iter().any(|(_, copy)| !copy.phase.is_own())
+    let all = image.mirrors();
+    let has_copies = |name: &str| all.topics_of(name).any(|(_, copy)| !copy.phase.is_own());
+    let relies_on_this =
+        |name: &str| all.get(name).is_some_and(|it| it.schemas_url.is_none()) && has_copies(name);
+    let has_no_topic = all.topics_of(&run.name).next().is_none();
+    has_no_topic || has_copies(&run.name) || all.siblings(&run.name).any(relies_on_this)
 }
 
 /// What a promotion waits for until the schemas of all records that the source had at `time` are here. Asks the task for them.
@@ -218,19 +237,16 @@ async fn round(
     Ok(())
 }
 
-/// `None` while the mirror is paused, and once all of its topics take writes here.
+/// `None` while the mirror is paused, and once the copy has ended.
 fn allowed_changes(mirrors: &Mirrors, run: &Running) -> Option<SchemaChanges> {
     let image = mirrors.host.image();
     let is_paused = image.mirrors().get(&run.name)?.is_paused;
     if is_paused && !run.schemas.state.lock().is_wanted() {
         return None;
     }
-    let members = plan::members(&image, &run.name);
-    match members.iter().filter(|(_, copy)| copy.phase.is_own()).count() {
-        0 if !image.mirrors().only_adds(&run.name) => Some(SchemaChanges::All),
-        own if own == 0 || own < members.len() => Some(SchemaChanges::Additions),
-        _ => None,
-    }
+    let changes =
+        if image.mirrors().only_adds(&run.name) { SchemaChanges::Additions } else { SchemaChanges::All };
+    is_still_copied(mirrors, run).then_some(changes)
 }
 
 #[cfg(test)]

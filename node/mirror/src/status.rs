@@ -64,7 +64,11 @@ impl Mirrors {
         let seen = run.as_ref().map(|run| run.syncing.seen.lock().clone()).unwrap_or_default();
         let findings = run.zip(seen.findings).map(|(run, found)| {
             merged(
-                found.iter().cloned().chain(run.schemas.findings()).chain(seen.writers.findings(image, name)),
+                found
+                    .iter()
+                    .cloned()
+                    .chain(self.schema_findings(&run))
+                    .chain(seen.writers.findings(image, name)),
             )
         });
         let (mut topics, mut current_at) = (Vec::new(), SortedMap::new());

@@ -24,6 +24,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How many of the things that a promotion waits for are shown.
 const WAITS_MAX: usize = 5;
 
+const SAME_SCHEMA_IDS: &str = "Both schema registries assign the same ids. Until the last producer has moved, register \
+                               new schemas only at the source.";
+
 /// Flags of `highwater mirror promote`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -68,12 +71,15 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
         } else {
             controller::status(&client, "promote", scope).await
         };
-        let findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
+        let mut findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
             vec![Finding::new(
                 Verdict::Unknown,
                 format!("What the controller has found cannot be shown: {error}"),
             )]
         });
+        if before.mirror.schemas_url.is_some() {
+            findings.push(Finding::new(Verdict::Note, SAME_SCHEMA_IDS));
+        }
         let keeps_longer = before.mirror.keeps_longer;
         let has_gap = |it: &PartitionStatus| {
             it.report

@@ -90,3 +90,17 @@ fn create_says_when_the_address_is_no_registry() {
     ours.run(&format!("mirror create old --from {from} --schemas http://{from}"))
         .tells(1, &["schema registry"]);
 }
+
+#[test]
+fn a_later_wave_gets_its_schemas_through_the_mirror_of_the_first() {
+    let (source, ours) = (broker(), broker());
+    source.run("topic create orders").ok();
+    mirror(&source, &ours, "1h");
+    ours.run("mirror create old --topics orders").ok();
+    assert!(ours.run("mirror promote old").ok().contains("register new schemas only at the source"));
+    source.run("topic create other").ok();
+    register(&source, "other-value", "\"int\"");
+    ours.run(&format!("mirror create later --from {} --topics other", source.address)).ok();
+    ours.run("mirror promote later").ok();
+    assert_eq!(ids(&ours, "other-value"), [1]);
+}
