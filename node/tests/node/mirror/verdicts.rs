@@ -210,3 +210,16 @@ fn a_topic_that_the_source_hides_is_named_before_and_after_its_promotion() {
     old.done("acl allow --user shop --operation write --topic payments");
     new.says("mirror promote old", 1, "Nothing is promoted.\npayments: the mirror's user needs the describe");
 }
+
+#[test]
+fn check_names_a_setting_of_brokers_that_clients_would_notice() {
+    let (source, target) =
+        (quick(Serve::ephemeral()).set("transaction.max.timeout.ms=3600000").start(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    new.says(
+        &format!("mirror check --from {}", old.address),
+        0,
+        "transaction.max.timeout.ms is 900000 here, and 3600000",
+    );
+}

@@ -125,6 +125,7 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
                 |name: &str| options.tiers && catalog.topic(name).is_some_and(|topic| !topic.is_compacted());
             findings.extend(target.preview(&mirror, &options, &catalog).await);
             findings.extend(target.room(&measured.topics, is_tiered).await);
+            findings.extend(target.other_settings(&source).await);
             our_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
             let ours = scram_users(&target.reader).await.unwrap_or_default();
             users_to_create.iter_mut().for_each(|users| users.retain(|user| !ours.contains(user)));

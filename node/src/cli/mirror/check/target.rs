@@ -21,6 +21,14 @@ const USUAL_REPLICAS: usize = 3;
 /// So many topics fit into one command, with all their settings.
 const PREVIEWED_MAX: usize = 1000;
 
+/// Settings of brokers that clients notice, and that no topic or group can carry.
+const NOTICED_SETTINGS: [&str; 4] = [
+    "auto.create.topics.enable",
+    "num.partitions",
+    "offsets.retention.minutes",
+    "transaction.max.timeout.ms",
+];
+
 /// The cluster that would get the copy.
 pub(super) struct Target {
     client: Client,
@@ -101,6 +109,23 @@ impl Target {
         findings.extend(by_usual_defaults(catalog, options, self.brokers.min(USUAL_REPLICAS)));
         let sentence = format!("Settings and ACLs are not compared with this cluster: {}", first_line(error));
         findings.push(Finding::new(Verdict::Note, sentence));
+        findings
+    }
+
+    /// The settings of brokers that would change for the clients.
+    pub(super) async fn other_settings(&self, source: &Source) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for name in NOTICED_SETTINGS {
+            if let Some(theirs) = source.broker_setting(name).await
+                && let Some(ours) = self.reader.broker_setting(name).await
+                && ours != theirs
+            {
+                let sentence = format!(
+                    "The brokers' {name} is {ours} here, and {theirs} at the source. It is not copied."
+                );
+                findings.push(Finding::new(Verdict::Note, sentence));
+            }
+        }
         findings
     }
 
