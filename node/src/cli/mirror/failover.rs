@@ -76,7 +76,14 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
         Ok((before, controller::ask_about(&client, "failover", scope, command).await?))
     })?;
     let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
-    let found = Found::of(&findings::within(&before.findings(), &scope.topics));
+    let mut found = Found::of(&findings::within(&before.findings(), &scope.topics));
+    if !before.copied_groups.is_empty() {
+        found.notes.push(format!(
+            "If one of these groups produces, its offsets may be ahead of its copied output: {}. `highwater group \
+             reset-offsets` lets it process that input again.",
+            listed(&before.copied_groups)
+        ));
+    }
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
 }
 

@@ -143,3 +143,12 @@ fn a_grant_that_a_trial_has_left_here_is_named() {
     new.done("mirror create old --no-acls");
     new.says("mirror verify old", 0, "--no-acls leaves out");
 }
+
+#[test]
+fn failover_names_the_groups_whose_output_may_be_missing() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    new.says("mirror failover old", 0, "ahead of its copied output: billing");
+}
