@@ -266,7 +266,10 @@ impl Draft<'_> {
                 self.say(
                     Verdict::Differs,
                     &source.name,
-                    format!("{failure}: {why} --exclude-settings leaves a setting out."),
+                    format!(
+                        "{failure}: {}. --exclude-settings leaves a setting out.",
+                        why.trim_end_matches('.')
+                    ),
                 );
                 false
             }
