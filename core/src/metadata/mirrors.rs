@@ -127,6 +127,8 @@ pub enum CopiedRule {
     Promoted(TopicId),
     /// This group consumes this topic here, so the source cannot take its permissions away. From level 7 on.
     Consumer(String, TopicId),
+    /// Its topics rely on this cluster's default for this setting, which had this value. From level 7 on.
+    Default(String, String),
 }
 
 /// Whose value a mirror has copied.
@@ -218,6 +220,25 @@ pub enum SettingRule {
 }
 
 impl SettingRule {
+    /// The settings that decide which records are deleted.
+    pub const DELETING: [&str; 6] = [
+        "cleanup.policy",
+        "delete.retention.ms",
+        "max.compaction.lag.ms",
+        "min.compaction.lag.ms",
+        "retention.bytes",
+        "retention.ms",
+    ];
+
+    /// Whether a mirror topic keeps the `old` value when this cluster gets a `new` default.
+    pub fn resists_default(self, old: &str, new: &str) -> bool {
+        match self {
+            Self::Follows | Self::Once => old != new,
+            Self::OnlyRises => keeps_less(new, old),
+            Self::Excluded | Self::Local => false,
+        }
+    }
+
     /// The rule for the setting of this name.
     pub fn of(name: &str, keeps_longer: bool, options: &MirrorOptions) -> Self {
         let is_local = name.ends_with(".throttled.replicas")

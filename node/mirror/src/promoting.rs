@@ -214,6 +214,7 @@ impl Mirrors {
 
     pub(crate) async fn fail_over(self: &Arc<Self>, run: &Running, scope: &Scope) -> Result<Answer, Refusal> {
         self.renew(run, scope)?;
+        self.commit(|image| Ok((plan::keep_defaults(image, self.context(), &run.name), ()))).await?;
         self.commit(|image| plan::begin_failover(image, scope)).await?;
         let closed = self.renew(run, scope)?;
         let reports = self.last_reports(run, &closed).await;

@@ -153,8 +153,11 @@ async fn compare(
 ) -> Result<(Vec<Finding>, Option<String>), SourceError> {
     let reports = Arc::new(mirrors.reports(&run.name).await);
     run.syncing.seen.lock().reports = reports.clone();
-    let noted =
-        mirrors.commit(|image| Ok((plan::note_progress(image, mirrors.context(), &run.name, &reports), ())));
+    let noted = mirrors.commit(|image| {
+        let mut records = plan::keep_defaults(image, mirrors.context(), &run.name);
+        records.extend(plan::note_progress(image, mirrors.context(), &run.name, &reports));
+        Ok((records, ()))
+    });
     noted.await.map_err(interrupted)?;
 
     let is_paused = mirrors.host.image().mirrors().get(&run.name).is_none_or(|mirror| mirror.is_paused);
@@ -307,6 +310,11 @@ impl Mirrors {
         name: &str,
         catalog: &Catalog,
     ) -> (Vec<Record>, Vec<Finding>) {
+        // A topic that is created now must not get a default of before.
+        let defaults = plan::keep_defaults(image, self.context(), name);
+        if !defaults.is_empty() {
+            return (defaults, Vec::new());
+        }
         let ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(|_| self.host.new_topic_id()));
         plan::follow(image, self.context(), name, catalog, (&ids, self.host.now().wall))
     }

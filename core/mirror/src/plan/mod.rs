@@ -2,6 +2,7 @@
 
 mod acls;
 mod consumers;
+mod defaults;
 mod definition;
 mod follow;
 mod opening;
@@ -10,6 +11,7 @@ mod progress;
 mod values;
 
 pub use consumers::note_consumers;
+pub use defaults::keep_defaults;
 pub use definition::{check_definition, create, delete, set_options};
 pub use follow::{NEW_TOPICS_MAX, follow};
 pub use opening::{begin_failover, begin_promotion, fail_over, lapse, promote, promotion_scope};

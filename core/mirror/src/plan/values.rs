@@ -53,7 +53,8 @@ impl Draft<'_> {
                 CopiedRule::Acl(_)
                 | CopiedRule::OnlyAdds
                 | CopiedRule::Promoted(_)
-                | CopiedRule::Consumer(..) => continue,
+                | CopiedRule::Consumer(..)
+                | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Level 6 does not remember the value, so any that is here counts as copied.
                 CopiedRule::Quota(entity, name) => {

@@ -5,18 +5,8 @@
 use super::{Controller, PlanContext};
 use crate::config::TOPIC;
 use crate::metadata::records::{ConfigResource, Record};
-use crate::metadata::{MetadataImage, SettingRule, keeps_less};
+use crate::metadata::{MetadataImage, SettingRule};
 use crate::sorted::SortedSet;
-
-/// The settings that decide which records are deleted.
-const DELETING: [&str; 6] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
 
 impl Controller {
     /// Gives mirror topics the defaults that `changes` replace as their own settings.
@@ -36,7 +26,7 @@ impl Controller {
             let Some(role) = mirrors.role_of(topic.id) else { continue };
             let resource = ConfigResource::Topic(topic.id);
             let own = self.latest.config(&resource);
-            for name in DELETING {
+            for name in SettingRule::DELETING {
                 let definition = TOPIC.definition(name).expect("it is a setting of topics");
                 let value = |image: &MetadataImage, broker| {
                     image
@@ -49,11 +39,7 @@ impl Controller {
                 let rule = SettingRule::of(name, role.keeps_longer, &mirrors.options(&role.name));
                 let mut values =
                     brokers.iter().map(|broker| (value(&self.latest, *broker), value(&after, *broker)));
-                let replaced = values.find(|(old, new)| match rule {
-                    SettingRule::Follows | SettingRule::Once => old != new,
-                    SettingRule::OnlyRises => keeps_less(new, old),
-                    SettingRule::Excluded | SettingRule::Local => false,
-                });
+                let replaced = values.find(|(old, new)| rule.resists_default(old, new));
                 records.extend(replaced.map(|(old, _)| Record::Config {
                     resource: resource.clone(),
                     name: name.to_owned(),

@@ -1,0 +1,44 @@
+//! Notices that a node has restarted with other defaults, also while the source cannot tell what the copies should have.
+
+use super::members;
+use highwater_core::config::{ConfigMap, TOPIC};
+use highwater_core::metadata::{
+    ConfigResource, CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record, SettingRule,
+};
+
+/// Plans a note of the defaults that delete records. Where one has changed, the copies get the old value as their own setting.
+pub fn keep_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
+    let mut records = Vec::new();
+    let Some(mirror) = image.mirrors().get(name) else { return records };
+    if !image.takes_mirror_options() {
+        return records;
+    }
+    let noted = ConfigMap::from_iter(image.mirrors().rules_of(name).filter_map(|rule| match rule {
+        CopiedRule::Default(setting, value) => Some((setting.clone(), value.clone())),
+        _ => None,
+    }));
+    let layers = image.layers(context.node, context.fixed);
+    for setting in SettingRule::DELETING {
+        let definition = TOPIC.definition(setting).expect("it is a setting of topics");
+        let new = layers.topic(&ConfigMap::new(), definition).text.unwrap_or_default().into_owned();
+        let old = noted.get(setting);
+        if old == Some(&new) {
+            continue;
+        }
+        let note = |value: &str, is_there| {
+            let rule = CopiedRule::Default(setting.to_owned(), value.to_owned());
+            Record::Mirror(MirrorRecord::Rule(name.to_owned(), rule, is_there))
+        };
+        records.extend(old.map(|old| note(old, false)));
+        records.push(note(&new, true));
+        let rule = SettingRule::of(setting, mirror.keeps_longer, &image.mirrors().options(name));
+        let Some(old) = old.filter(|old| rule.resists_default(old, &new)) else { continue };
+        for (topic, copy) in members(image, name) {
+            let resource = ConfigResource::Topic(topic.id);
+            if !copy.phase.is_own() && !image.config(&resource).contains_key(setting) {
+                records.push(Record::Config { resource, name: setting.to_owned(), value: Some(old.clone()) });
+            }
+        }
+    }
+    records
+}
