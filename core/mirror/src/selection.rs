@@ -37,6 +37,8 @@ pub struct Selection {
     pub named_topics: Vec<String>,
     /// Whether ACLs and quotas are copied.
     pub copies_rules: bool,
+    /// Whether a schema registry is copied.
+    pub copies_schemas: bool,
 }
 
 /// What becomes of a topic of the source.
@@ -75,6 +77,7 @@ impl Selection {
             excluded_groups: optional("excluded groups", &options.excluded_groups)?,
             excluded_acls: optional("excluded ACLs", &options.excluded_acls)?,
             copies_rules: mirror.copies_rules,
+            copies_schemas: mirror.schemas_url.is_some(),
         })
     }
 

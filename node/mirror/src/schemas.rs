@@ -12,6 +12,7 @@ use highwater_core::metadata::Mirror;
 use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{Finding, Verdict};
 use highwater_mirror::message::open_client;
+use highwater_mirror::plan::listed;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,13 +48,22 @@ pub enum SchemaChanges {
     Additions,
 }
 
+/// In what the registries differ after a copy.
+#[derive(Debug)]
+pub struct SchemaReport {
+    /// A sentence for each subject that cannot be copied.
+    pub conflicts: Vec<String>,
+    /// The subjects in which this cluster keeps versions, deletions or settings of its own.
+    pub deviations: Vec<String>,
+}
+
 /// Copies one registry into this cluster's. An error is a sentence for the operator, and has no secret.
 pub trait SchemaCopier: Send {
     /// Whether a quick look finds a subject or an id that the last copy has not seen.
     fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>>;
 
-    /// Reads the source whole, and makes our registry follow. Returns a sentence for each subject that cannot be copied.
-    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<Vec<String>, String>>;
+    /// Reads the source whole, and makes our registry follow.
+    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>>;
 }
 
 /// What the task shares with commands.
@@ -70,6 +80,7 @@ struct State {
     /// A promotion waits for a whole copy that begins after this.
     wanted_after: Option<Instant>,
     conflicts: Vec<String>,
+    deviations: Vec<String>,
     failure: Option<String>,
 }
 
@@ -107,7 +118,12 @@ impl Shared {
             .conflicts
             .iter()
             .map(|conflict| Finding::new(Verdict::Differs, format!("{conflict} {way_out}")));
-        failure.chain(conflicts).collect()
+        let deviations = (!state.deviations.is_empty()).then(|| {
+            let what = "The schema registry keeps other versions or settings here than at the source";
+            let subjects = listed(&state.deviations);
+            Finding::new(Verdict::Note, format!("{what}: {subjects}."))
+        });
+        failure.chain(conflicts).chain(deviations).collect()
     }
 }
 
@@ -223,7 +239,7 @@ async fn round(
     if !has_news && !run.schemas.state.lock().is_due(Instant::now(), interval) {
         return Ok(());
     }
-    let mut conflicts = copier.copy(changes).await?;
+    let SchemaReport { mut conflicts, deviations } = copier.copy(changes).await?;
     if conflicts.len() > NOTES_MAX {
         let more = conflicts.split_off(NOTES_MAX).len();
         conflicts.push(format!("{more} more subjects are not copied."));
@@ -233,6 +249,7 @@ async fn round(
         tracing::warn!(mirror = run.name, "{conflict}");
     }
     state.conflicts = conflicts;
+    state.deviations = deviations;
     state.copied = Some((began, began.elapsed()));
     Ok(())
 }

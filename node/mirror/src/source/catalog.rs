@@ -4,6 +4,7 @@ use super::{Source, refused};
 use futures_util::future::{join, join_all};
 use highwater_client::ClientError;
 use highwater_core::config::ConfigSource;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{QuotaEntity, resource_type};
 use highwater_core::security::Operation;
@@ -98,6 +99,10 @@ impl Source {
             Catalog { cluster_id: metadata.cluster_id.unwrap_or_default(), ..Catalog::default() };
         let by_name = |topic: MetadataResponseTopic| Some((topic.name.clone()?, topic));
         let mut shown = SortedMap::from_iter(metadata.topics.into_iter().filter_map(by_name));
+        if shown.contains_key(SCHEMAS_TOPIC) && !selection.copies_schemas {
+            let sentence = "The source has a schema registry. Only a mirror with --schemas URL copies it.";
+            catalog.findings.push(Finding::new(Verdict::Note, sentence));
+        }
         let has_mirror_maker = shown.keys().any(|name| is_of_mirror_maker(name));
         let choice = |name: &String| {
             if copies.contains(name) { Choice::Copied } else { selection.choice(name, has_mirror_maker) }

@@ -3,7 +3,9 @@
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
 use highwater_core::config::ConfigMap;
-use highwater_mirror_link::schemas::{OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier};
+use highwater_mirror_link::schemas::{
+    OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier, SchemaReport,
+};
 
 /// Makes the copier from the registry at `urls` into a node's own.
 pub fn open_registry(
@@ -50,18 +52,41 @@ impl Copier {
         }))
     }
 
-    async fn read_and_import(&mut self, changes: SchemaChanges) -> Result<Vec<String>, RegistryError> {
+    async fn read_and_import(&mut self, changes: SchemaChanges) -> Result<SchemaReport, RegistryError> {
         self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
         self.import.only_adds = changes == SchemaChanges::Additions;
         // People close the old registry for the move. That must not close the new one.
         let wanted = self.contents.clone().without_shared_modes();
+        // Somebody may have changed our registry, although the source is as before.
+        self.import.is_complete = false;
         let failed = self.import.run(wanted, &|_, _| {}).await?.failed;
         self.copied = Some(self.seen.clone());
         let note = |(subject, why): (&String, &String)| match subject.as_str() {
             "" => format!("The settings of the schema registry are not copied: {why}."),
             _ => format!("The subject {subject} is not copied whole: {why}."),
         };
-        Ok(failed.iter().map(note).collect())
+        Ok(SchemaReport { conflicts: failed.iter().map(note).collect(), deviations: self.deviations() })
+    }
+
+    /// What the last import has left as it was here, although the source has it otherwise.
+    fn deviations(&self) -> Vec<String> {
+        let Import { wanted, present, only_adds, .. } = &self.import;
+        let mut names = Vec::new();
+        let level = |it: &Contents| it.global.as_ref()?.config.as_ref()?.get("compatibilityLevel").cloned();
+        if *only_adds && level(wanted) != level(present) {
+            names.push("the global level".to_owned());
+        }
+        for (name, ours) in &present.subjects {
+            let Some(theirs) = wanted.subjects.get(name) else { continue };
+            let has_other_version = ours.versions.iter().any(|our| match theirs.version(our.version) {
+                Some(their) => *only_adds && their.deleted != our.deleted,
+                None => !our.deleted,
+            });
+            if has_other_version || (*only_adds && ours.settings.config != theirs.settings.config) {
+                names.push(name.clone());
+            }
+        }
+        names
     }
 }
 
@@ -70,7 +95,7 @@ impl SchemaCopier for Copier {
         Box::pin(async move { self.glance().await.map_err(|error| error.to_string()) })
     }
 
-    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<Vec<String>, String>> {
+    fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>> {
         Box::pin(async move { self.read_and_import(changes).await.map_err(|error| error.to_string()) })
     }
 }

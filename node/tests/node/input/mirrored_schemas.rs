@@ -104,3 +104,21 @@ fn a_later_wave_gets_its_schemas_through_the_mirror_of_the_first() {
     ours.run("mirror promote later").ok();
     assert_eq!(ids(&ours, "other-value"), [1]);
 }
+
+#[test]
+fn what_a_trial_changes_in_our_registry_is_restored_or_named() {
+    let (source, ours) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    register(&source, "orders-value", &order(&[ITEM]));
+    register(&source, "other-value", "\"int\"");
+    assert!(ours.run(&format!("mirror create old --from {}", source.address)).ok().contains("--schemas URL"));
+    mirror(&source, &ours, "1h");
+    ours.run("mirror verify old").ok();
+    ours.run("schema delete other-value").ok();
+    register(&ours, "orders-value", &order(&[ITEM, TIP]));
+    assert!(ours.run("mirror promote old orders").ok().contains("than at the source: orders-value."));
+    assert_eq!(export(&ours)["subjects"]["other-value"], export(&source)["subjects"]["other-value"]);
+
+    source.run("schema level --set FULL").ok();
+    assert!(ours.run("mirror verify old").ok().contains("the global level"));
+}
