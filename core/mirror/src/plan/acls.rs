@@ -134,25 +134,26 @@ impl Draft<'_> {
         }
         self.change_acls(changes);
         self.note_reach(&wanted, &topics);
-        self.note_own_grants(at_source, &topics);
+        self.note_own_acls(at_source, &topics);
     }
 
-    /// Names the grants on copied topics that only this cluster has. A deleted mirror may have left them.
-    fn note_own_grants(&mut self, at_source: &SortedSet<Acl>, topics: &Topics) {
+    /// Names the ACLs on copied topics that only this cluster has. A deleted mirror may have left them, or an earlier `--fence`.
+    fn note_own_acls(&mut self, at_source: &SortedSet<Acl>, topics: &Topics) {
         let image = self.image().clone();
-        for acl in image
-            .security()
-            .acls
-            .iter()
-            .filter(|acl| acl.permission == Permission::Allow && !at_source.contains(*acl))
-        {
+        for acl in image.security().acls.iter().filter(|acl| !at_source.contains(*acl)) {
             let covered = topics.covered(acl, Kind::Copied);
-            if !covered.is_empty() && !self.has_brought(acl) {
-                let sentence = format!(
-                    "This ACL opens copied topics, and does not follow the source: {acl}. `highwater acl remove` ends it."
-                );
-                self.findings.push(Finding::new(Verdict::Note, sentence).about(covered));
+            if covered.is_empty() || self.has_brought(acl) {
+                continue;
             }
+            let (verdict, effect) = if is_fence(acl) && Authorizer::of(self.context.fixed).is_some() {
+                (Verdict::Differs, "will shut all producers out here")
+            } else {
+                (Verdict::Note, "applies to copied topics")
+            };
+            let sentence = format!(
+                "This ACL {effect}, and does not follow the source: {acl}. `highwater acl remove` ends it."
+            );
+            self.findings.push(Finding::new(verdict, sentence).about(covered));
         }
     }
 

@@ -129,7 +129,7 @@ fn a_new_default_here_does_not_reach_the_copies() {
 }
 
 #[test]
-fn a_grant_that_a_trial_has_left_here_is_named() {
+fn the_acls_that_an_earlier_move_has_left_here_are_named() {
     let (source, target) = (with_acls(), with_acls());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     old.done("topic create orders");
@@ -140,6 +140,8 @@ fn a_grant_that_a_trial_has_left_here_is_named() {
     old.done("acl remove --user former --operation read --topic orders");
     new.mirror(&old);
     assert!(new.says("mirror verify old", 0, "does not follow the source").contains("former"));
+    new.done("acl deny --user * --operation write --topic orders");
+    new.says("mirror promote old", 1, "will shut all producers out here");
     new.done("mirror create old --no-acls");
     new.says("mirror verify old", 0, "--no-acls leaves out");
 }
