@@ -71,6 +71,7 @@ pub fn follow(
             None => draft.create(source, &mut ids, now),
         }
     }
+    draft.note_dead_letter_topics(catalog);
     draft.note_unread(catalog);
     (draft.records, merged(draft.findings))
 }

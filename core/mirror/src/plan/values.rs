@@ -9,6 +9,8 @@ use highwater_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, OpData,
 };
 
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 type Key = (ValueOwner, String);
 
 /// A value as the mirror has copied it, and the rule that remembers that.
@@ -42,6 +44,24 @@ impl Draft<'_> {
                 self.remember(key, at_source.get(key), None);
             } else {
                 self.follow_value(key, at_source.get(key), brought.get(key));
+            }
+        }
+    }
+
+    /// A share group that moves before its dead-letter topic cannot write there.
+    pub(super) fn note_dead_letter_topics(&mut self, catalog: &Catalog) {
+        for ((group, _), name) in
+            catalog.group_settings.iter().flatten().filter(|((_, key), _)| key == DEAD_LETTER_TOPIC)
+        {
+            let is_copy = self
+                .image()
+                .topic(name)
+                .is_some_and(|topic| self.image().mirrors().role_of(topic.id).is_some());
+            if is_copy {
+                let text = format!(
+                    "it takes no dead-letter records before its promotion. Move the share group {group} with the producers."
+                );
+                self.findings.push(Finding::of_topic(Verdict::Note, name, text));
             }
         }
     }

@@ -304,3 +304,12 @@ fn findings_that_are_summed_up_still_hold_their_topics_up() {
         assert_eq!(Vec::from_iter(about.map(|it| it.verdict)), [Verdict::Differs]);
     }
 }
+
+#[test]
+fn a_share_group_whose_dead_letter_topic_is_a_copy_is_named() {
+    let mut world = World::new(source(1, 0));
+    let key = ("workers".to_owned(), "errors.deadletterqueue.topic.name".to_owned());
+    let group_settings = Some([(key, TOPIC.to_owned())].into_iter().collect());
+    let found = world.follow(&Catalog { group_settings, ..world.source.catalog() });
+    assert!(found.concat().contains("Move the share group workers with the producers"), "{found:?}");
+}
