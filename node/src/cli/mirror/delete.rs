@@ -10,7 +10,7 @@ use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{Verdict, sentences};
 use highwater_mirror::message::{Command, Scope};
 use highwater_mirror::plan::listed;
-use highwater_mirror::status::{Details, MirrorStatus};
+use highwater_mirror::status::{CopyState, Details, MirrorStatus, PartitionReport};
 use highwater_report::CliError;
 use serde::Serialize;
 
@@ -89,6 +89,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 ));
             }
         }
+        if let Some(status) = known
+            && !deleted_topics.is_empty()
+        {
+            let status =
+                if dry_run { &controller::compared(&client, "delete", &scope).await? } else { status };
+            found.notes.extend(losses(status));
+        }
         if known.is_some() && !dry_run {
             let command = Command::Delete { name: args.name.clone(), deletes_topics: args.execute };
             controller::ask(&client, &command).await?;
@@ -101,6 +108,31 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())
+}
+
+/// What is lost with the copied topics, and cannot be copied again.
+fn losses(status: &MirrorStatus) -> Vec<String> {
+    let has_more = |report: &PartitionReport| {
+        matches!(report.state, CopyState::Stopped(_))
+            || report.source.is_some_and(|source| source.start > report.start)
+    };
+    let topics =
+        status.topics.iter().filter(|topic| topic.partitions.iter().flat_map(|it| &it.report).any(has_more));
+    let topics = Vec::from_iter(topics.map(|topic| &topic.name));
+    let mut losses = Vec::new();
+    if !topics.is_empty() {
+        losses.push(format!(
+            "These copies may have records that the source no longer has: {}.",
+            listed(&topics)
+        ));
+    }
+    if !status.moved_groups.is_empty() {
+        losses.push(format!(
+            "These groups work here, and lose their offsets in the deleted topics: {}.",
+            listed(&status.moved_groups)
+        ));
+    }
+    losses
 }
 
 /// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.

@@ -169,3 +169,15 @@ fn a_restart_with_another_default_does_not_reach_the_copies_of_a_source_that_is_
     new.done("mirror failover old");
     assert_eq!(new.json("config get retention.ms --topic orders")["settings"][0]["value"], "604800000");
 }
+
+#[test]
+fn giving_a_copy_up_first_says_what_only_this_cluster_has() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    commit(&new, 4);
+    new.says("mirror delete old --delete-topics", 0, "lose their offsets in the deleted topics: billing");
+    old.done("topic delete orders");
+    new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
+}
