@@ -267,7 +267,9 @@ impl Found {
                     "The mirror's user lacks the describe permission on the group {ids} at the source; --exclude-groups leaves a group out."
                 )
             } else {
-                format!("The offsets of the group {ids} cannot be read: {code}.")
+                format!(
+                    "The offsets of the group {ids} cannot be read: {code}; --exclude-groups leaves a group out."
+                )
             };
             Finding::new(Verdict::Unknown, sentence)
         };
