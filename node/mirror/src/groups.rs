@@ -133,13 +133,25 @@ pub(crate) async fn copy(
         .unsettled
         .extend(following(ours, selection).map(|group| group.id.clone()).filter(|id| !told.contains(id)));
 
+    commit_changes(mirrors, run, &mut compared, held.is_ok()).await?;
+    Ok(compared)
+}
+
+/// Takes the changes to our coordinators, and notes those that they refuse.
+async fn commit_changes(
+    mirrors: &Arc<Mirrors>,
+    run: &Running,
+    compared: &mut Compared,
+    knows_our_side: bool,
+) -> Result<(), SourceError> {
+    let image = mirrors.host.image();
     let mut changes = std::mem::take(&mut compared.changes);
     compared.findings.extend(keep_offsets_of_lost_topics(mirrors, run, &mut changes).await?);
     for (offsets, outcome) in changes.iter().zip(send(mirrors, &changes, Question::Offsets).await?) {
         let group = &offsets.group;
         let why = match outcome {
             GroupOutcome::Taken => continue,
-            GroupOutcome::WorksHere if held.is_err() => {
+            GroupOutcome::WorksHere if !knows_our_side => {
                 compared.copied.remove(group);
                 compared.active.remove(group);
                 compared.moved.insert(group.clone());
@@ -154,7 +166,7 @@ pub(crate) async fn copy(
             offsets.offsets.iter().filter_map(|(at, ..)| Some(&*image.topic_by_id(at.topic_id)?.name));
         compared.findings.push(Finding::new(Verdict::Pending, sentence).about(SortedSet::from_iter(topics)));
     }
-    Ok(compared)
+    Ok(())
 }
 
 impl Unheld {
