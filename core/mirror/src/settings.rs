@@ -150,8 +150,10 @@ impl TopicCopy<'_> {
             {
                 let loss = "so this cluster's default deletes records that the source keeps";
                 Some((
-                    Verdict::Note,
-                    format!("{differs}, {loss}. `highwater topic alter` sets another value."),
+                    Verdict::Differs,
+                    format!(
+                        "{differs}, {loss}. Choose a value with `highwater topic alter TOPIC --config {name}=VALUE`."
+                    ),
                 ))
             }
             SettingRule::Excluded => Some((Verdict::Excluded, format!("{differs}, by --exclude-settings."))),

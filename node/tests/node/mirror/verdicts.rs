@@ -172,8 +172,14 @@ fn a_copy_that_has_deleted_what_the_source_keeps_differs() {
     new.done("mirror create old --exclude-settings retention.ms");
     new.done("config set log.retention.ms=1");
     eventually("[]", || format!("[{}]", new.done("consume orders")));
+    for verb in ["verify", "promote"] {
+        new.says(&format!("mirror {verb} old"), 1, "default deletes records that the source keeps");
+    }
+    new.done("topic alter orders --config retention.ms=-1");
+    new.says("mirror verify old", 1, "0 to 4 were deleted here, and the source keeps them");
+    new.done("topic alter orders --config retention.ms=1");
     let said = new.says("mirror verify old", 0, "0 to 4 were deleted here, and the source still has them");
-    assert!(said.contains("default deletes records that the source keeps"), "{said}");
+    assert!(said.contains("starts later") && !said.contains("equal"), "{said}");
     new.done("mirror create old --no-exclusions");
     new.done("mirror status --wait");
     new.says("mirror verify old", 1, "the offsets 0 to 4 were deleted here");

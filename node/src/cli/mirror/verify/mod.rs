@@ -16,7 +16,7 @@ use highwater_cli_common::output::{self, count, note, progress};
 use highwater_cli_common::waiting::Rarely;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
-use highwater_core::metadata::MirrorPhase;
+use highwater_core::metadata::{MirrorPhase, keeps_less};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{Catalog, SourceTopic};
@@ -94,6 +94,8 @@ impl TopicCounts {
 #[serde(rename_all = "kebab-case")]
 enum TopicResult {
     Equal,
+    /// The copy lacks old records of the source, by a retention that is intended.
+    StartsLater,
     NotCompared,
     Differs,
 }
@@ -270,6 +272,14 @@ impl Verified {
         self.note(name, name, Mismatch::NotCompared(why));
     }
 
+    fn note_later_start(&mut self, pair: &Pair, source_start: Offset) {
+        self.found.notes.push(deleted_here(pair, source_start));
+        // A compacted topic is judged by the last values of its keys.
+        if !pair.is_compacted {
+            self.topic(&pair.lane.topic).worsen(TopicResult::StartsLater);
+        }
+    }
+
     /// Finds the offsets that both clusters should have alike.
     async fn pair_up(
         &mut self,
@@ -303,14 +313,21 @@ impl Verified {
         let theirs = reading::logs(&both.theirs, &lanes).await;
         let theirs = theirs.map_err(|why| CliError::new(format!("the source cannot be read: {why}")))?;
 
+        let shortened = shortened_topics(both, status, &selection, catalog).await?;
         let mut pairs = Vec::new();
         for (lane, topic, source) in shared {
             match pair(status, topic, source, &lane, [&ours, &theirs]) {
                 Ok(pair) => {
                     let start = theirs.get(&lane).map_or(pair.from, |log| log.start);
                     if start < pair.from {
-                        match check_start(both, status, source, &pair).await {
-                            Ok(()) => self.found.notes.push(deleted_here(&pair, start)),
+                        let is_shortened = shortened.contains(&topic.name);
+                        let checked = if is_shortened {
+                            Ok(())
+                        } else {
+                            check_start(both, status, source, &pair).await
+                        };
+                        match checked {
+                            Ok(()) => self.note_later_start(&pair, start),
                             Err(why) => self.note(&topic.name, &place(&lane), why),
                         }
                     }
@@ -421,6 +438,31 @@ fn deleted_here(pair: &Pair, first: Offset) -> String {
     format!("{place}: the offsets {first} to {last} were deleted here, and the source still has them")
 }
 
+/// The copies whose excluded retention is shorter than the source's. The controller objects unless it is set for the topic itself.
+async fn shortened_topics(
+    both: &Both,
+    status: &MirrorStatus,
+    selection: &Selection,
+    theirs: &Catalog,
+) -> Result<SortedSet<String>, CliError> {
+    let excluded = status.details.options.excluded_settings.iter();
+    let limits = Vec::from_iter(excluded.filter(|name| name.starts_with("retention.")));
+    if limits.is_empty() {
+        return Ok(SortedSet::new());
+    }
+    let mut selection = selection.clone();
+    selection.copies_rules = false;
+    let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
+    let ours = both.ours.catalog(&selection, &copies).await;
+    let ours = ours.map_err(|why| CliError::new(format!("this cluster cannot be read: {why}")))?;
+    let is_shorter = |copy: &SourceTopic, limit: &str| {
+        let at_source = theirs.topic(&copy.name).and_then(|topic| topic.setting(limit));
+        copy.setting(limit).zip(at_source).is_some_and(|(here, there)| keeps_less(here, there))
+    };
+    let shortened = ours.topics.iter().filter(|copy| limits.iter().any(|limit| is_shorter(copy, limit)));
+    Ok(shortened.map(|copy| copy.name.clone()).collect())
+}
+
 /// A copy with its own retention may start later than the source, but only by records that are due for deletion there.
 async fn check_start(
     both: &Both,
@@ -430,9 +472,7 @@ async fn check_start(
 ) -> Result<(), Mismatch> {
     let limit =
         |name| source.setting(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| *limit >= 0);
-    let is_excluded =
-        status.details.options.excluded_settings.iter().any(|name| name.starts_with("retention."));
-    if pair.takes_writes || pair.is_compacted || is_excluded || limit("retention.bytes").is_some() {
+    if pair.takes_writes || pair.is_compacted || limit("retention.bytes").is_some() {
         return Ok(());
     }
     let kept_since =
@@ -440,8 +480,9 @@ async fn check_start(
     let first_kept = reading::first_since(&both.theirs, &pair.lane, Timestamp(kept_since)).await;
     match first_kept.map_err(|why| Mismatch::NotCompared(why.to_string()))? {
         Some(first) if first < pair.from => Err(Mismatch::Differs(format!(
-            "the offsets {first} to {} were deleted here, and the source keeps them. After `highwater topic delete` the \
-             mirror copies the topic anew; --exclude-settings retention.ms leaves its retention to this cluster",
+            "the offsets {first} to {} were deleted here, and the source keeps them. To copy them again, end any exclusion \
+             of its retention, and run `highwater topic delete`. To do without them, give --exclude-settings retention.ms, \
+             and set a shorter one for the topic",
             pair.from.0 - 1
         ))),
         _ => Ok(()),
@@ -454,6 +495,7 @@ fn human(verified: &Verified) -> String {
         let Counts { batches, records, compacted_away } = topic.counts;
         let result = match topic.result {
             TopicResult::Equal => "equal",
+            TopicResult::StartsLater => "starts later",
             TopicResult::NotCompared => "not compared",
             TopicResult::Differs => "differs",
         };
@@ -475,7 +517,9 @@ fn human(verified: &Verified) -> String {
     }
     text += &verified.found.human();
     if verified.found.differences.is_empty() && verified.found.not_compared.is_empty() {
+        let starts_later = verified.topics.iter().any(|topic| topic.result == TopicResult::StartsLater);
         text += &match verified.topics.iter().map(|topic| topic.not_copied.unsigned_abs()).sum() {
+            0 if starts_later => "no difference in the records that both clusters have\n".to_owned(),
             0 => "no difference\n".to_owned(),
             behind => {
                 format!("no difference so far; the copy is {} behind\n", count(behind, "offset", "offsets"))
