@@ -106,8 +106,8 @@ impl Shared {
     /// In what the registries differ, as of the last copy.
     fn findings(&self, mirror: &str) -> Vec<Finding> {
         let way_out = format!(
-            "Delete what conflicts here permanently with `highwater schema delete`, unless records use it. `highwater mirror \
-             create {mirror} --schemas none` leaves the registry behind."
+            "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
+             records use it. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry behind."
         );
         let state = self.state.lock();
         let failure = state

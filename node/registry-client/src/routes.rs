@@ -128,6 +128,13 @@ impl Registry {
         }
     }
 
+    /// The highest id that a context has ever had, if the registry tells. It does so only beside a schema that it has.
+    pub(crate) async fn max_id(&self, context: &str, known_id: i32) -> Option<i32> {
+        let scope = if context.is_empty() { String::new() } else { format!("&subject={}", escaped(context)) };
+        let found: Value = self.get(format!("/schemas/ids/{known_id}?fetchMaxId=true{scope}")).await.ok()?;
+        found["maxId"].as_i64()?.try_into().ok()
+    }
+
     /// The numbers of a subject's versions, in order; none if there is no such subject.
     pub async fn versions(&self, subject: &str, deleted: Deleted) -> Result<Vec<i32>, RegistryError> {
         let target = format!("/subjects/{}/versions?{}", escaped(subject), deleted.query());

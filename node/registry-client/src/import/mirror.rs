@@ -1,5 +1,6 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
+use super::gap::{GAP_SUBJECT, Gaps};
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
 use highwater_core::config::ConfigMap;
@@ -19,6 +20,7 @@ pub fn open_registry(
         contents: Contents::default(),
         seen: Glance::default(),
         copied: None,
+        gaps: Gaps::default(),
     }))
 }
 
@@ -30,6 +32,7 @@ struct Copier {
     /// The newest glance, and the one that came before the last copy.
     seen: Glance,
     copied: Option<Glance>,
+    gaps: Gaps,
 }
 
 /// What two calls show of a registry.
@@ -54,6 +57,9 @@ impl Copier {
 
     async fn read_and_import(&mut self, changes: SchemaChanges) -> Result<SchemaReport, RegistryError> {
         self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
+        // The source may be making a gap for a mirror of its own.
+        self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
+        self.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
         self.import.only_adds = changes == SchemaChanges::Additions;
         // People close the old registry for the move. That must not close the new one.
         let wanted = self.contents.clone().without_shared_modes();

@@ -4,6 +4,7 @@
 //! same [`Import`]. The target keeps the subjects that only it has, and loses nothing for good.
 
 mod contents;
+mod gap;
 mod mirror;
 mod plan;
 

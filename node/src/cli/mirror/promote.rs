@@ -24,8 +24,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How many of the things that a promotion waits for are shown.
 const WAITS_MAX: usize = 5;
 
-const SAME_SCHEMA_IDS: &str = "Both schema registries assign the same ids. Until the last producer has moved, register \
-                               new schemas only at the source.";
+const SAME_VERSIONS: &str = "Both schema registries assign the same version numbers. Until the last producer has moved, \
+                             register each subject's new versions in only one of them.";
 
 /// Flags of `highwater mirror promote`.
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
             )]
         });
         if before.mirror.schemas_url.is_some() {
-            findings.push(Finding::new(Verdict::Note, SAME_SCHEMA_IDS));
+            findings.push(Finding::new(Verdict::Note, SAME_VERSIONS));
         }
         let keeps_longer = before.mirror.keeps_longer;
         let has_gap = |it: &PartitionStatus| {

@@ -97,7 +97,7 @@ fn a_later_wave_gets_its_schemas_through_the_mirror_of_the_first() {
     source.run("topic create orders").ok();
     mirror(&source, &ours, "1h");
     ours.run("mirror create old --topics orders").ok();
-    assert!(ours.run("mirror promote old").ok().contains("register new schemas only at the source"));
+    assert!(ours.run("mirror promote old").ok().contains("new versions in only one of them"));
     source.run("topic create other").ok();
     register(&source, "other-value", "\"int\"");
     ours.run(&format!("mirror create later --from {} --topics other", source.address)).ok();
@@ -121,4 +121,45 @@ fn what_a_trial_changes_in_our_registry_is_restored_or_named() {
 
     source.run("schema level --set FULL").ok();
     assert!(ours.run("mirror verify old").ok().contains("the global level"));
+}
+
+#[test]
+fn schemas_that_both_registries_get_between_two_waves_have_different_ids() {
+    let (source, ours) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    for context in ["", ":.test:"] {
+        register(&source, &format!("{context}first"), "\"int\"");
+    }
+    mirror(&source, &ours, "1h");
+    ours.run("mirror promote old orders").ok();
+    assert_eq!(export(&ours), export(&source));
+    for context in ["", ":.test:"] {
+        assert_eq!(register(&ours, &format!("{context}orders-value"), "\"long\"")["id"], 200_001);
+        register(&source, &format!("{context}other-value"), "\"float\"");
+    }
+    // A changed mirror starts anew, and finds the gap in place.
+    mirror(&source, &ours, "30m");
+    ours.run("mirror promote old other").ok();
+    assert_eq!([ids(&ours, "other-value"), ids(&ours, ":.test:other-value")], [[2], [2]]);
+    assert_eq!(register(&ours, "last", "\"double\"")["id"], 200_002);
+    assert!(!export(&ours).to_string().contains("__highwater"));
+}
+
+#[test]
+fn a_version_that_both_registries_have_assigned_is_copied_once_ours_is_deleted() {
+    let (source, ours) = (broker(), broker());
+    source.run("topic create orders").ok();
+    mirror(&source, &ours, "1h");
+    ours.run("mirror verify old").ok();
+    register(&ours, "orders-value", "\"long\"");
+    register(&source, "orders-value", "\"int\"");
+    ours.run("mirror promote old").tells(1, &["delete that version permanently"]);
+    purge(&ours, "orders-value");
+    ours.run("mirror verify old").ok();
+    assert_eq!(ids(&ours, "orders-value"), [1]);
+}
+
+fn purge(broker: &Broker, subject: &str) {
+    broker.run(&format!("schema delete {subject}")).ok();
+    broker.run(&format!("schema delete {subject} --permanent")).ok();
 }

@@ -1,0 +1,77 @@
+//! Keeps the ids that our registry assigns far above those of a mirror's source, which goes on assigning its own.
+//!
+//! A registry never assigns an id below one that it has had. So a schema is imported with a high id, and deleted permanently.
+
+use super::Contents;
+use super::plan::IMPORT;
+use crate::{Registry, RegistryError, Version, subject};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The least number of ids that are left to the source.
+const GAP: i32 = 100_000;
+/// Two registries that mirror each other push each other's ids up. That ends here, long before the ids run out.
+const SOURCE_ID_MAX: i32 = 1_000_000_000;
+/// The subject that has the high id for a moment.
+pub(super) const GAP_SUBJECT: &str = "__highwater_mirror_gap";
+
+/// The id above which our registry assigns its own, by the prefix of the context.
+#[derive(Default)]
+pub(super) struct Gaps(BTreeMap<String, i32>);
+
+impl Gaps {
+    /// Widens the gap in each context where it is too small for what `source` holds.
+    pub(super) async fn keep(
+        &mut self,
+        source: &Registry,
+        contents: &Contents,
+        ours: &Registry,
+    ) -> Result<(), RegistryError> {
+        for (context, highest) in highest_ids(contents) {
+            if self.0.get(&context).is_some_and(|floor| floor - GAP >= highest) {
+                continue;
+            }
+            // The source may have a gap of its own, from an earlier move.
+            let highest = source.max_id(&context, highest).await.unwrap_or(0).max(highest);
+            if highest > SOURCE_ID_MAX {
+                continue;
+            }
+            let floor = (highest / GAP + 2) * GAP;
+            match use_up(ours, &context, floor).await {
+                Ok(()) => {
+                    self.0.insert(context, floor);
+                }
+                Err(error) if error.concerns_all_calls() => return Err(error),
+                // Our registry is past this id already, or is read-only and assigns none. The next copy tries again.
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn highest_ids(contents: &Contents) -> BTreeMap<String, i32> {
+    let mut ids = BTreeMap::from([(String::new(), 0)]);
+    for (name, subject) in &contents.subjects {
+        let highest = ids.entry(subject::split(name).0.to_owned()).or_default();
+        *highest = subject.versions.iter().map(|version| version.id).fold(*highest, i32::max);
+    }
+    ids
+}
+
+/// Can be repeated, and then also removes what an interrupted call has left.
+async fn use_up(ours: &Registry, context: &str, id: i32) -> Result<(), RegistryError> {
+    let name = format!("{context}{GAP_SUBJECT}");
+    let schema = json!({ "type": "fixed", "name": GAP_SUBJECT, "size": 1 }).to_string();
+    let version = json!({ "version": id, "id": id, "schema": schema });
+    let version: Version = serde_json::from_value(version).expect("the other fields have defaults");
+    ours.set_mode(&name, Some(IMPORT)).await?;
+    let used = async {
+        ours.import_version(&name, &version).await?;
+        ours.delete(&name, None).await?;
+        ours.purge(&name, None).await
+    };
+    let used = used.await;
+    ours.set_mode(&name, None).await?;
+    used.map(drop)
+}
