@@ -62,6 +62,9 @@ pub trait SchemaCopier: Send {
     /// Whether a quick look finds a subject or an id that the last copy has not seen.
     fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>>;
 
+    /// Whether the source is known to be this cluster's own registry.
+    fn is_own(&self) -> RegistryAnswer<'_, bool>;
+
     /// Reads the source whole, and makes our registry follow.
     fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>>;
 }
@@ -189,7 +192,13 @@ impl Mirrors {
         let settings = open_client(&mirror.client).unwrap_or_default();
         let time_max = request_timeout(&settings).map_err(|why| why.to_string())?;
         let answer = timeout(time_max, copier.has_news()).await;
-        answer.unwrap_or_else(|_| Err("it does not answer in time".to_owned())).map(drop)
+        answer.unwrap_or_else(|_| Err("it does not answer in time".to_owned()))?;
+        if timeout(time_max, copier.is_own()).await.unwrap_or(false) {
+            return Err(format!(
+                "{url} is this cluster's own registry. Give --schemas that of the source, or none."
+            ));
+        }
+        Ok(())
     }
 
     fn open_registry(&self, url: &str, mirror: &Mirror) -> Result<Box<dyn SchemaCopier>, String> {

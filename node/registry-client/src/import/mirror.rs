@@ -1,12 +1,16 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
 use super::gap::{GAP_SUBJECT, Gaps};
+use super::plan::IMPORT;
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
     OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier, SchemaReport,
 };
+
+/// A subject without versions, which has a mode for a moment.
+const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
 
 /// Makes the copier from the registry at `urls` into a node's own.
 pub fn open_registry(
@@ -44,6 +48,16 @@ struct Glance {
 }
 
 impl Copier {
+    /// Whether the source shows a change that is made in our registry. Addresses do not tell, because of proxies and aliases.
+    async fn shows_our_change(&self) -> Result<bool, RegistryError> {
+        let ours = &self.import.target;
+        ours.set_mode(PROBE_SUBJECT, Some(IMPORT)).await?;
+        let meanwhile = self.source.mode(PROBE_SUBJECT).await;
+        ours.set_mode(PROBE_SUBJECT, None).await?;
+        Ok(meanwhile?.as_deref() == Some(IMPORT)
+            && self.source.mode(PROBE_SUBJECT).await?.as_deref() != Some(IMPORT))
+    }
+
     async fn glance(&mut self) -> Result<bool, RegistryError> {
         let subjects = self.source.subjects(Deleted::Included).await?;
         let next_id = self.contents.highest_id().saturating_add(1);
@@ -99,6 +113,10 @@ impl Copier {
 impl SchemaCopier for Copier {
     fn has_news(&mut self) -> RegistryAnswer<'_, Result<bool, String>> {
         Box::pin(async move { self.glance().await.map_err(|error| error.to_string()) })
+    }
+
+    fn is_own(&self) -> RegistryAnswer<'_, bool> {
+        Box::pin(async move { self.shows_our_change().await.unwrap_or(false) })
     }
 
     fn copy(&mut self, changes: SchemaChanges) -> RegistryAnswer<'_, Result<SchemaReport, String>> {

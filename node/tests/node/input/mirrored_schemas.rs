@@ -163,3 +163,10 @@ fn purge(broker: &Broker, subject: &str) {
     broker.run(&format!("schema delete {subject}")).ok();
     broker.run(&format!("schema delete {subject} --permanent")).ok();
 }
+
+#[test]
+fn create_refuses_our_own_registry() {
+    let (source, ours) = (broker(), broker());
+    ours.run(&format!("mirror create old --from {} --schemas {}", source.address, url(&ours)))
+        .tells(1, &["this cluster's own registry"]);
+}
