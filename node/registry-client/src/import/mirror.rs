@@ -102,7 +102,16 @@ impl Copier {
                 Some(their) => *only_adds && their.deleted != our.deleted,
                 None => !our.deleted,
             });
-            if has_other_version || (*only_adds && ours.settings.config != theirs.settings.config) {
+            // What the source has deleted permanently stays here, because copied records may use it.
+            let at_source = self.contents.subjects.get(name);
+            let has_vanished = theirs.versions.iter().any(|it| {
+                ours.version(it.version).is_some()
+                    && at_source.and_then(|subject| subject.version(it.version)).is_none()
+            });
+            if has_other_version
+                || has_vanished
+                || (*only_adds && ours.settings.config != theirs.settings.config)
+            {
                 names.push(name.clone());
             }
         }

@@ -6,6 +6,10 @@ use serde::Serialize;
 /// How many sentences of one kind people are shown. JSON has all.
 const SHOWN_MAX: usize = 20;
 
+/// What no comparison of two registries can find.
+pub(super) const UNLISTED_SUBJECTS: &str = "A schema registry does not list subjects without versions, such as aliases, so \
+    their settings are not copied. If the source has any, set them here.";
+
 /// Findings in sentences, by their verdicts.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Found {

@@ -79,6 +79,7 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
         });
         if before.mirror.schemas_url.is_some() {
             findings.push(Finding::new(Verdict::Note, SAME_VERSIONS));
+            findings.push(Finding::new(Verdict::Note, findings::UNLISTED_SUBJECTS));
         }
         let keeps_longer = before.mirror.keeps_longer;
         let has_gap = |it: &PartitionStatus| {

@@ -170,3 +170,13 @@ fn create_refuses_our_own_registry() {
     ours.run(&format!("mirror create old --from {} --schemas {}", source.address, url(&ours)))
         .tells(1, &["this cluster's own registry"]);
 }
+
+#[test]
+fn verify_names_what_does_not_follow_in_a_registry() {
+    let (source, ours) = (broker(), broker());
+    register(&source, "gone", "\"int\"");
+    mirror(&source, &ours, "1h");
+    assert!(ours.run("mirror verify old").ok().contains("subjects without versions"));
+    purge(&source, "gone");
+    assert!(ours.run("mirror verify old").ok().contains("than at the source: gone."));
+}

@@ -120,6 +120,9 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
         let (status, catalog, findings) = settled_comparison(&client, &both, scope).await?;
         let mut verified = Verified::of(&status, &findings);
+        if status.mirror.schemas_url.is_some() {
+            verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
+        }
         let pairs = verified.pair_up(&both, &status, &catalog).await?;
         verified.compare(&both, &status, &pairs).await;
         Ok(verified)
