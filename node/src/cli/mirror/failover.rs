@@ -8,6 +8,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output;
 use highwater_core::metadata::MirrorPhase;
+use highwater_core::sorted::SortedSet;
 use highwater_mirror::message::{Answer, Command};
 use highwater_mirror::plan::listed;
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
@@ -77,14 +78,26 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     })?;
     let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
     let mut found = Found::of(&findings::within(&before.findings(), &scope.topics));
-    if !before.copied_groups.is_empty() {
-        found.notes.push(format!(
-            "If one of these groups produces, its offsets may be ahead of its copied output: {}. `highwater group \
-             reset-offsets` lets it process that input again.",
-            listed(&before.copied_groups)
-        ));
-    }
+    found.notes.extend(how_to_rewind(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
+}
+
+/// The source does not tell which group wrote which records. A reset to a time is no remedy: it moves a lagging group forward.
+fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
+    // A controller that has never read the source knows the copied groups only as unsettled.
+    let groups = status.copied_groups.iter().chain(&status.details.unsettled_groups);
+    let groups = Vec::from_iter(SortedSet::from_iter(groups));
+    let names = match groups.as_slice() {
+        [] if status.details.findings.is_some() => return None,
+        [] => "those that `highwater group list` shows".to_owned(),
+        _ => listed(&groups),
+    };
+    let group = if let [only] = groups.as_slice() { only.as_str() } else { "GROUP" };
+    Some(format!(
+        "If one of these groups produces, its offsets may be ahead of its copied output: {names}. Before you start it, \
+         `highwater group reset-offsets {group} --all-topics --to-earliest --execute` lets it process all input again. \
+         With --shift-by -N instead of --to-earliest, it repeats N offsets of each partition."
+    ))
 }
 
 impl FailedOver {

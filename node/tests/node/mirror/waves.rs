@@ -152,7 +152,13 @@ fn failover_names_the_groups_whose_output_may_be_missing() {
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    new.says("mirror failover old", 0, "ahead of its copied output: billing");
+    let said = new.says("mirror failover old", 0, "ahead of its copied output: billing");
+    let rewind = said.split('`').find(|part| part.starts_with("highwater group")).unwrap();
+    let rewind = rewind.trim_start_matches("highwater ");
+    new.done(&rewind.replace("--to-earliest", "--shift-by -1"));
+    assert_eq!(committed(&new), 1);
+    new.done(rewind);
+    assert_eq!(committed(&new), 0);
 }
 
 #[test]
