@@ -79,6 +79,7 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
     let mut found = Found::of(&findings::within(&before.findings(), &scope.topics));
     found.notes.extend(how_to_rewind(&before));
+    found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
 }
 
@@ -98,6 +99,18 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
          `highwater group reset-offsets {group} --all-topics --to-earliest --execute` lets it process all input again. \
          With --shift-by -N instead of --to-earliest, it repeats N offsets of each partition."
     ))
+}
+
+/// A leader forgets the source's log when it restarts. The metadata still bound the loss.
+fn last_complete(status: &MirrorStatus) -> Vec<String> {
+    let is_unseen = |it: &PartitionStatus| it.report.as_ref().is_none_or(|report| report.source.is_none());
+    let topics =
+        status.topics.iter().filter(|topic| !topic.phase.is_own() && topic.partitions.iter().any(is_unseen));
+    let sentence = |topic: &TopicStatus| {
+        let at = moment(status.details.current_at.get(&topic.name)?.0, status.now.0);
+        Some(format!("{}: the copy was created, or last recorded as complete, at {at}.", topic.name))
+    };
+    topics.filter_map(sentence).collect()
 }
 
 impl FailedOver {

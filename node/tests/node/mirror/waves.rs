@@ -167,12 +167,12 @@ fn a_restart_with_another_default_does_not_reach_the_copies_of_a_source_that_is_
     let serve = quick(Serve::at(dir.path())).listen(&crate::ports::lasting_address());
     let (source, target) = (fresh(), serve.start());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
-    old.done("topic create orders");
+    create_orders(&old, 2);
     new.mirror(&old);
     source.kill();
     target.kill();
     let _target = serve.set("log.retention.hours=1").start();
-    new.done("mirror failover old");
+    assert!(new.says("mirror failover old", 0, "last recorded as complete").contains("reset-offsets"));
     assert_eq!(new.json("config get retention.ms --topic orders")["settings"][0]["value"], "604800000");
 }
 
