@@ -63,12 +63,16 @@ struct Stand {
     theirs: Positions,
     /// `None` while it follows the source.
     ours: Option<Positions>,
+    /// How many comparisons since the promotion have found a new commit at the source, and no member.
+    late_commits: u8,
 }
 
 /// What a group has done in one topic since the last comparison.
 #[derive(Clone, Copy, Debug, Default)]
 struct Movement {
     has_moved_there: bool,
+    /// It goes on committing at the source without members, as Flink does. A single commit may be the last of a member that left.
+    keeps_committing: bool,
     here: Step,
 }
 
@@ -93,7 +97,7 @@ impl Movements {
         let stands = self.0.entry(pair.group.id.clone()).or_default();
         let ours = pair.ours.works_here.then(|| pair.ours.offsets.clone());
         let Some(before) = stands.get_mut(&pair.id) else {
-            stands.insert(pair.id, Stand { theirs: pair.committed.clone(), ours });
+            stands.insert(pair.id, Stand { theirs: pair.committed.clone(), ours, late_commits: 0 });
             return Movement::default();
         };
         // The start of an idle share group seems to go back when it gets a lag.
@@ -115,7 +119,16 @@ impl Movements {
         // An offset that expires at the source, or is hidden for a moment, is no commit.
         before.theirs.extend(pair.committed.clone());
         before.ours = ours;
-        Movement { has_moved_there, here }
+        if pair.group.has_members {
+            before.late_commits = 0;
+        } else if has_moved_there && pair.copy.phase.is_own() {
+            before.late_commits = before.late_commits.saturating_add(1);
+        }
+        Movement {
+            has_moved_there,
+            keeps_committing: before.late_commits > 1 && !pair.committed.is_empty(),
+            here,
+        }
     }
 }
 
@@ -144,7 +157,7 @@ pub struct Compared {
     pub findings: Vec<Finding>,
     /// The groups that follow the source in some topic.
     pub copied: SortedSet<String>,
-    /// Those of them that have members at the source.
+    /// Those of them that have members at the source, or keep committing there.
     pub active: SortedSet<String>,
     /// The groups that work on some topic here.
     pub moved: SortedSet<String>,
@@ -215,6 +228,7 @@ impl<'a> Here<'a> {
                     self.judge_moved(pair, movement, &mut compared);
                 } else {
                     changed.extend(self.follow(pair, &mut compared));
+                    compared.active.extend(movement.keeps_committing.then(|| group.id.clone()));
                 }
             }
             if !changed.is_empty() {

@@ -115,6 +115,11 @@ impl Selection {
         self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
     }
 
+    /// Whether `--groups` does not match a group, and `--exclude-groups` does not name it either.
+    pub fn overlooks_group(&self, id: &str) -> bool {
+        !self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
+    }
+
     /// Whether an ACL is copied.
     pub fn has_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);

@@ -44,7 +44,7 @@ pub struct Details {
     pub options: MirrorOptions,
     /// What the last comparison has found. `None` if this controller has made none, or is of an earlier release.
     pub findings: Option<Vec<Finding>>,
-    /// The groups that follow the source, and have members there.
+    /// The groups that follow the source, and have members or keep committing there.
     pub active_groups: Vec<String>,
     /// The groups whose offsets here are not right, or not known to be.
     pub unsettled_groups: Vec<String>,

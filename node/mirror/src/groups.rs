@@ -76,6 +76,13 @@ pub(crate) fn following<'a>(held: &'a Held, selection: &'a Selection) -> impl It
     })
 }
 
+/// The groups of an earlier wave that have yet to start here, and whose offsets a later `--groups` has left to go stale.
+fn left_behind<'a>(held: &'a Held, selection: &'a Selection) -> impl Iterator<Item = &'a HeldGroup> {
+    held.values().filter(|group| {
+        selection.overlooks_group(&group.id) && group.topics.values().any(|topic| !topic.works_here)
+    })
+}
+
 fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
@@ -132,6 +139,7 @@ pub(crate) async fn copy(
     compared
         .unsettled
         .extend(following(ours, selection).map(|group| group.id.clone()).filter(|id| !told.contains(id)));
+    compared.unsettled.extend(left_behind(ours, selection).map(|group| group.id.clone()));
 
     commit_changes(mirrors, run, &mut compared, held.is_ok()).await?;
     Ok(compared)

@@ -10,6 +10,7 @@ use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{Verdict, sentences};
 use highwater_mirror::message::{Command, Scope};
 use highwater_mirror::plan::listed;
+use highwater_mirror::selection::Selection;
 use highwater_mirror::status::{CopyState, Details, MirrorStatus, PartitionReport};
 use highwater_report::CliError;
 use serde::Serialize;
@@ -145,13 +146,25 @@ fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
         return Ok(());
     }
     let why = if active_groups.is_empty() {
-        let causes = section("mend this first", &sentences(&status.findings(), Verdict::holds_up));
+        let mut causes = sentences(&status.findings(), Verdict::holds_up);
+        let selection = Selection::of(&status.mirror, &status.details.options).map_err(CliError::new)?;
+        let overlooked = Vec::from_iter(unsettled_groups.iter().filter(|id| selection.overlooks_group(id)));
+        if !overlooked.is_empty() {
+            causes.push(format!(
+                "--groups no longer matches {}. `highwater mirror create {}` with a wider --groups copies their offsets \
+                 again, and with --exclude-groups keeps those here.",
+                listed(&overlooked),
+                status.name
+            ));
+        }
+        let causes = section("mend this first", &causes);
         format!("these groups may have wrong offsets here: {}{causes}", listed(unsettled_groups))
     } else {
         format!(
-            "these groups worked at the source when it last answered, and their offsets would no longer follow: {}\n  \
-             move them first; ",
-            listed(active_groups)
+            "these groups were last seen working at the source, and their offsets would no longer follow: {}\n  \
+             move them first, or leave them out with `highwater mirror create {} --exclude-groups GROUP`; ",
+            listed(active_groups),
+            status.name
         )
     };
     Err(CliError::new(format!("nothing is deleted, because {why}--force deletes the mirror all the same")))

@@ -187,3 +187,33 @@ fn giving_a_copy_up_first_says_what_only_this_cluster_has() {
     old.done("topic delete orders");
     new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
 }
+
+#[test]
+fn a_group_that_keeps_committing_at_the_source_without_members_keeps_the_mirror() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    new.done("mirror promote old");
+    commit(&old, 4);
+    new.done("mirror verify old");
+    commit(&old, 6);
+    new.says("mirror delete old", 1, "would no longer follow: billing");
+    commit(&new, 7);
+    new.done("mirror delete old");
+}
+
+#[test]
+fn a_group_that_a_later_wave_has_dropped_keeps_the_mirror() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    new.done("mirror create old --groups shipping");
+    new.done("mirror promote old");
+    commit(&old, 6);
+    new.says("mirror delete old", 1, "--groups no longer matches billing");
+    new.done("mirror create old --groups shipping,billing");
+    new.done("mirror delete old");
+    assert_eq!(committed(&new), 6);
+}
