@@ -481,15 +481,15 @@ impl Pair<'_> {
     }
 
     fn finding(&self, verdict: Verdict, at: PartitionIndex, rest: &str) -> Finding {
-        let told = |offsets: &Positions| {
-            offsets.get(&at).map_or("none".to_owned(), |(offset, _)| offset.to_string())
+        let told = |offsets: &Positions, absent: &str| {
+            offsets.get(&at).map_or(absent.to_owned(), |(offset, _)| offset.to_string())
         };
         let sentence = format!(
             "The group {} in {} partition {at}: its offset is {} at the source, and {} here.{rest}",
             self.group.id,
             self.name,
-            told(&self.committed),
-            told(&self.ours.offsets),
+            told(&self.committed, "missing or hidden"),
+            told(&self.ours.offsets, "none"),
         );
         Finding::new(verdict, sentence).about([self.name])
     }

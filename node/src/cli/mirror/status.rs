@@ -73,7 +73,9 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
     let mut text = format!("mirror {} of {}: {}\n", mirror.name, mirror.source, mirror.state.word());
     if let Some(trouble) = &mirror.trouble {
         let since = moment(trouble.since_ms, mirror.now_ms);
-        text += &format!("the source cannot be read since {since}: {}\n", trouble.why);
+        let is_partial = mirror.findings.iter().any(|finding| finding.to_string() == trouble.why);
+        let what = if is_partial { "a part of the source" } else { "the source" };
+        text += &format!("{what} cannot be read since {since}: {}\n", trouble.why);
     }
     let table = match (mirror.topics.is_empty(), shows_partitions) {
         (true, _) => format!("it has no topic yet; its pattern is {}\n", mirror.topics_pattern),

@@ -59,6 +59,17 @@ fn wrong_passwords_and_missing_rights_are_named_and_no_password_shows() {
     assert!(said.contains("The source has allow.everyone.if.no.acl.found=false"), "{said}");
     said += &new.says(&format!("mirror create old {right} --wait"), 0, "has 1 topic");
     said += &new.says(&format!("mirror verify old {right}"), 0, "no difference");
+    // An unreadable group does not keep `verify` from naming a hidden topic.
+    let grant = "--user copier --operation describe,describe-configs --group billing";
+    old.done(&format!("acl allow {grant}"));
+    old.done("group reset-offsets billing --topic orders --to-offset 2 --execute");
+    new.done(&format!("mirror verify old {right}"));
+    old.done(&format!("acl remove {grant}"));
+    old.done("topic create secret");
+    let verify = format!("mirror verify old --from {address} --source-config {}", file("admin.properties"));
+    assert!(new.says(&verify, 1, "secret: not copied").contains("the group billing"));
+    old.done("topic delete secret");
+    new.done("mirror create old --exclude-groups billing");
     // Options change without the file, and the nodes keep the password.
     said += &new.says("mirror create old --no-acls", 0, "has the new options");
     old.done("acl remove --user copier --cluster");

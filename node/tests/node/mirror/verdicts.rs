@@ -114,6 +114,7 @@ fn a_group_that_cannot_be_read_is_neither_equal_nor_different_and_keeps_its_offs
     let said = new.says("mirror verify old", 1, "not everything could be compared");
     assert!(said.contains("the group billing") && !said.contains("differences"), "{said}");
     eventually(r#"highwater_mirror_source_failing{mirror="old"} 1"#, || target.page("/metrics").1);
+    new.until("mirror status", "a part of the source cannot be read");
     new.done("mirror create old --exclude-groups billing");
     new.says("mirror verify old", 0, "leaves these groups out: billing");
     assert_eq!(new.json("group describe billing")["groups"][0]["partitions"][0]["committed_offset"], 2);

@@ -217,3 +217,14 @@ fn a_group_that_a_later_wave_has_dropped_keeps_the_mirror() {
     new.done("mirror delete old");
     assert_eq!(committed(&new), 6);
 }
+
+#[test]
+fn an_offset_in_a_topic_that_the_source_hides_is_not_called_none() {
+    let (source, target) = (with_acls(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    old.done("acl allow --user shop --operation write --topic orders");
+    new.done("mirror pause old");
+    new.says("mirror verify old", 1, "missing or hidden at the source, and 2 here");
+}

@@ -186,8 +186,8 @@ fn unseen(
     catalog: &Catalog,
     groups: &[SourceGroup],
 ) -> Vec<Finding> {
-    // Then the controller has not read everything, and says so.
-    if findings.iter().any(|finding| finding.verdict == Verdict::Unknown && finding.topics.is_empty()) {
+    // The status adds a finding to the controller's if its comparison has failed as a whole.
+    if status.details.findings.as_ref() != Some(&status.findings()) {
         return Vec::new();
     }
     let copies = status.topics.iter().map(|topic| &topic.name);
@@ -196,6 +196,10 @@ fn unseen(
         catalog.topics.iter().filter(|topic| scope.topics.is_empty() && !named.contains(&topic.name));
     let text = "not copied. The mirror's user may lack the describe permission on it at the source.";
     let mut unseen = merged(topics.map(|topic| Finding::of_topic(Verdict::Differs, &topic.name, text)));
+    // Then the controller may not have read all groups, and says so.
+    if findings.iter().any(|finding| finding.verdict == Verdict::Unknown && finding.topics.is_empty()) {
+        return unseen;
+    }
 
     let followed = status
         .topics
