@@ -48,6 +48,8 @@ pub struct Details {
     pub active_groups: Vec<String>,
     /// The groups whose offsets here are not right, or not known to be.
     pub unsettled_groups: Vec<String>,
+    /// The topics that have missed offsets, also if the operator has accepted that.
+    pub topics_with_gaps: Vec<String>,
     /// When each topic had everything at least, as the metadata remember it.
     pub current_at: SortedMap<String, Timestamp>,
 }

@@ -72,9 +72,13 @@ impl Mirrors {
             )
         });
         let (mut topics, mut current_at) = (Vec::new(), SortedMap::new());
+        let mut topics_with_gaps = Vec::new();
         for (topic, copy) in members(image, name) {
             current_at.extend(copy.current_at.map(|at| (topic.name.to_string(), at)));
             let missed = plan::missed(image, topic, reports);
+            if missed.iter().any(|missed| missed.last.0 < missed.last.1) {
+                topics_with_gaps.push(topic.name.to_string());
+            }
             let report = |partition| {
                 let mut report = reports.get(&TopicPartition { topic_id: topic.id, partition })?.clone();
                 if let Some(missed) = missed.iter().find(|missed| missed.partition == partition) {
@@ -113,6 +117,7 @@ impl Mirrors {
                 findings,
                 active_groups: seen.active_groups,
                 unsettled_groups: seen.unsettled_groups,
+                topics_with_gaps,
                 current_at,
             },
         })

@@ -88,7 +88,8 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
                 .is_some_and(|report| report.missed > 0 || (keeps_longer && report.starts_later()))
         };
         let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
-        let with_gaps = Vec::from_iter(with_gaps.map(|topic| topic.name));
+        let with_gaps =
+            Vec::from_iter(with_gaps.map(|topic| topic.name).chain(before.details.topics_with_gaps));
         Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics)))
     })?;
     let differs = |topic: &str| {

@@ -1,7 +1,7 @@
 //! What `verify`, `promote` and `delete` say when the source has more than the mirror took, and whether their remedies work.
 
 use super::harness::{Operator, eventually, fresh, numbers, quick, with_acls};
-use crate::broker::harness::Serve;
+use crate::broker::harness::{Broker, Serve};
 
 #[test]
 fn a_topic_whose_name_is_taken_here_holds_up_all_but_the_named_topics() {
@@ -162,10 +162,7 @@ fn the_mirror_of_a_later_wave_neither_removes_nor_brings_back_the_rules_of_an_ea
 #[test]
 fn a_copy_that_has_deleted_what_the_source_keeps_differs() {
     let source = fresh();
-    let target = quick(Serve::ephemeral())
-        .set("log.retention.check.interval.ms=100")
-        .set("log.initial.task.delay.ms=0")
-        .start();
+    let target = eager_to_delete();
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     old.done("topic create orders");
     old.produce("orders", 0..5);
@@ -229,4 +226,36 @@ fn check_names_a_setting_of_brokers_that_clients_would_notice() {
         0,
         "transaction.max.timeout.ms is 900000 here, and 3600000",
     );
+}
+
+#[test]
+fn accepted_gaps_and_late_partitions_count_as_missing() {
+    let (source, target) = (eager_to_delete(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    old.produce("orders", 0..5);
+    new.mirror(&old);
+    new.done("mirror pause old");
+    new.until("mirror status --partitions", "paused");
+    old.produce("orders", 5..10);
+    old.done("topic alter orders --config retention.ms=1");
+    eventually("[]", || format!("[{}]", old.done("consume orders")));
+    old.done("config unset retention.ms --topic orders");
+    new.done("mirror resume old");
+    new.until("mirror status", "--accept-missed");
+    new.done("mirror resume old --accept-missed");
+    new.says("mirror promote old", 0, "promoted without old records");
+
+    old.done("topic alter orders --partitions 2");
+    old.produce("orders --partition 1", 0..7);
+    let verified: serde_json::Value =
+        serde_json::from_str(&new.run("mirror verify old --json", "").out).unwrap();
+    assert_eq!(verified["topics"][0]["not_copied"], 7);
+}
+
+fn eager_to_delete() -> Broker {
+    quick(Serve::ephemeral())
+        .set("log.retention.check.interval.ms=100")
+        .set("log.initial.task.delay.ms=0")
+        .start()
 }

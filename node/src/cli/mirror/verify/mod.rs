@@ -373,6 +373,11 @@ impl Verified {
                 self.note(&pair.lane.topic, &place(&pair.lane), mismatch);
             }
         }
+        // The controller also counts the partitions that the source has added since the promotion.
+        for topic in &status.topics {
+            let counts = self.topic(&topic.name);
+            counts.not_copied = counts.not_copied.max(topic.grown);
+        }
     }
 }
 
