@@ -362,8 +362,9 @@ impl Part {
             Verdict::Agrees
         } else if position.local_start == position.end {
             let Some(ours) = logs.cold_batch_from(self.wanted.id, position.end.plus(-1)) else {
-                return self
-                    .fail(now, &unavailable("the copy's last batch is being read from the object store"));
+                let why = "the copy's last batch is being read from the object store. If this lasts, check the store; if that \
+                           has lost the batch, the mirror copies the topic anew after `highwater topic delete`";
+                return self.fail(now, &unavailable(why));
             };
             Verdict::Ask(Probe { ours, agreed, differs: None })
         } else {

@@ -26,6 +26,10 @@ pub(super) const RECORDS_MAX: usize = 5000;
 
 const TIERING: &str = "remote.storage.enable";
 
+const HOW_TO_COPY: &str = "--exclude-settings leaves a setting out.";
+const HOW_TO_TIER: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
+                           the disks with remote.storage.enable=false.";
+
 /// The topic in which Confluent's schema registry and Karapace keep their schemas.
 const REGISTRY_TOPIC: &str = "_schemas";
 
@@ -245,18 +249,18 @@ impl Draft<'_> {
                 self.while_paused("the source has other settings"),
             );
         }
-        let is_copied =
-            present == Some(&settings) || self.set(source, &settings, "its settings cannot be copied");
+        let is_copied = present == Some(&settings)
+            || self.set(source, &settings, "its settings cannot be copied", HOW_TO_COPY);
         // Compaction needs all records on the disk.
         let is_to_be_tiered = self.options.tiers && !source.is_compacted() && !settings.contains_key(TIERING);
         if is_copied && is_to_be_tiered && !is_paused {
             settings.insert(TIERING.to_owned(), "true".to_owned());
-            self.set(source, &settings, "it cannot be tiered");
+            self.set(source, &settings, "it cannot be tiered", HOW_TO_TIER);
         }
     }
 
     /// Returns whether the controller takes these settings.
-    fn set(&mut self, source: &SourceTopic, settings: &ConfigMap, failure: &str) -> bool {
+    fn set(&mut self, source: &SourceTopic, settings: &ConfigMap, failure: &str, remedy: &str) -> bool {
         let resource = (resource_type::TOPIC, source.name.clone());
         match self.controller.plan_mirrored_settings(self.context, resource, settings) {
             Ok(records) => {
@@ -267,10 +271,7 @@ impl Draft<'_> {
                 self.say(
                     Verdict::Differs,
                     &source.name,
-                    format!(
-                        "{failure}: {}. --exclude-settings leaves a setting out.",
-                        why.trim_end_matches('.')
-                    ),
+                    format!("{failure}: {}. {remedy}", why.trim_end_matches('.')),
                 );
                 false
             }

@@ -90,3 +90,44 @@ fn a_copy_that_only_the_store_has_is_still_compared_with_its_source() {
     new.done("mirror status --wait");
     assert_eq!(new.done("consume orders"), numbers(0..5) + &numbers(50..58));
 }
+
+#[test]
+fn a_topic_that_cannot_be_tiered_has_two_ways_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = tempfile::tempdir().unwrap();
+    let settings = store_settings(store.path());
+    let serve = Serve::at(dir.path()).args(settings.iter().map(String::as_str));
+    let (source, target) = (fresh(), serve.set("log.local.retention.bytes=3000").start());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders payments --config retention.bytes=2000");
+    new.says(
+        &format!("mirror create old --from {} --tiered", old.address),
+        0,
+        "sets its local.retention.bytes",
+    );
+    new.done("topic alter orders --config local.retention.bytes=1000");
+    new.done("topic alter payments --config remote.storage.enable=false");
+    new.says("mirror verify old", 0, "no difference");
+}
+
+#[test]
+fn a_copy_whose_last_batch_the_store_has_lost_is_copied_anew() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = tempfile::tempdir().unwrap();
+    let settings = store_settings(store.path());
+    let serve = Serve::at(dir.path()).listen(&lasting_address()).args(settings.iter().map(String::as_str));
+    let (source, target) = (fresh(), serve.start());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    assert_eq!(old.run("produce orders", "precious").code, 0);
+    new.done(&format!("mirror create old --from {} --tiered --interval 100ms --wait", old.address));
+    leaves_the_disks(dir.path());
+    target.kill();
+    let chunks = ["-type", "f", "-exec", "grep", "-q", "precious", "{}", ";", "-delete"];
+    assert!(std::process::Command::new("find").arg(store.path()).args(chunks).status().unwrap().success());
+    let _target = serve.start();
+    new.until("mirror status", "anew after `highwater topic delete`");
+    new.done("topic delete orders");
+    new.done("mirror status --wait");
+    new.says("mirror verify old", 0, "no difference");
+}
