@@ -9,6 +9,10 @@ use std::fmt;
 /// The most findings that one comparison keeps apart.
 const FINDINGS_MAX: usize = 100;
 
+/// What is said of a copy whose topic the source has deleted.
+pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwater mirror failover` keeps the copy as an \
+    ordinary topic, and `highwater topic delete` drops it.";
+
 /// What a finding means for a move. The later ones weigh more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -58,6 +62,14 @@ impl Finding {
     /// The same about only these topics.
     pub fn about<T: AsRef<str>>(self, topics: impl IntoIterator<Item = T>) -> Self {
         Self { topics: topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect(), ..self }
+    }
+
+    /// What is left to say once its topics have failed over.
+    pub fn after_failover(self) -> Self {
+        if self.text != DELETED_AT_SOURCE {
+            return self;
+        }
+        Self { verdict: Verdict::Note, text: "the source no longer has it.".to_owned(), ..self }
     }
 
     /// What it says of the topics that are meant, if anything.

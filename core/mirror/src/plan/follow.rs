@@ -4,7 +4,7 @@
 
 use super::{members, topic_record};
 use crate::catalog::{Catalog, SourceTopic};
-use crate::finding::{Finding, Verdict, merged};
+use crate::finding::{DELETED_AT_SOURCE, Finding, Verdict, merged};
 use crate::settings::TopicCopy;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
@@ -293,9 +293,7 @@ impl Draft<'_> {
                 && catalog.topic(&topic.name).is_none()
                 && !explained.contains(&*topic.name)
             {
-                let text = "the source no longer has it. `highwater mirror failover` keeps the copy as an ordinary \
-                            topic, and `highwater topic delete` drops it.";
-                self.say(Verdict::Differs, &topic.name, text);
+                self.say(Verdict::Differs, &topic.name, DELETED_AT_SOURCE);
             }
         }
         if self.mirror.schemas_url.is_none() && catalog.topic(REGISTRY_TOPIC).is_some() {

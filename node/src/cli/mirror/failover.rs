@@ -9,6 +9,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
+use highwater_mirror::finding::Finding;
 use highwater_mirror::message::{Answer, Command};
 use highwater_mirror::plan::listed;
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
@@ -77,7 +78,8 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
         Ok((before, controller::ask_about(&client, "failover", scope, command).await?))
     })?;
     let Answer::FailedOver(status) = answer else { return Err(controller::unexpected()) };
-    let mut found = Found::of(&findings::within(&before.findings(), &scope.topics));
+    let findings = findings::within(&before.findings(), &scope.topics);
+    let mut found = Found::of(&Vec::from_iter(findings.into_iter().map(Finding::after_failover)));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())

@@ -259,3 +259,15 @@ fn eager_to_delete() -> Broker {
         .set("log.initial.task.delay.ms=0")
         .start()
 }
+
+#[test]
+fn failover_does_not_advise_a_failover() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    new.mirror(&old);
+    old.done("topic delete orders");
+    new.says("mirror verify old", 1, "`highwater mirror failover` keeps");
+    let said = new.says("mirror failover old", 0, "the source no longer has it");
+    assert!(!said.contains("mirror failover"), "{said}");
+}
