@@ -228,3 +228,13 @@ fn an_offset_in_a_topic_that_the_source_hides_is_not_called_none() {
     new.done("mirror pause old");
     new.says("mirror verify old", 1, "missing or hidden at the source, and 2 here");
 }
+
+#[test]
+fn check_does_not_count_what_another_mirror_has() {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    old.done("topic create payments");
+    new.done(&format!("mirror create old --from {} --topics orders", old.address));
+    new.says(&format!("mirror check --from {}", old.address), 0, "to copy: 1 topic, the offsets of 0 groups");
+}

@@ -104,7 +104,7 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
     groups.groups.retain(|group| group.offsets.iter().any(|it| catalog.topic(&it.topic).is_some()));
     let their_access = source.default_access().await.map_err(unreadable)?;
     let (measured, target) = tokio::join!(biased; measure::measure(&source, &catalog.topics), Target::reach(&args.connect, &catalog.cluster_id));
-    let measured = measured.map_err(unreadable)?;
+    let mut measured = measured.map_err(unreadable)?;
 
     let mut findings = [catalog.missing_rights.clone(), catalog.findings.clone(), groups.findings].concat();
     findings.extend(groups.groups.iter().flat_map(SourceGroup::repeats));
@@ -124,6 +124,10 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
             let is_tiered =
                 |name: &str| options.tiers && catalog.topic(name).is_some_and(|topic| !topic.is_compacted());
             findings.extend(target.preview(&mirror, &options, &catalog).await);
+            let taken = of_other_mirrors(&target.reader, &findings).await;
+            measured.topics.retain(|topic| !taken.contains(&topic.name));
+            let is_copied = |topic: &String| catalog.topic(topic).is_some() && !taken.contains(topic);
+            groups.groups.retain(|group| group.offsets.iter().any(|it| is_copied(&it.topic)));
             findings.extend(target.room(&measured.topics, is_tiered).await);
             findings.extend(target.other_settings(&source).await);
             our_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
@@ -148,6 +152,14 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
         notes: sentences(&findings, |verdict| matches!(verdict, Verdict::Note | Verdict::Pending)),
         excluded: sentences(&findings, |verdict| verdict == Verdict::Excluded),
     })
+}
+
+/// The topics that are left out and exist here. Of a topic that is not here yet, a finding may leave out merely a setting.
+async fn of_other_mirrors(ours: &Source, findings: &[Finding]) -> SortedSet<String> {
+    let excluded = findings.iter().filter(|finding| finding.verdict == Verdict::Excluded);
+    let excluded = SortedSet::from_iter(excluded.flat_map(|finding| finding.topics.iter().cloned()));
+    let here = ours.metadata(None, false).await.map(|metadata| metadata.topics).unwrap_or_default();
+    here.into_iter().filter_map(|topic| topic.name).filter(|name| excluded.contains(name)).collect()
 }
 
 /// `None` if the cluster does not tell.
