@@ -24,7 +24,8 @@ use std::time::Duration;
   highwater mirror create old --source-config kafka.properties --topics 'orders*,payments' --rate 50MB
 
 The nodes connect to the source, so they must reach its brokers.
-For a mirror that exists, the command changes the options that it names. Its topics go on whatever --topics says.")]
+For a mirror that exists, the command changes the options that it names.
+A topic that is already being copied stays in the mirror, even if a new --topics does not match it.")]
 pub(in crate::cli) struct CreateArgs {
     /// Name for the mirror
     name: String,
