@@ -119,6 +119,10 @@ pub fn advice(error: &ClientError) -> &'static str {
         ClientError::Kafka(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId, _) => {
             "\n  stop the group's consumers first; `highwater group describe GROUP` shows them"
         }
+        // Kafka has one code for a missing group and for a group of another type.
+        ClientError::Kafka(ErrorCode::GroupIdNotFound, Some(why)) if why.contains("is not a share group") => {
+            "\n  a group keeps its type, so give the share group a new name; docs/queues.md shows how to copy the offsets"
+        }
         ClientError::Kafka(ErrorCode::GroupIdNotFound, _) => "\n  `highwater group list` shows what there is",
         ClientError::Kafka(ErrorCode::TransactionalIdNotFound, _) => {
             "\n  `highwater txn list --all` shows what there is"

@@ -19,7 +19,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
-use highwater_report::error::{error_text, send_error_text};
+use highwater_report::error::send_error_text;
 use indicatif::ProgressBar;
 use input::Cut;
 use limit::Limit;
@@ -268,7 +268,7 @@ async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<(), CliErro
             "there is no topic {}\n  `highwater topic create {}` makes one",
             args.topic, args.topic
         )),
-        other => CliError::new(format!("topic {}: {}", args.topic, error_text(other))),
+        other => CliError::call(format!("topic {}", args.topic), other),
     })?;
     let partitions = topic.partitions.len();
     match args.partition {

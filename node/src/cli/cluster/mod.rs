@@ -60,7 +60,7 @@ pub(super) enum ClusterCommand {
     Undrain(drain::UndrainArgs),
     /// Move everything away from a broker, and forget it once it is stopped
     Decommission(drain::DecommissionArgs),
-    /// Bring back a node whose disk was lost
+    /// Wait until a node with a new disk has its vote and its replicas again
     Replace(voters::ReplaceArgs),
     /// Begin a new quorum on one stopped node, after most voters are lost
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),

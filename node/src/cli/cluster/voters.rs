@@ -135,6 +135,13 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     let node = args.node.id;
     until_let_in(client, node, Duration::from_secs(args.wait)).await?;
     let had_vote = move_vote(client, node).await?;
+    let is_offline = |partition: &Partition| partition.leader.is_none() && partition.replicas.contains(&node);
+    if state::partitions(client).await?.iter().any(is_offline) {
+        note(
+            "a partition without a leader cannot be copied. Start the nodes of its other replicas; if it has none, \
+             `highwater cluster elect --all --unclean` shows what can be done",
+        );
+    }
     let left = || async {
         let partitions = state::partitions(client).await?;
         let behind = partitions.iter().filter(|partition| partition.missing().contains(&node));
@@ -163,7 +170,7 @@ async fn until_let_in(client: &Client, node: i32, wait: Duration) -> Result<(), 
         }
         if waited >= wait {
             return Err(CliError::new(format!(
-                "node {node} serves no clients yet: its log says what it waits for"
+                "node {node} serves no clients yet: start it, or read in its log what it waits for"
             )));
         }
         if rarely.is_due(waited) {

@@ -25,7 +25,7 @@ pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
         let headings = [
             "TOPIC",
             "PARTITION",
-            "DONE BELOW",
+            "START OFFSET",
             "LAG",
             "TIME BEHIND",
             "IN FLIGHT",

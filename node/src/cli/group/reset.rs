@@ -217,7 +217,7 @@ fn lines(reset: &Reset) -> String {
 fn human(reset: &Reset) -> String {
     let before = match reset.kind {
         Kind::Consumer => "COMMITTED",
-        Kind::Share => "DONE BELOW",
+        Kind::Share => "START OFFSET",
     };
     let mut table = table(["TOPIC", "PARTITION", before, "NEW", "BY"]);
     align_right(&mut table, &[1, 2, 3, 4]);

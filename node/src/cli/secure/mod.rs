@@ -27,7 +27,7 @@ const PEER_PORTS_BEHIND: u16 = 100;
 /// What to set up.
 #[derive(Debug, Subcommand)]
 pub(super) enum SecureCommand {
-    /// Make an authority, certificates, and settings for nodes and clients
+    /// Make a certificate authority (CA), certificates, and settings for nodes and clients
     Init(InitArgs),
 }
 
@@ -213,8 +213,13 @@ fn human(folder: &Folder, args: &InitArgs) -> String {
             folder.dir.display()
         ),
     };
+    let mutual_tls = if args.clients.is_empty() {
+        ""
+    } else {
+        "These steps are for passwords. Client certificates need mTLS: follow \"Turn on mTLS\" in docs/security.md instead.\n"
+    };
     format!(
-        "{}\n{start}\nThen add a user:\n  export HIGHWATER_COMMAND_CONFIG={dir}/{ADMIN}.properties\n  highwater user add ada --save {dir}\n",
+        "{}\n{start}\nThen add a user:\n  export HIGHWATER_COMMAND_CONFIG={dir}/{ADMIN}.properties\n  highwater user add ada --save {dir}\n{mutual_tls}",
         text(&table)
     )
 }

@@ -65,7 +65,7 @@ pub(super) struct WorkArgs {
     /// Give a record up when its command fails
     #[arg(long)]
     reject: bool,
-    /// Have a new group begin with the first record of the topic
+    /// Have a new group begin with the first record of the topic; needs alter-configs on the group
     #[arg(long)]
     from_beginning: bool,
     /// End once no record has come for so many seconds

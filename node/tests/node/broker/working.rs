@@ -99,6 +99,15 @@ async fn a_script_may_be_away_for_a_moment() {
 }
 
 #[tokio::test]
+async fn a_worker_in_a_consumer_group_is_told_to_take_a_new_name() {
+    let broker = broker_with_orders(1).await;
+    highwater(&broker, &["consume", "orders", "--from", "earliest", "--group", "billing"]);
+    let (_, told) = highwater(&broker, &["work", "orders", "-g", "billing", "--idle", "20", "--", "true"]);
+    assert!(told.contains("give the share group a new name"), "{told}");
+    broker.stop_cleanly();
+}
+
+#[tokio::test]
 async fn the_end_of_a_service_is_no_verdict_on_its_records() {
     let broker = broker_with_orders(1).await;
     let dir = tempfile::tempdir().expect("a directory");

@@ -100,7 +100,7 @@ fn a_share_group_is_moved_as_others_are() {
     broker.run("group reset-offsets s --share --topic t --to-offset 1 --execute").ok();
     assert_eq!(start(), 1, "before its first member");
     let dry = broker.run("group reset-offsets s --all-topics --shift-by 1");
-    assert!(dry.ok().contains("DONE BELOW") && dry.err.contains("--execute"), "{}{}", dry.out, dry.err);
+    assert!(dry.ok().contains("START OFFSET") && dry.err.contains("--execute"), "{}{}", dry.out, dry.err);
     assert_eq!(start(), 1);
     broker.run("group reset-offsets s --all-topics --shift-by 1 --execute").ok();
     assert_eq!(start(), 2);
