@@ -78,6 +78,12 @@ fn a_position_that_is_told_only_once_is_noticed() {
     found_by("ReplicaPositionTaken", &base, &["L2"], 500);
 }
 
+fn rejects(name: &str, scenario: &Scenario) -> bool {
+    let outcome = run(scenario, Options::default()).expect("nothing is removed");
+    assert_eq!(outcome.violation, None, "{name}: seed {}", scenario.seed);
+    outcome.guards.iter().any(|guard| guard.name == name && guard.rejects > 0)
+}
+
 /// Every guard has to reject in some run, or to have a reason why it cannot here.
 #[test]
 fn every_guard_rejects_or_has_a_reason() {
@@ -92,6 +98,15 @@ fn every_guard_rejects_or_has_a_reason() {
     ];
     let mut silent: SortedSet<_> =
         Guard::ALL.iter().map(|guard| guard.name()).filter(|name| silence(name).is_none()).collect();
+    // The mixed runs below take hundreds of seeds to make these two reject.
+    let rare = [("MarkerCoordinatorEpoch", transacting(Profile::Zombie)), ("StoreWins", unclean_tiering())];
+    for (name, base) in rare {
+        assert!(
+            (0..1000).any(|seed| rejects(name, &Scenario { seed, ..base.clone() })),
+            "{name} never rejected"
+        );
+        silent.remove(name);
+    }
     let workload = Workload { sharers: 2, leader_moves_permille: 100, ..Workload::default() };
     let mirror = Scenario::parse(include_str!("../../../scenarios/mirror.toml")).expect("it is a scenario");
     for seed in 1000..2200 {
@@ -487,11 +502,13 @@ fn a_sweep_that_takes_a_piece_on_its_way_is_noticed() {
     found_by("SweepSparesUploads", &tiering(Profile::None), &["O72"], 20);
 }
 
-/// It takes an unclean election.
+fn unclean_tiering() -> Scenario {
+    Scenario { reshape: vec![Reshape::Unclean], ..tiering(Profile::FastElections) }
+}
+
 #[test]
 fn a_leader_that_lacks_what_the_store_has_is_noticed() {
-    let base = Scenario { reshape: vec![Reshape::Unclean], ..tiering(Profile::FastElections) };
-    found_by("StoreWins", &base, &["O72"], 300);
+    found_by("StoreWins", &unclean_tiering(), &["O72"], 300);
 }
 
 #[test]

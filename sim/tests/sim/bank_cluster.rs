@@ -1,7 +1,7 @@
 //! Historical bugs, planted one at a time in whole nodes: the oracle that is meant to notice does so within its budget of
 //! seeds, the seed that shows it gives the same trace again, and is sound as the code is.
 //!
-//! `bank.rs` has the same of the machines alone, with more of the bank. Whole nodes cost a hundred times more, so each
+//! `bank.rs` has the same of the machines alone, with more of the bank. Whole nodes cost several times more, so each
 //! bug has a bias of the faults here that leads to it in a few seeds.
 #![cfg(madsim)]
 
@@ -29,6 +29,18 @@ fn plan(profile: Profile, seconds: u64) -> ClusterPlan {
         profile,
         reshape: Some(Vec::new()),
         ..ClusterPlan::default()
+    }
+}
+
+/// So little other work that a run can be long.
+fn slow_producers() -> Workload {
+    Workload {
+        plain_producers: 0,
+        pace_us: 100_000,
+        consumers: 0,
+        groups: 0,
+        churn_permille: 0,
+        ..Workload::default()
     }
 }
 
@@ -128,7 +140,9 @@ fn sharing(profile: Profile) -> ClusterPlan {
 /// SH-01.
 #[test]
 fn an_acknowledgement_of_what_another_member_has_is_noticed() {
-    found_by("ShareRecordsHeld", &sharing(Profile::Zombie), &["O32"]);
+    // On one partition, the record of a slow member soon goes to another.
+    let base = ClusterPlan { shares: true, clients: Some((1, slow_producers())), ..plan(Profile::None, 30) };
+    found_by("ShareRecordsHeld", &base, &["O32"]);
 }
 
 /// SH-02 (KAFKA-17442).
@@ -147,17 +161,9 @@ fn deposed_in_turn() -> ClusterPlan {
             fault: Fault::Isolate { node, is_cut },
         })
     };
-    let clients = Workload {
-        plain_producers: 0,
-        pace_us: 100_000,
-        consumers: 0,
-        groups: 0,
-        churn_permille: 0,
-        ..Workload::default()
-    };
     ClusterPlan {
         shares: true,
-        clients: Some((6, clients)),
+        clients: Some((6, slow_producers())),
         faults: Some((0..6).flat_map(round).collect()),
         ..plan(Profile::None, 21)
     }
@@ -328,7 +334,14 @@ fn a_producer_id_that_two_blocks_have_is_noticed() {
 fn a_mistake_behind_the_first_step_is_noticed() {
     let base = ClusterPlan { has_small_steps: true, transacts: true, ..plan(Profile::FastElections, 4) };
     found_by("LoadTakesEveryStep", &base, &["O20", "O24"]);
-    found_by("ReadEndsWithAbortedList", &base, &["O26"]);
+    // Without faults, more transactions end. O27 reports an aborted record whose producer never asked for a commit.
+    let calm = ClusterPlan {
+        profile: Profile::None,
+        trouble_ms: Some(12_000),
+        clients: Some((1, slow_producers())),
+        ..base
+    };
+    found_by("ReadEndsWithAbortedList", &calm, &["O26", "O27"]);
 }
 
 /// The direct driver has the same oracle, but gives the machine its lock duration without any setting.
