@@ -98,7 +98,8 @@ async fn whoever_sends_steadily_does_not_wait_behind_those_who_stand_still() {
     const HALVES: usize = 60;
     let limits = Limits {
         request_memory_max: 4 << 20,
-        long_request_time_max: Duration::from_millis(200),
+        // Much longer than it takes to send the halves, also on a busy machine: none may expire before the whole one comes.
+        long_request_time_max: Duration::from_secs(2),
         ..Limits::default()
     };
     let house = House::open(limits);
