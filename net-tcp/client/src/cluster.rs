@@ -239,7 +239,7 @@ impl<D: Dial> Cluster<D> {
 
     /// Forgets a topic's metadata, which an answer has shown to be stale.
     pub fn forget(&self, topic: &str) {
-        self.brokers.forget(topic)
+        self.brokers.forget(topic);
     }
 
     /// Asks for metadata: of all topics, or of those named (none of them: brokers only).
