@@ -166,7 +166,7 @@ impl World {
     /// Ends a node as `kill -9` does. It keeps its data and its port.
     pub fn kill(&self, node: i32) -> Result<(), Error> {
         if self.machine(node)?.kill() {
-            self.shared.note(Lane::Node(node), "is killed by the test");
+            self.shared.journal.lock().node_died(node, "is killed by the test");
         }
         Ok(())
     }

@@ -108,7 +108,7 @@ impl Proxy {
         if !self.machine.kill() {
             return;
         }
-        self.note("dies");
+        self.shared.journal.lock().node_died(self.machine.id, "dies");
         tokio::spawn(async move {
             tokio::time::sleep(time).await;
             match self.machine.start().await {

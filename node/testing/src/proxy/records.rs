@@ -9,6 +9,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 
 const READ_UNCOMMITTED: i8 = 0;
+const ACCEPT: i8 = 1;
 
 impl Watched for wire::ProduceRequest {
     const KIND: Request = Request::Produce;
@@ -145,13 +146,18 @@ impl Watched for wire::FetchRequest {
 fn acknowledged(place: Place, batches: &[wire::AcknowledgementBatch]) -> impl Iterator<Item = Fact> {
     batches.iter().map(move |batch| {
         let verb = match batch.acknowledge_types[..] {
-            [1] => "accepts",
+            [ACCEPT] => "accepts",
             [2] => "releases",
             [3] => "rejects",
             [4] => "renews the lock of",
             _ => "acknowledges",
         };
-        Fact::Acknowledged { place: place.clone(), offsets: batch.first_offset..=batch.last_offset, verb }
+        Fact::Acknowledged {
+            place: place.clone(),
+            offsets: batch.first_offset..=batch.last_offset,
+            verb,
+            is_accepted: batch.acknowledge_types == [ACCEPT],
+        }
     })
 }
 

@@ -172,9 +172,7 @@ impl<'a> Sorter<'a> {
             for client in self.all.iter_mut().filter(|client| client.is_service) {
                 client.is_gone = true;
             }
-        } else if let Lane::Node(node) = entry.step.lane
-            && ["dies", "is killed"].iter().any(|words| entry.step.text.starts_with(words))
-        {
+        } else if let Some(Event::NodeDied(node)) = entry.event {
             self.node_deaths.insert(node, entry.serial);
         }
     }

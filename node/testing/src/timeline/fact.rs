@@ -88,6 +88,7 @@ pub(crate) enum Fact {
         place: Place,
         offsets: RangeInclusive<i64>,
         verb: &'static str,
+        is_accepted: bool,
     },
     Committed {
         place: Place,
@@ -198,7 +199,7 @@ impl Fact {
                 }
             }
             Self::Read { place, offsets, .. } => format!("fetches {}", place.span(offsets)),
-            Self::Acknowledged { place, offsets, verb } => format!("{verb} {}", place.span(offsets)),
+            Self::Acknowledged { place, offsets, verb, .. } => format!("{verb} {}", place.span(offsets)),
             Self::Committed { place, next: next @ 1.., .. } => format!("commits up to {place}@{}", next - 1),
             Self::Committed { place, .. } => format!("commits the start of {place}"),
             Self::Joined => format!("joins {group}"),

@@ -35,6 +35,7 @@ pub(super) struct Entry {
 #[derive(PartialEq, Eq)]
 pub(super) enum Event {
     ServiceDied,
+    NodeDied(i32),
     /// Its offsets begin at 0 again.
     TopicRecreated(Arc<str>),
 }
@@ -286,8 +287,9 @@ impl Journal {
             let Fact::Read { place, offsets, .. } = fact else { return false };
             new_records.iter().any(|(written, first)| *written == place && offsets.contains(first))
         };
+        let is_barrier = |it: &Entry| matches!(it.event, Some(Event::ServiceDied | Event::TopicRecreated(_)));
         let recent = self.entries.iter().enumerate().rev().take(OVERTAKING_STEPS_MAX);
-        let recent = recent.take_while(|(_, it)| it.serial >= self.spans.last_change() && it.event.is_none());
+        let recent = recent.take_while(|(_, it)| it.serial >= self.spans.last_change() && !is_barrier(it));
         recent.filter(|(_, it)| it.facts.iter().any(reads_them)).last().map(|(index, _)| index)
     }
 
@@ -338,6 +340,11 @@ impl Journal {
         if let Some(end) = self.connections.get_mut(&connection) {
             *end = Some(self.next_serial);
         }
+    }
+
+    pub(crate) fn node_died(&mut self, node: i32, text: &str) {
+        let step = self.step(Lane::Node(node), text);
+        self.push(Entry { event: Some(Event::NodeDied(node)), ..self.entry(step) });
     }
 
     pub(crate) fn service_died(&mut self) {

@@ -118,7 +118,7 @@ impl<'a> Tracer<'a, '_> {
             Fact::Read { place, offsets, takes_aborted } => {
                 self.deliver(entry, place, offsets, *takes_aborted);
             }
-            Fact::Acknowledged { place, offsets, verb: "accepts" } if entry.step.mishap.is_none() => {
+            Fact::Acknowledged { place, offsets, is_accepted: true, .. } if entry.step.mishap.is_none() => {
                 self.mark_committed(place, offsets, &self.visit(entry));
             }
             Fact::Committed { place, next, is_stored: true, sender: Some(Identity::Producer(id)) } => {
