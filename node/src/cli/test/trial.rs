@@ -9,6 +9,7 @@ use futures_util::future::select_all;
 use highwater_cli_common::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_test::sweep::{Collector, Report};
+use highwater_test::timeline::Finding;
 use highwater_test::{Cluster, Fault, Options, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -125,6 +126,17 @@ impl Trial {
     /// The troubles that happened in the [shown](Self::shown_reports) clusters.
     pub(super) fn troubles(&self) -> Vec<Fault> {
         once_each(self.shown_reports().into_iter().flat_map(|report| &report.met))
+    }
+
+    /// The findings of the shown clusters, without those of tests that have passed beside a failed one.
+    pub(super) fn findings_of_failure(&self) -> Vec<Finding> {
+        let failed_tests = self.failed_tests();
+        let mut findings = Vec::new();
+        for Report { timeline, details, .. } in self.shown_reports() {
+            findings
+                .extend(timeline.findings.iter().filter(|it| details.explains(it, &failed_tests)).cloned());
+        }
+        findings
     }
 
     /// The troubles that happened in any cluster.

@@ -32,6 +32,8 @@ pub(super) struct Verdict {
     /// The troubles of the replay file or of tests that met no request.
     pub(super) unmet: Vec<Fault>,
     pub(super) findings: Vec<Finding>,
+    #[serde(skip)]
+    pub(super) findings_of_failure: Vec<Finding>,
     pub(super) replays_failed: Option<u32>,
     pub(super) timeline: Option<String>,
     pub(super) output: Option<String>,
@@ -90,6 +92,7 @@ impl Verdict {
             failed_tests: trial.failed_tests(),
             last_lines: last_lines.iter().map(|line| (*line).to_owned()).collect(),
             troubles: trial.troubles(),
+            findings_of_failure: trial.findings_of_failure(),
             findings: trial.shown_reports().iter().flat_map(|it| it.timeline.findings.clone()).collect(),
             ..Self::default()
         }
@@ -182,14 +185,14 @@ impl fmt::Display for Failure<'_> {
             writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
         }
         // A hint about the service's mistake must not stand beside an excuse for it.
-        let has_hint = verdict.findings.iter().any(|finding| !finding.hint.is_empty());
+        let has_hint = verdict.findings_of_failure.iter().any(|finding| !finding.hint.is_empty());
         if !has_hint && near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
             writeln!(
                 f,
                 "Clients do not retry such a refusal. If your test is right to fail then, add --without {REFUSE_FOR_GOOD}."
             )?;
         }
-        for finding in verdict.findings.iter().take(FINDINGS_SHOWN) {
+        for finding in verdict.findings_of_failure.iter().take(FINDINGS_SHOWN) {
             writeln!(f, "\n{}", format!("{}\n{}", finding.text, finding.hint).trim_end())?;
         }
         writeln!(f)?;

@@ -1,5 +1,6 @@
 //! What the page shows beside a [`Timeline`](super::Timeline), whose fields are fixed since the first release.
 
+use super::Finding;
 use serde::{Deserialize, Serialize};
 
 /// What the top of the page says about a run.
@@ -30,6 +31,21 @@ pub struct Details {
     pub(super) client_of_step: Vec<Option<usize>>,
     /// In the order in which they began.
     pub(super) tests: Vec<TestDetails>,
+}
+
+impl Details {
+    /// Whether a finding can explain the failure of these tests. One from another test that has passed cannot.
+    pub fn explains(&self, finding: &Finding, failed_tests: &[String]) -> bool {
+        finding.steps.last().is_none_or(|step| self.is_near_failure(*step, failed_tests))
+    }
+
+    fn is_near_failure(&self, step: usize, failed_tests: &[String]) -> bool {
+        let mut around = self.tests.iter().filter(|test| (test.first..test.end).contains(&step)).peekable();
+        // A cluster that ends within its test does not learn of the failure.
+        let may_have_failed =
+            |test: &TestDetails| test.outcome != TestOutcome::Passed || failed_tests.contains(&test.name);
+        failed_tests.is_empty() || around.peek().is_none() || around.any(may_have_failed)
+    }
 }
 
 /// One producer or consumer.

@@ -160,8 +160,8 @@ impl Timeline {
             Err(error) => error.0,
         };
         let troubles = heading.troubles.iter().map(|trouble| format!("{trouble}\n"));
-        let told: String =
-            troubles.chain(self.findings.iter().map(|it| format!("{} {}\n", it.text, it.hint))).collect();
+        let findings = self.findings.iter().filter(|it| details.explains(it, &heading.failed_tests));
+        let told: String = troubles.chain(findings.map(|it| format!("{} {}\n", it.text, it.hint))).collect();
         format!("{told}Timeline: {saved}")
     }
 }

@@ -13,6 +13,8 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 const BRIEF_MS: u64 = 700;
 /// Times of steps are not more exact than this.
 const SLACK_MS: u64 = 50;
+const SEEK_BACK: &str =
+    "Leaving out a commit does not bring a record again: seek back to it, or restart the consumer.";
 
 /// Records of which every write has failed.
 pub(super) fn unstored(scope: &Scope<'_>) -> Vec<Finding> {
@@ -113,9 +115,14 @@ fn with_source<'a>(scope: &Scope<'a>, attempt: &Attempt<'a>, source: &'a Trace<'
     } else if untouched > 0 {
         text +=
             &format!(" That commit also covers {} for which no result is ever written.", records(untouched));
-        ahead_of_work(who)
+        if commit.step < at { ahead_of_work(who) } else { past_failure(scope, attempt, commit) }
     } else if commit.step < at {
         before_work(who)
+    } else if source.next.is_some_and(|next| scope.trace(next).way.committed.contains(commit)) {
+        format!(
+            "Either {who} does not notice the failed write, or it reads on after it. Check each delivery report, since \
+             flush() also returns after a failure. {SEEK_BACK}"
+        )
     } else {
         format!(
             "It seems that {who} commits although its write has failed. flush() also returns after a failure: check the \
@@ -136,6 +143,25 @@ fn is_set_aside(scope: &Scope<'_>, attempt: &Attempt<'_>, source: &Trace<'_>) ->
     })
 }
 
+/// The hint for a commit that follows a failed write, and also covers inputs that were never worked on.
+fn past_failure(scope: &Scope<'_>, failed: &Attempt<'_>, commit: &Visit) -> String {
+    let who = scope.name(commit.step);
+    let works_on = scope.attempts.iter().any(|it| {
+        let is_between = failed.step() < it.step() && it.step() < commit.step;
+        is_between
+            && it.topic() == failed.topic()
+            && scope.is_same_client(it.step(), failed.step())
+            && !it.has_failed()
+    });
+    if works_on {
+        return format!("It seems that {who} drops the rest of a failed batch, and reads on. {SEEK_BACK}");
+    }
+    format!(
+        "Two mistakes fit. Either {who} commits what it has received, as an automatic commit does: then commit or store an \
+         offset only after its record is done. Or it drops a failed batch, and reads on. {SEEK_BACK}"
+    )
+}
+
 fn before_work(who: &str) -> String {
     format!("It seems that {who} commits before its work is done. Commit after the write has succeeded.")
 }
@@ -143,8 +169,8 @@ fn before_work(who: &str) -> String {
 fn ahead_of_work(who: &str) -> String {
     format!(
         "It seems that {who} commits before its work is done: it commits what it has received, as an automatic commit does, \
-         while the work is still under way. Commit or store an offset only after its record is done \
-         (enable.auto.commit=false, or enable.auto.offset.store=false)."
+         while the work is still under way. Commit or store an offset only after its record is done. If its commits \
+         are automatic, set enable.auto.commit=false or enable.auto.offset.store=false."
     )
 }
 

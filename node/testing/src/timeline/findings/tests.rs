@@ -79,6 +79,10 @@ fn equal_records_of_different_tests_are_no_copies_and_the_failed_test_comes_firs
         story.journal.end_test(test, has_failed);
     }
     story.shows(&["twice, as orders-0@4 and", "twice, as orders-0@0 and", "twice, as orders-0@2 and"]);
+    let details = story.journal.details();
+    let findings = story.journal.timeline().findings;
+    let explains = findings.iter().map(|it| details.explains(it, &["three".to_owned()]));
+    assert_eq!(explains.collect::<Vec<_>>(), [true, false, false]);
 }
 
 #[test]
@@ -365,4 +369,22 @@ fn a_full_timeline_does_not_say_never() {
     story.feed(20_000);
     story.send(Plain(1), "invoices", &record, WELL);
     story.shows(&[]);
+}
+
+#[test]
+fn a_commit_past_a_failed_write_names_each_mistake_that_fits() {
+    for (results, expected) in [
+        (4..4, "Two mistakes fit"),
+        (3..4, "drops the rest of a failed batch"),
+        (2..4, "does not notice the failed write, or it reads on"),
+    ] {
+        let mut story = billing();
+        story.write(Plain(1), "invoices", "order-1=due", DENIED);
+        for number in results {
+            story.write(Plain(1), "invoices", &format!("order-{number}=due"), WELL);
+        }
+        story.commit(10, 4, WELL);
+        story.shows(&[expected]);
+        assert!(!story.journal.timeline().findings[0].hint.contains("enable.auto.commit"));
+    }
 }
