@@ -210,3 +210,27 @@ async fn seeds_reach_every_test_and_refuse_only_results_for_good() {
     let without = ["refuse-for-good".to_owned(), "more-partitions".to_owned()];
     assert!(drawn(100, &without).iter().all(|it| !without.iter().any(|kind| kind == it.kind())));
 }
+
+#[tokio::test]
+async fn a_group_that_starts_at_the_latest_offset_is_named() {
+    let kafka = start("");
+    write(&writer(kafka.client("shop")).await, "orders", 0).await;
+    let options = ConsumerOptions { reset: Reset::Latest, auto_commit: None, ..Default::default() };
+    let mut billing = Consumer::subscribe(
+        kafka.client("billing"),
+        options,
+        MembershipOptions::of_group("billing"),
+        ["orders".into()],
+    );
+    let fetched = async {
+        while kafka.timeline().steps.iter().all(|step| step.request != Some(Request::Fetch)) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = fetched => {}
+        _ = next_partitions(&mut billing) => panic!("the group has got the record"),
+    }
+    assert!(kafka.timeline().findings[0].hint.contains("auto.offset.reset=earliest"));
+}

@@ -67,7 +67,8 @@ impl Exchange<'_> {
             ErrorCode::None | ErrorCode::MemberIdRequired => None,
             code => Some(Failure::Error(code)),
         };
-        Mishap { trouble: self.shown_trouble().map(|met| Box::new(met.fault.clone())), failure }
+        let places = self.shown_trouble().map(|met| met.places.clone()).unwrap_or_default();
+        Mishap { trouble: self.shown_trouble().map(|met| Box::new(met.fault.clone())), places, failure }
     }
 
     /// A broker takes any sequence from a producer that it does not know yet, as Kafka does. So if a later write overtook a
@@ -84,6 +85,18 @@ const fn comes_first(effect: Effect) -> bool {
 }
 
 impl Connection {
+    /// What the connection and the header tell about a request.
+    pub(super) fn sighting<'a>(&self, request: Request, header: &'a RequestHeader) -> Sighting<'a> {
+        Sighting {
+            request,
+            client: header.client_id.as_deref().unwrap_or_default(),
+            group: None,
+            facts: &[],
+            connection: self.number,
+            is_service: self.proxy.is_for_services,
+        }
+    }
+
     pub(super) async fn exchange(
         &mut self,
         frame: &Bytes,
@@ -91,12 +104,8 @@ impl Connection {
         request: &dyn AnyRequest,
     ) -> Option<()> {
         let seen = Sighting {
-            request: request.kind(),
-            client: header.client_id.as_deref().unwrap_or_default(),
             group: request.sender().map(|(group, _)| group),
-            facts: &[],
-            connection: self.number,
-            is_service: self.proxy.is_for_services,
+            ..self.sighting(request.kind(), header)
         };
         let outcome = ResponseSummary::default();
         let mut it = Exchange { frame, header, request, seen, trouble: None, answer: None, outcome };

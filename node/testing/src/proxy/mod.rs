@@ -8,6 +8,7 @@ mod offsets;
 mod readers;
 mod records;
 mod shared;
+mod starts;
 mod watched;
 
 pub(crate) use shared::Shared;
@@ -158,13 +159,18 @@ impl Connection {
             StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest,
         }
         let answer = self.broker.ask(frame).await?;
+        if let Some(header) = header.filter(|header| header.key == ApiKey::ListOffsets) {
+            self.see_listed_offsets(&header, &body, &answer);
+        }
         self.client.send(&answer).await
     }
 
-    /// Takes note of what the choice of troubles depends on, and no fact tells.
+    /// Takes note of what faults and findings depend on, and no fact tells.
     fn look_at(&self, header: &RequestHeader, body: &Bytes) {
         let (shared, reader) = (&self.proxy.shared, &mut Reader::new(body));
-        if header.key == ApiKey::CreateTopics
+        if header.key == ApiKey::Fetch {
+            self.see_fetch_offsets(header, body);
+        } else if header.key == ApiKey::CreateTopics
             && let Ok(request) = wire::CreateTopicsRequest::decode(reader, header.version)
         {
             let has_number = |it: &&wire::CreatableTopic| it.num_partitions > 0 || !it.assignments.is_empty();

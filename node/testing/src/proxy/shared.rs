@@ -1,6 +1,7 @@
 //! What the proxies of a cluster have in common.
 
 use super::readers::{MemberKey, Readers};
+use super::starts::ListedEnds;
 use crate::Setup;
 use crate::nodes::network::Network;
 use crate::nodes::{Machine, Running};
@@ -22,6 +23,7 @@ pub(crate) struct Shared {
     pub(crate) services: Services,
     pub(crate) failed_tests: Mutex<SortedSet<String>>,
     pub(crate) readers: Mutex<Readers>,
+    pub(super) listed_ends: Mutex<ListedEnds>,
     schemas: Mutex<Schemas>,
     connections: AtomicU64,
 }
@@ -37,6 +39,7 @@ impl Shared {
             services: Services::new(),
             failed_tests: Mutex::default(),
             readers: Mutex::default(),
+            listed_ends: Mutex::default(),
             schemas: Mutex::default(),
             connections: AtomicU64::new(0),
         }

@@ -84,6 +84,11 @@ pub(crate) enum Fact {
         /// Whether the client hands on records of aborted transactions. It is unknown for a share group.
         takes_aborted: Option<bool>,
     },
+    /// A consumer has asked for the latest offset, and fetches from there.
+    StartedAtEnd {
+        place: Place,
+        offset: i64,
+    },
     Acknowledged {
         place: Place,
         offsets: RangeInclusive<i64>,
@@ -154,6 +159,7 @@ impl Fact {
         match self {
             Self::Wrote(Write { place, .. })
             | Self::Read { place, .. }
+            | Self::StartedAtEnd { place, .. }
             | Self::Acknowledged { place, .. }
             | Self::Committed { place, .. } => Some(place),
             _ => None,
@@ -202,6 +208,9 @@ impl Fact {
             Self::Acknowledged { place, offsets, verb, .. } => format!("{verb} {}", place.span(offsets)),
             Self::Committed { place, next: next @ 1.., .. } => format!("commits up to {place}@{}", next - 1),
             Self::Committed { place, .. } => format!("commits the start of {place}"),
+            Self::StartedAtEnd { place, offset } => {
+                format!("fetches from the end of {place}, offset {offset}")
+            }
             Self::Joined => format!("joins {group}"),
             Self::Assigned(places) if places.is_empty() => format!("gets no partition in {group}"),
             Self::Assigned(places) => format!(

@@ -1,5 +1,6 @@
 //! What went wrong with a request, and what that means for its client.
 
+use super::Place;
 use super::journal::Entry;
 use crate::{Fault, FaultEffect};
 use highwater_protocol::ErrorCode;
@@ -9,6 +10,8 @@ use highwater_protocol::ErrorCode;
 pub(crate) struct Mishap {
     /// The injected trouble that the request met.
     pub(crate) trouble: Option<Box<Fault>>,
+    /// The partitions that the fault has chosen.
+    pub(crate) places: Vec<Place>,
     pub(crate) failure: Option<Failure>,
 }
 

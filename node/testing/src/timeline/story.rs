@@ -21,6 +21,7 @@ pub(super) const DENIED: Fate = Some((FaultEffect::Refuse, Some(ErrorCode::Topic
 pub(super) const UNANSWERED: Fate = Some((FaultEffect::LoseAnswer, None));
 /// By three seconds.
 pub(super) const LATE: Fate = Some((FaultEffect::Delay, None));
+pub(super) const HELD: Fate = Some((FaultEffect::Hold, None));
 pub(super) const DROPPED: Fate = Some((FaultEffect::Rebalance, None));
 
 /// Its connection's number is also its producer id.
@@ -137,9 +138,19 @@ impl Story {
 
     /// A member of `billing` gets `orders` and fetches. It fetches on the connection with the next number.
     pub(super) fn join_and_fetch(&mut self, connection: u64, offsets: RangeInclusive<i64>) {
-        let facts = vec![Fact::Member(member(connection)), Fact::Assigned(vec![place("orders")])];
-        self.request(connection, Request::SyncGroup, facts, WELL);
+        self.sync(connection, WELL);
         self.fetch(connection + 1, "orders", offsets, WELL);
+    }
+
+    pub(super) fn start_at_end(&mut self, connection: u64) {
+        let place = place("orders");
+        let offset = self.log_ends[&place];
+        self.request(connection, Request::Fetch, vec![Fact::StartedAtEnd { place, offset }], WELL);
+    }
+
+    pub(super) fn sync(&mut self, connection: u64, fate: Fate) {
+        let facts = vec![Fact::Member(member(connection)), Fact::Assigned(vec![place("orders")])];
+        self.request(connection, Request::SyncGroup, facts, fate);
     }
 
     pub(super) fn fetch(
@@ -174,7 +185,9 @@ impl Story {
             let error = error.map(|code| code.name().to_owned());
             Box::new(Fault { ms, error, ..Fault::new(request, effect) })
         });
-        self.journal.request(seen, 1, facts, Mishap { trouble, failure: None });
+        let places = facts.iter().filter_map(Fact::place).cloned().collect();
+        let facts = if fate == HELD { Vec::new() } else { facts };
+        self.journal.request(seen, 1, facts, Mishap { trouble, places, failure: None });
         self.wait(1);
     }
 

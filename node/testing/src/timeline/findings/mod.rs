@@ -10,6 +10,7 @@ mod order;
 mod readers;
 mod repeats;
 mod scope;
+mod starts;
 #[cfg(test)]
 mod tests;
 
@@ -39,7 +40,8 @@ pub(super) struct Evidence<'a> {
 type Search = fn(&Scope<'_>) -> Vec<Finding>;
 
 /// Harm to records, the gravest first.
-const HARMS: [Search; 8] = [
+const HARMS: [Search; 9] = [
+    starts::of_members,
     lost::unstored,
     lost::skipped,
     deaths::at_commit,
@@ -50,12 +52,14 @@ const HARMS: [Search; 8] = [
     lost::abandoned,
 ];
 /// What correct programs do, too. The first that applies is told, if nothing else explains a failure.
-const CIRCUMSTANCES: [Search; 5] = [
+const CIRCUMSTANCES: [Search; 7] = [
+    starts::of_others,
     deaths::after_commit,
     readers::unread_partitions,
     readers::stopped,
     readers::never_started,
     order::across_partitions,
+    order::before_late_record,
 ];
 
 pub(super) fn of(evidence: Evidence<'_>, parts: &[Part]) -> Vec<Finding> {

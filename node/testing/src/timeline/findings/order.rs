@@ -106,6 +106,40 @@ pub(super) fn across_partitions(scope: &Scope<'_>) -> Vec<Finding> {
     spread(scope, cause).into_iter().collect()
 }
 
+/// A fault keeps a record from a consumer, which gets a newer one of another partition first. The older one may never come.
+pub(super) fn before_late_record(scope: &Scope<'_>) -> Vec<Finding> {
+    let is_suspect = |entry: &&&Entry| scope.part.is_whole && entry.step.request == Some(Request::Fetch);
+    examine(scope.disturbances.iter().filter(is_suspect), |cause| {
+        let at = cause.step.number;
+        let delay = cause.trouble().filter(|fault| fault.effect == FaultEffect::Delay);
+        let arrival_ms = delay.map_or(u64::MAX, |fault| cause.step.ms + fault.time().as_millis() as u64);
+        let is_received = |step: usize| {
+            let fetch = &scope.entry(step).step;
+            let is_delayed = delay.is_some() && step == at;
+            fetch.lane == cause.step.lane && fetch.ms < arrival_ms && !is_delayed
+        };
+        let mut stored = scope.attempts.iter().filter_map(|attempt| attempt.trace);
+        let late = stored.find(|it| {
+            let has_come = it.way.delivered.iter().any(|visit| is_received(visit.step));
+            cause.mishap.places.contains(it.place) && !it.way.is_uncommitted && !has_come
+        })?;
+        let mut delivered = scope.deliveries.iter().map(|it| (it.step, scope.trace(it.trace)));
+        let (step, early) = delivered
+            .find(|(step, it)| is_received(*step) && it.place != late.place && is_sent_before(late, it))?;
+        let who = scope.name(step);
+        let text = format!(
+            "{who} gets {} of {} at step {step}, while the older {} of {} has not come: the fetch at step {at} {}.",
+            early.record,
+            early.place,
+            late.record,
+            late.place,
+            cause.mishap()
+        );
+        let hint = format!("{} Otherwise, let the test wait longer.", order_hint(who, early, late));
+        Some(finding(text, hint, [at, step]))
+    })
+}
+
 fn is_sent_before(one: &Trace<'_>, other: &Trace<'_>) -> bool {
     match (one.record.made_ms, other.record.made_ms) {
         // Batches for different partitions leave a producer in any order, so their steps prove nothing.

@@ -3,7 +3,7 @@
 use crate::FaultEffect;
 use crate::timeline::Stored;
 use crate::timeline::story::Producer::{Idempotent, Plain, Transactional};
-use crate::timeline::story::{DENIED, DROPPED, LATE, REFUSED, Story, UNANSWERED, WELL};
+use crate::timeline::story::{DENIED, DROPPED, HELD, LATE, REFUSED, Story, UNANSWERED, WELL};
 use highwater_protocol::ErrorCode;
 
 #[test]
@@ -386,5 +386,45 @@ fn a_commit_past_a_failed_write_names_each_mistake_that_fits() {
         story.commit(10, 4, WELL);
         story.shows(&[expected]);
         assert!(!story.journal.timeline().findings[0].hint.contains("enable.auto.commit"));
+    }
+}
+
+#[test]
+fn a_start_at_the_end_skips_only_records_of_its_own_test() {
+    let mut story = Story::new();
+    story.feed(2);
+    story.journal.begin_test("bills");
+    story.sync(10, WELL);
+    story.start_at_end(11);
+    story.shows(&[]);
+    story.feed(1);
+    story.sync(20, WELL);
+    story.start_at_end(21);
+    story.shows(&["skips 1 record, beginning with orders-0@2"]);
+    story.fetch(21, "orders", 2..=2, WELL);
+    story.shows(&[]);
+}
+
+#[test]
+fn a_restart_at_the_end_skips_what_was_only_fetched() {
+    let mut story = billing();
+    story.start_at_end(11);
+    story.shows(&[]);
+    story.journal.service_died();
+    story.sync(20, WELL);
+    story.start_at_end(21);
+    story.shows(&["skips 3 records, beginning with orders-0@1"]);
+}
+
+#[test]
+fn the_order_across_topics_is_told_before_the_late_record_comes() {
+    for fate in [HELD, LATE] {
+        let mut story = Story::new();
+        story.write(Plain(1), "customers", "a=new", WELL);
+        story.write(Plain(1), "orders", "a=paid", WELL);
+        story.fetch(2, "customers", 0..=0, fate);
+        story.shows(&[]);
+        story.fetch(3, "orders", 0..=0, WELL);
+        story.shows(&["of customers-0 has not come"]);
     }
 }
