@@ -4,6 +4,7 @@ use highwater_client::{
     Cluster as Client, ClusterOptions, Consumer, ConsumerOptions, Lane, MembershipOptions, NewRecord, Offset,
     PartitionIndex, Producer, ProducerOptions, Reset, TcpDial,
 };
+use highwater_protocol::messages::ApiVersionsRequest;
 use highwater_test::sweep::{Report, Survey};
 use highwater_test::{Cluster, Fault, FaultEffect, Options, Request, Setup};
 use std::collections::BTreeSet;
@@ -233,4 +234,29 @@ async fn a_group_that_starts_at_the_latest_offset_is_named() {
         _ = next_partitions(&mut billing) => panic!("the group has got the record"),
     }
     assert!(kafka.timeline().findings[0].hint.contains("auto.offset.reset=earliest"));
+}
+
+#[tokio::test]
+async fn seeds_stay_within_the_limits_of_a_library_that_names_itself() {
+    for software in ["kgo", "sarama"] {
+        let kafka = start("");
+        let client = kafka.client("shop");
+        let shop = writer(client.clone()).await;
+        write(&shop, "orders", 0).await;
+        let names_itself =
+            ApiVersionsRequest { client_software_name: software.into(), client_software_version: "1".into() };
+        client.send(&names_itself).await.unwrap();
+        write(&shop, "orders", 0).await;
+        let reports = [Report::of(&kafka)];
+        let mut survey = Survey::of(&reports, &reports);
+        let is_too_much = |it: Fault| match it.effect {
+            FaultEffect::LoseAnswer | FaultEffect::LoseRequest => software == "kgo" && !it.established,
+            FaultEffect::Refuse => software == "sarama" && it.ms > Some(100),
+            effect => effect == FaultEffect::KillNode,
+        };
+        let exceeds = |survey: &Survey| (0..40).flat_map(|seed| survey.draw(seed, &[])).any(is_too_much);
+        assert!(!exceeds(&survey), "{software}");
+        survey.forget_client_limits();
+        assert!(exceeds(&survey), "{software}");
+    }
 }

@@ -93,6 +93,9 @@ pub(super) struct TestArgs {
     /// Inject no fault of this kind, such as refuse-for-good or more-partitions; may be repeated
     #[arg(long, value_name = "KIND", value_parser = values::kind, value_delimiter = ',', requires = "seeds")]
     without: Vec<String>,
+    /// Also inject faults that a client library does not survive with its default settings
+    #[arg(long, requires = "seeds")]
+    beyond_client_limits: bool,
     /// Try all seeds, also after one has failed
     #[arg(long, requires = "seeds")]
     keep_going: bool,

@@ -35,7 +35,10 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
             return Ok(verdict);
         }
     };
-    let survey = Survey::of(&plain[0].reports, &plain[1].reports);
+    let mut survey = Survey::of(&plain[0].reports, &plain[1].reports);
+    if args.beyond_client_limits {
+        survey.forget_client_limits();
+    }
     let unmet = plain[0].unmet_of_tests();
     check_and_warn(trials, &plain[0], &survey)?;
     let took = plain[0].took.max(plain[1].took);
@@ -87,6 +90,11 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
     if !trials.args.services.is_empty() && !survey.has_service() {
         note(
             "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no fault can kill one",
+        );
+    }
+    if survey.has_client_limits() {
+        note(
+            "seeds leave out faults that a client library of this run does not survive; --beyond-client-limits adds them",
         );
     }
     if survey.have_tests_overlapped {

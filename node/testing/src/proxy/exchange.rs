@@ -3,7 +3,7 @@
 use super::watched::{AnyRequest, ResponseSummary};
 use super::{Connection, Proxy, hold};
 use crate::nodes::Running;
-use crate::timeline::{Fact, Failure, Mishap};
+use crate::timeline::{Fact, Failure, Mishap, Rejoin};
 use crate::trouble::plan::{Met, Sighting};
 use crate::{FaultEffect as Effect, Request};
 use bytes::Bytes;
@@ -94,6 +94,8 @@ impl Connection {
             facts: &[],
             connection: self.number,
             is_service: self.proxy.is_for_services,
+            library: self.library.unwrap_or_default(),
+            is_established: self.is_established,
         }
     }
 
@@ -109,6 +111,10 @@ impl Connection {
         };
         let outcome = ResponseSummary::default();
         let mut it = Exchange { frame, header, request, seen, trouble: None, answer: None, outcome };
+        if seen.request == Request::JoinGroup {
+            let rejoin = if it.member().is_some() { Rejoin::SameMember } else { Rejoin::NewMember };
+            self.proxy.shared.journal.lock().join_began(seen, rejoin);
+        }
         self.meet_trouble_before(&mut it).await;
         if it.is_heard() {
             self.carry_out(&mut it).await?;

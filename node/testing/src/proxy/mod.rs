@@ -17,6 +17,7 @@ use crate::access::{ClientStream, TlsAcceptor};
 use crate::nodes::Machine;
 use crate::nodes::network::Port;
 use crate::timeline::Lane;
+use crate::trouble::library::Library;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
 use highwater_core::sorted::SortedMap;
@@ -27,6 +28,8 @@ use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
 use watched::Context;
+
+const CLIENT_IDS_MAX: usize = 10_000;
 
 #[derive(Clone)]
 pub(crate) struct Proxy {
@@ -43,6 +46,10 @@ struct Connection {
     client: Frames<Box<dyn ClientStream>>,
     broker: Frames<DuplexStream>,
     context: Context,
+    /// Known from the first request on.
+    library: Option<Library>,
+    /// Whether it has had a response, besides that to ApiVersions.
+    is_established: bool,
 }
 
 impl Proxy {
@@ -81,7 +88,15 @@ impl Proxy {
         let client = self.shake_hands(client).await?;
         let port = if self.is_for_services { Port::Services } else { Port::Clients };
         let broker = Frames::new(self.shared.network.connect(port(self.machine.id))?);
-        let mut connection = Connection { proxy: self, number, client: Frames::new(client), broker, context };
+        let mut connection = Connection {
+            proxy: self,
+            number,
+            client: Frames::new(client),
+            broker,
+            context,
+            library: None,
+            is_established: false,
+        };
         loop {
             let frame = tokio::select! {
                 biased;
@@ -128,6 +143,7 @@ impl Connection {
         let mut reader = Reader::new(&content);
         let header = RequestHeader::decode(&mut reader).ok();
         let body = content.slice(content.len() - reader.remaining()..);
+        self.identify(header.as_ref(), &content);
         if let Some(header) = &header {
             self.look_at(header, &body);
         }
@@ -136,7 +152,9 @@ impl Connection {
                 if let Some(header) = header.as_ref().filter(|header| header.key == ApiKey::$key)
                     && let Ok(request) = wire::$request::decode(&mut Reader::new(&body), header.version)
                 {
-                    return self.exchange(frame, header, &request).await;
+                    self.exchange(frame, header, &request).await?;
+                    self.is_established = true;
+                    return Some(());
                 }
             )*};
         }
@@ -159,10 +177,26 @@ impl Connection {
             StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest,
         }
         let answer = self.broker.ask(frame).await?;
+        self.is_established |= header.as_ref().is_some_and(|header| header.key != ApiKey::ApiVersions);
         if let Some(header) = header.filter(|header| header.key == ApiKey::ListOffsets) {
             self.see_listed_offsets(&header, &body, &answer);
         }
         self.client.send(&answer).await
+    }
+
+    fn identify(&mut self, header: Option<&RequestHeader>, request: &[u8]) {
+        let libraries = &self.proxy.shared.libraries;
+        if let Some((client, library)) = Library::of_request(request) {
+            self.library = Some(library);
+            let mut libraries = libraries.lock();
+            if libraries.len() < CLIENT_IDS_MAX {
+                libraries.insert(client.to_owned(), library);
+            }
+        } else if self.library.is_none() {
+            let client = header.and_then(|header| header.client_id.as_deref()).unwrap_or_default();
+            self.library =
+                Some(libraries.lock().get(client).copied().unwrap_or(Library::of_client_id(client)));
+        }
     }
 
     /// Takes note of what faults and findings depend on, and no fact tells.

@@ -7,6 +7,7 @@ use crate::nodes::network::Network;
 use crate::nodes::{Machine, Running};
 use crate::service::Services;
 use crate::timeline::{Fact, Journal, Lane, Schemas};
+use crate::trouble::library::Library;
 use crate::trouble::plan::Plan;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -24,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) failed_tests: Mutex<SortedSet<String>>,
     pub(crate) readers: Mutex<Readers>,
     pub(super) listed_ends: Mutex<ListedEnds>,
+    /// By `client.id`. Some libraries send ApiVersions only on their first connection.
+    pub(super) libraries: Mutex<SortedMap<String, Library>>,
     schemas: Mutex<Schemas>,
     connections: AtomicU64,
 }
@@ -40,6 +43,7 @@ impl Shared {
             failed_tests: Mutex::default(),
             readers: Mutex::default(),
             listed_ends: Mutex::default(),
+            libraries: Mutex::default(),
             schemas: Mutex::default(),
             connections: AtomicU64::new(0),
         }

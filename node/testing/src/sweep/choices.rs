@@ -1,11 +1,12 @@
 //! The troubles that a sweep draws from. Each is something that a real cluster, or a real machine, does to a correct client.
 
+use super::survey::Target;
 use crate::FaultEffect::{
     Delay, Duplicate, Hold, KillNode, KillService, KillServiceAfter, LoseAnswer, LoseRequest, MorePartitions,
     Rebalance, Refuse, RefuseLate, TimeOut,
 };
 use crate::trouble::fault::REFUSE_FOR_GOOD;
-use crate::trouble::usage::Counts;
+use crate::trouble::library::{Library, SARAMA_RETRY_MS};
 use crate::{FaultEffect, Request};
 use highwater_core::sorted::SortedSet;
 
@@ -133,9 +134,20 @@ impl Choice {
         if self.is_final { REFUSE_FOR_GOOD } else { self.effect.name() }
     }
 
+    /// Whether a library that sends these requests does not survive it with its default settings.
+    pub(super) fn exceeds_limits(&self, target: &Target) -> bool {
+        target.counts.libraries.iter().any(|library| match (library, target.request()) {
+            (Library::Sarama, Request::Produce) => self.effect == Refuse && self.ms >= Some(SARAMA_RETRY_MS),
+            (Library::KafkaJs, Request::SyncGroup) => true,
+            _ => false,
+        })
+    }
+
     /// Whether it can happen to some of these requests.
-    pub(super) fn suits(&self, counts: &Counts) -> bool {
+    pub(super) fn suits(&self, target: &Target) -> bool {
+        let counts = &target.counts;
         match self.effect {
+            _ if self.exceeds_limits(target) => false,
             // A service can read its input again. A test that only feeds records has no way to mend a lost write.
             _ if self.is_final => counts.results.values().any(|results| results.is_some_and(|it| it > 0)),
             KillService | KillServiceAfter => counts.of_services > 0,

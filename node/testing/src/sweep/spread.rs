@@ -6,6 +6,7 @@
 use super::choices::{self, Choice, HOLD_MS};
 use super::survey::{Survey, Target};
 use crate::trouble::fault::MORE_PARTITIONS;
+use crate::trouble::library::Library;
 use crate::{Fault, FaultEffect, Request};
 use highwater_core::batch::crc32c;
 use highwater_core::random::{SplitMix64, mix};
@@ -42,7 +43,8 @@ impl Dice {
 impl Survey {
     /// The troubles of a seed, without those of some [kinds](super::kinds).
     pub fn draw(&self, seed: u64, without: &[String]) -> Vec<Fault> {
-        let allows = |kind: &str| !without.iter().any(|it| it == kind);
+        let exceeds_limits = |kind: &str| self.needs_all_nodes && kind == FaultEffect::KillNode.name();
+        let allows = |kind: &str| !exceeds_limits(kind) && !without.iter().any(|it| it == kind);
         let turns = self.tests.len().div_ceil(TESTS_PER_SEED).clamp(1, TURNS_MAX) as u64;
         let has_more_partitions = seed % MORE_PARTITIONS_EVERY == 1
             && allows(FaultEffect::MorePartitions.name())
@@ -93,7 +95,7 @@ impl Test<'_> {
         }
         let (request, choice) = kinds[(round % kinds.len() as u64) as usize];
         let suited: Vec<_> =
-            targets.iter().filter(|it| it.request() == request && choice.suits(&it.counts)).collect();
+            targets.iter().filter(|it| it.request() == request && choice.suits(it)).collect();
         let target = self.dice.pick(&suited).expect("a kind suits some target");
         let mut faults = vec![self.aim(target, choice)];
         let for_size = (self.targets.len() / TARGETS_PER_TROUBLE).clamp(1, TROUBLES_MAX);
@@ -108,7 +110,7 @@ impl Test<'_> {
 
     fn choices(&self, target: &Target) -> impl Iterator<Item = Choice> {
         let all = choices::of(target.request()).iter().copied();
-        all.filter(|choice| (self.allows)(choice.kind()) && choice.suits(&target.counts))
+        all.filter(|choice| (self.allows)(choice.kind()) && choice.suits(target))
     }
 
     /// Each choice that suits some target.
@@ -119,7 +121,7 @@ impl Test<'_> {
             .flat_map(|request| choices::of(request).iter().map(move |it| (request, *it)));
         let is_possible = |(request, choice): &(Request, Choice)| {
             (self.allows)(choice.kind())
-                && self.targets.iter().any(|it| it.request() == *request && choice.suits(&it.counts))
+                && self.targets.iter().any(|it| it.request() == *request && choice.suits(it))
         };
         all.filter(is_possible).collect()
     }
@@ -127,6 +129,8 @@ impl Test<'_> {
     fn aim(&mut self, Target { blank, counts }: &Target, choice: Choice) -> Fault {
         let error = choice.error.map(str::to_owned);
         let mut fault = Fault { effect: choice.effect, ms: choice.ms, error, ..blank.clone() };
+        let ends_connection = matches!(choice.effect, FaultEffect::LoseAnswer | FaultEffect::LoseRequest);
+        fault.established = ends_connection && counts.libraries.contains(&Library::FranzGo);
         let mut requests = counts.all;
         if choice.is_final {
             let writers = counts

@@ -18,6 +18,8 @@ pub struct Survey {
     pub have_tests_overlapped: bool,
     /// The run has more tests, topics or groups than a cluster counts.
     pub is_incomplete: bool,
+    /// See [`Usage::needs_all_nodes`].
+    pub(super) needs_all_nodes: bool,
 }
 
 /// A topic or a group, as a trouble names it.
@@ -83,8 +85,22 @@ impl Survey {
         }
         survey.have_tests_overlapped = first.iter().any(|it| it.usage.have_tests_overlapped);
         survey.is_incomplete = first.iter().any(|it| it.usage.is_incomplete);
+        survey.needs_all_nodes = first.iter().any(|it| it.usage.needs_all_nodes);
         survey.forget_name_of_only_test();
         survey
+    }
+
+    /// Whether seeds leave out faults that some client does not survive.
+    pub fn has_client_limits(&self) -> bool {
+        let is_limited =
+            |target: &Target| super::choices::of(target.request()).iter().any(|it| it.exceeds_limits(target));
+        self.needs_all_nodes || self.targets().any(is_limited)
+    }
+
+    /// Lets seeds draw those faults, too.
+    pub fn forget_client_limits(&mut self) {
+        self.needs_all_nodes = false;
+        self.tests.values_mut().flatten().for_each(|target| target.counts.libraries.clear());
     }
 
     /// Whether no seed can draw anything.

@@ -4,6 +4,7 @@ use super::clients::Clients;
 use super::findings::{self, Evidence};
 use super::spans::{Keep, Spans};
 use super::{Details, Fact, Lane, Mishap, Place, Step, Stored, Timeline, Write, printable, ways};
+use crate::trouble::library::Library;
 use crate::trouble::plan::Sighting;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -27,8 +28,19 @@ pub(super) struct Entry {
     pub(super) facts: Vec<Fact>,
     pub(super) connection: Option<u64>,
     pub(super) is_service: bool,
+    pub(super) library: Library,
+    /// See [`Sighting::is_established`].
+    pub(super) is_established: bool,
+    /// The JoinGroup that its client has sent next. That becomes a step only with its response, which may never come.
+    pub(super) rejoin: Option<Rejoin>,
     pub(super) mishap: Mishap,
     pub(super) event: Option<Event>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rejoin {
+    SameMember,
+    NewMember,
 }
 
 /// A step that is no request, and that changes what later requests mean.
@@ -112,6 +124,8 @@ impl Journal {
             facts,
             connection: Some(seen.connection),
             is_service: seen.is_service,
+            library: seen.library,
+            is_established: seen.is_established,
             mishap,
             ..self.entry(step)
         };
@@ -122,6 +136,14 @@ impl Journal {
         match self.entries.last_mut() {
             Some(last) if last.serial >= test_began && entry.repeats(last) => last.step.times += 1,
             _ => self.push(entry),
+        }
+    }
+
+    pub(crate) fn join_began(&mut self, seen: Sighting<'_>, rejoin: Rejoin) {
+        let lane = Lane::Client(printable(seen.client));
+        let group = seen.group.map(printable);
+        if let Some(last) = self.entries.iter_mut().rfind(|it| it.group == group && it.step.lane == lane) {
+            last.rejoin.get_or_insert(rejoin);
         }
     }
 
@@ -235,6 +257,9 @@ impl Journal {
             facts: Vec::new(),
             connection: None,
             is_service: false,
+            library: Library::Other,
+            is_established: false,
+            rejoin: None,
             mishap: Mishap::default(),
             event: None,
         }

@@ -17,7 +17,7 @@ mod ways;
 #[doc(hidden)]
 pub use details::{Details, Heading};
 pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
-pub(crate) use journal::{Journal, RECORDS_MAX};
+pub(crate) use journal::{Journal, RECORDS_MAX, Rejoin};
 pub(crate) use mishap::{Failure, Mishap};
 pub(crate) use schemas::Schemas;
 

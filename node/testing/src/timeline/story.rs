@@ -1,6 +1,7 @@
 //! Tells a journal what clients do, without a cluster. All clients are called `rdkafka`.
 
-use super::{Excerpt, Fact, Identity, Journal, Mishap, Place, Stored, Write};
+use super::{Excerpt, Fact, Identity, Journal, Mishap, Place, Rejoin, Stored, Write};
+use crate::trouble::library::Library;
 use crate::trouble::plan::Sighting;
 use crate::{Fault, FaultEffect, Request};
 use highwater_core::batch::Record;
@@ -35,6 +36,7 @@ pub(super) enum Producer {
 pub(super) struct Story {
     pub(super) journal: Journal,
     pub(super) is_service: bool,
+    pub(super) library: Library,
     pub(super) producer_epoch: i16,
     pub(super) takes_aborted: bool,
     ms: u64,
@@ -54,6 +56,7 @@ impl Story {
         Self {
             journal,
             is_service: false,
+            library: Library::Other,
             producer_epoch: 0,
             takes_aborted: false,
             ms: 0,
@@ -170,16 +173,27 @@ impl Story {
         self.request(connection, Request::OffsetCommit, vec![fact], fate);
     }
 
-    fn request(&mut self, connection: u64, request: Request, facts: Vec<Fact>, fate: Fate) {
-        let group = matches!(request, Request::SyncGroup | Request::OffsetCommit).then_some("billing");
-        let seen = Sighting {
+    pub(super) fn begin_join(&mut self, connection: u64, rejoin: Rejoin) {
+        self.journal.join_began(self.sighting(connection, Request::JoinGroup), rejoin);
+    }
+
+    fn sighting(&self, connection: u64, request: Request) -> Sighting<'static> {
+        let group = matches!(request, Request::JoinGroup | Request::SyncGroup | Request::OffsetCommit)
+            .then_some("billing");
+        Sighting {
             request,
             client: "rdkafka",
             group,
             facts: &[],
             connection,
             is_service: self.is_service,
-        };
+            library: self.library,
+            is_established: false,
+        }
+    }
+
+    fn request(&mut self, connection: u64, request: Request, facts: Vec<Fact>, fate: Fate) {
+        let seen = self.sighting(connection, request);
         let trouble = fate.map(|(effect, error)| {
             let ms = (effect == FaultEffect::Delay).then_some(3000);
             let error = error.map(|code| code.name().to_owned());

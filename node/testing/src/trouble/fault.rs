@@ -84,6 +84,9 @@ pub struct Fault {
     /// Only requests for this partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
+    /// Waits for a request whose connection has already had a response, besides that to ApiVersions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub established: bool,
     /// See [`Trouble::ms`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ms: Option<u32>,
@@ -177,6 +180,7 @@ impl Fault {
             topic: None,
             which: None,
             partition: None,
+            established: false,
             ms: None,
             error: None,
         }
@@ -184,10 +188,11 @@ impl Fault {
 
     /// The same as a [`Trouble`], if that type can say all of it.
     pub fn to_trouble(&self) -> Option<Trouble> {
-        self.nearest_trouble().filter(|_| self.test.is_none() && self.which.is_none())
+        let has_later_field = self.test.is_some() || self.which.is_some() || self.established;
+        self.nearest_trouble().filter(|_| !has_later_field)
     }
 
-    /// Without `test` and `which`. There is none for the effects that came later.
+    /// Without `test`, `which` and `established`. There is none for the effects that came later.
     pub(crate) fn nearest_trouble(&self) -> Option<Trouble> {
         let Self { request, effect, nth, times, client, group, topic, partition, ms, error, .. } =
             self.clone();
@@ -364,6 +369,7 @@ impl fmt::Display for Fault {
             topic.map(|topic| format!(" {to} {topic}")),
             self.partition.map(|partition| format!(" (partition {partition})")),
             self.client.as_ref().map(|client| format!(" by {client}")),
+            self.established.then(|| ", or the next on an established connection,".to_owned()),
         ];
         let whose = printable(&whose.into_iter().flatten().collect::<String>());
         match self.test.as_deref() {

@@ -2,6 +2,7 @@
 
 pub(crate) mod draws;
 pub(crate) mod fault;
+pub(crate) mod library;
 pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod usage;

@@ -2,6 +2,7 @@
 
 use super::draws::draw;
 use super::fault::{Fault, FaultEffect};
+use super::library::Library;
 use super::names::{matches, pattern};
 use super::usage::{Sender, Usage};
 use super::{Effect, Request, Trouble};
@@ -24,6 +25,9 @@ pub(crate) struct Sighting<'a> {
     pub(crate) connection: u64,
     /// Whether it comes from a service that the test has handed to us.
     pub(crate) is_service: bool,
+    pub(crate) library: Library,
+    /// Whether its connection has had a response, besides that to ApiVersions.
+    pub(crate) is_established: bool,
 }
 
 /// A trouble that meets a request.
@@ -103,7 +107,11 @@ impl Plan {
         self.armed.retain(|armed| !armed.is_over());
         let usage = &self.usage;
         let armed = self.armed.iter_mut().find(|armed| {
-            armed.succeeded >= armed.fault.nth - 1 && fits(armed.fault.effect) && armed.chooses(seen, usage)
+            let suits_connection = seen.is_established || !armed.fault.established;
+            armed.succeeded >= armed.fault.nth - 1
+                && suits_connection
+                && fits(armed.fault.effect)
+                && armed.chooses(seen, usage)
         })?;
         let is_first = armed.met == 0;
         if is_first && !armed.origin.is_test() {

@@ -2,6 +2,7 @@
 
 use super::Request;
 use super::fault::BETWEEN_TESTS;
+use super::library::Library;
 use super::plan::Sighting;
 use crate::timeline::Fact;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -21,6 +22,9 @@ pub(crate) struct Usage {
     pub(crate) have_tests_overlapped: bool,
     /// Some names came after the limit, and were not counted.
     pub(crate) is_incomplete: bool,
+    /// Whether some client does not survive the death of a node, whichever request causes it.
+    #[serde(default)]
+    pub(crate) needs_all_nodes: bool,
     /// The tests that have begun and not ended, the oldest first.
     #[serde(skip)]
     running: Vec<String>,
@@ -51,6 +55,8 @@ pub(crate) struct Names {
 pub(crate) struct Counts {
     pub(crate) all: u32,
     pub(crate) of_services: u32,
+    #[serde(default)]
+    pub(crate) libraries: SortedSet<Library>,
     /// Whether a member of a group has sent one.
     pub(crate) has_member: bool,
     pub(crate) partitions: SortedSet<i32>,
@@ -118,6 +124,10 @@ impl Usage {
         if matches!(seen.request, Request::Heartbeat | Request::LeaveGroup) {
             return;
         }
+        self.needs_all_nodes |= matches!(
+            (seen.library, seen.request),
+            (Library::FranzGo, _) | (Library::Sarama, Request::Produce)
+        );
         let mut has_room = true;
         for scope in self.scopes() {
             if let Some(group) = seen.group {
@@ -183,6 +193,7 @@ impl Counts {
     fn add(&mut self, seen: Sighting<'_>, sender: Sender) {
         self.all = self.all.saturating_add(1);
         self.of_services = self.of_services.saturating_add(u32::from(seen.is_service));
+        self.libraries.insert(seen.library);
         self.has_member |= sender.is_member;
         if seen.request == Request::Produce && self.results.len() < NAMES_MAX {
             let results =

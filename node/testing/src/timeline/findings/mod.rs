@@ -5,6 +5,7 @@
 
 mod copies;
 mod deaths;
+mod limits;
 mod lost;
 mod order;
 mod readers;
@@ -77,7 +78,10 @@ pub(super) fn of(evidence: Evidence<'_>, parts: &[Part]) -> Vec<Finding> {
             continue;
         }
         let count_before = findings.len();
-        findings.extend(HARMS.iter().flat_map(|search| search(&scope)));
+        let limits = limits::reached(&scope);
+        let harms = HARMS.iter().flat_map(|search| search(&scope));
+        findings.extend(limits.iter().cloned());
+        findings.extend(harms.filter(|harm| limits.iter().all(|limit| limit.steps != harm.steps)));
         if findings.len() == count_before && !has_passed {
             let first = CIRCUMSTANCES.iter().map(|search| search(&scope)).find(|found| !found.is_empty());
             findings.extend(first.unwrap_or_default());

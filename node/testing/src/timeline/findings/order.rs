@@ -5,6 +5,7 @@ use super::{examine, finding};
 use crate::timeline::journal::Entry;
 use crate::timeline::ways::Trace;
 use crate::timeline::{Fact, Finding, Stored};
+use crate::trouble::library::Library;
 use crate::{FaultEffect, Request};
 use highwater_core::sorted::SortedMap;
 
@@ -28,8 +29,8 @@ pub(super) fn overtaken(scope: &Scope<'_>) -> Vec<Finding> {
         let who = scope.name(failed.step());
         let is_sent_anew = retry.record.made_ms != failed.record.made_ms;
         let hint = match (failed.write.is_idempotent, is_sent_anew) {
-            // Sarama's default `client.id`. The usual advice does not help there.
-            (false, _) if who.starts_with("sarama") => format!(
+            // The usual advice does not help there.
+            (false, _) if failed.entry.library == Library::Sarama => format!(
                 "Later writes of {who} overtake a retry. Sarama is known to do so even with Net.MaxOpenRequests=1 \
                  (github.com/IBM/sarama/issues/2619). If the order matters, wait for each write before the next."
             ),

@@ -11,7 +11,7 @@ use crate::timeline::{Fact, Finding, Place};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Client libraries try a request again sooner than this.
-const RETRY_MS_MAX: u64 = 5000;
+pub(super) const RETRY_MS_MAX: u64 = 5000;
 
 /// A consumer with `read_uncommitted` gets records of a transaction that is not committed.
 pub(super) fn dirty_reads(scope: &Scope<'_>) -> Vec<Finding> {
@@ -160,7 +160,7 @@ pub(super) fn never_started(scope: &Scope<'_>) -> Vec<Finding> {
         let at = failed.step.number;
         let silence_ms = scope.part.end_ms.saturating_sub(failed.step.ms);
         let goes_on = scope.after(at).iter().any(|entry| entry.step.lane == failed.step.lane);
-        if goes_on || failed.step.times > 1 || silence_ms < RETRY_MS_MAX {
+        if goes_on || failed.rejoin.is_some() || failed.step.times > 1 || silence_ms < RETRY_MS_MAX {
             return None;
         }
         let who = scope.name(at);

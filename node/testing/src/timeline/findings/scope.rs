@@ -1,6 +1,7 @@
 //! The steps of one test, with the indexes that the searches share.
 
 use super::Evidence;
+use crate::Request;
 use crate::timeline::journal::{Entry, Event};
 use crate::timeline::mishap::Answer;
 use crate::timeline::spans::Part;
@@ -161,6 +162,26 @@ impl<'a> Scope<'a> {
         let start = self.disturbances.partition_point(|entry| entry.step.number < first);
         let end = self.disturbances.partition_point(|entry| entry.step.number <= last);
         &self.disturbances[start..end.max(start)]
+    }
+
+    /// Whether a failed request succeeds later in this test.
+    pub(super) fn is_retried_well(&self, failed: &Entry) -> bool {
+        let at = failed.step.number;
+        if let Some(write) = self.attempts.iter().find(|it| it.step() == at) {
+            return self.equal_to(write).iter().any(|it| it.step() > at && it.confirmed_ms().is_some());
+        }
+        // A good OffsetFetch is no step, but the fetch after it is.
+        let sign = match failed.step.request {
+            Some(Request::OffsetFetch) => Some(Request::Fetch),
+            request => request,
+        };
+        let places = &failed.mishap.places;
+        self.after(at).iter().any(|it| {
+            let is_good = it.answer() != Answer::Missing && it.mishap.failure.is_none();
+            let has_place =
+                places.is_empty() || it.facts.iter().filter_map(Fact::place).any(|it| places.contains(it));
+            it.step.lane == failed.step.lane && it.step.request == sign && is_good && has_place
+        })
     }
 
     pub(super) fn death_in(&self, first: usize, last: usize) -> Option<&'a Entry> {

@@ -1,9 +1,10 @@
 //! Each hint with its evidence, and with the harmless case that looks most like it.
 
 use crate::FaultEffect;
-use crate::timeline::Stored;
 use crate::timeline::story::Producer::{Idempotent, Plain, Transactional};
 use crate::timeline::story::{DENIED, DROPPED, HELD, LATE, REFUSED, Story, UNANSWERED, WELL};
+use crate::timeline::{Rejoin, Stored};
+use crate::trouble::library::Library;
 use highwater_protocol::ErrorCode;
 
 #[test]
@@ -426,5 +427,33 @@ fn the_order_across_topics_is_told_before_the_late_record_comes() {
         story.shows(&[]);
         story.fetch(3, "orders", 0..=0, WELL);
         story.shows(&["of customers-0 has not come"]);
+    }
+}
+
+#[test]
+fn a_limit_of_a_library_is_named_unless_the_client_retries() {
+    let dies = Some((FaultEffect::KillNode, None));
+    for (library, fate, expected) in [
+        (Library::FranzGo, UNANSWERED, "AlwaysRetryEOF"),
+        (Library::Sarama, dies, "Producer.Retry.Max"),
+        (Library::Other, UNANSWERED, "leaves without waiting"),
+    ] {
+        let mut story = Story::new();
+        story.library = library;
+        let record = story.write(Idempotent(1), "orders", "a=paid", fate);
+        story.shows(&[expected]);
+        story.send_as(Idempotent(1), "orders", &record, Stored::At(0), WELL);
+        story.shows(&[]);
+    }
+}
+
+#[test]
+fn a_client_whose_join_waits_has_not_stopped() {
+    for (rejoin, expected) in [(Rejoin::NewMember, &["sessionTimeout"][..]), (Rejoin::SameMember, &[])] {
+        let mut story = Story::new();
+        story.sync(10, UNANSWERED);
+        story.begin_join(20, rejoin);
+        story.wait(12_000);
+        story.shows(expected);
     }
 }

@@ -1,0 +1,69 @@
+//! The client libraries that do not survive every fault with their default settings.
+
+use bytes::Buf;
+use serde::{Deserialize, Serialize};
+
+/// Sarama's producer retries 3 times, 100 ms apart (`Producer.Retry` in its config.go).
+pub(crate) const SARAMA_RETRY_MS: u32 = 300;
+const API_VERSIONS_KEY: i16 = 18;
+/// KafkaJS 2 begins with this version of ApiVersions, the last one without the name of the software.
+const KAFKAJS_API_VERSIONS: i16 = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Library {
+    /// It does not retry if a connection ends before its first response (see its option `AlwaysRetryEOF`).
+    FranzGo,
+    /// It gives up a write after [`SARAMA_RETRY_MS`].
+    Sarama,
+    /// After a failed first SyncGroup it restarts without leaving the group, and waits for its former member's session.
+    KafkaJs,
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Library {
+    /// The `client.id` and the library, if this is an ApiVersions request (KIP-511).
+    ///
+    /// It reads only the beginning, which all versions share: franz-go sends one that our codec does not know, and no other after it.
+    pub(crate) fn of_request(mut request: &[u8]) -> Option<(&str, Self)> {
+        if request.try_get_i16().ok()? != API_VERSIONS_KEY {
+            return None;
+        }
+        let version = request.try_get_i16().ok()?;
+        let _correlation_id = request.try_get_i32().ok()?;
+        let id_bytes = usize::try_from(request.try_get_i16().ok()?).unwrap_or(0);
+        let (client, rest) = request.split_at_checked(id_bytes)?;
+        // The header ends without tagged fields, and the body begins with a compact string.
+        let software = match rest {
+            [0, length @ 1..=127, text @ ..] => text.get(..usize::from(length - 1)),
+            _ => None,
+        };
+        let library = match software {
+            Some(b"kgo") => Self::FranzGo,
+            Some(b"sarama") => Self::Sarama,
+            _ if version == KAFKAJS_API_VERSIONS => Self::KafkaJs,
+            _ => Self::Other,
+        };
+        Some((str::from_utf8(client).ok()?, library))
+    }
+
+    /// Sarama can be told to send no ApiVersions. Then only its default `client.id` shows it.
+    pub(crate) fn of_client_id(id: &str) -> Self {
+        if id.starts_with("sarama") { Self::Sarama } else { Self::Other }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Library;
+
+    #[test]
+    fn a_library_is_known_by_any_version_of_its_first_request() {
+        let newest = b"\0\x12\0\x05\0\0\0\x01\0\x04shop\0\x04kgo\x021\0\xff\xff\xff\xff\0";
+        assert_eq!(Library::of_request(newest), Some(("shop", Library::FranzGo)));
+        assert_eq!(Library::of_request(&newest[..17]), Some(("shop", Library::Other)));
+        assert_eq!(Library::of_request(&newest[..12]), None);
+        assert_eq!(Library::of_request(b"\0\x12\0\x02\0\0\0\x01\xff\xff"), Some(("", Library::KafkaJs)));
+    }
+}
