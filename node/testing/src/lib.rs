@@ -52,6 +52,7 @@ pub use setup::Setup;
 #[cfg(madsim)]
 pub use simulation::{simulate, simulate_from, simulate_with};
 pub use timeline::Timeline;
+pub use trouble::aim::Selector;
 pub use trouble::fault::{Fault, FaultEffect};
 pub use trouble::{Effect, Request, Trouble};
 pub use world::World;

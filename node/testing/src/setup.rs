@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::trouble::fault::MORE_PARTITIONS;
-use crate::{Error, Fault, FaultEffect, Options};
+use crate::{Error, Fault, FaultEffect, Options, Selector};
 use highwater_broker::config::{Loader, text};
 use highwater_core::config::ConfigMap;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,12 @@ pub struct Setup {
     /// How long `highwater test --replay` lets its command run. A cluster ignores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+    /// The faults of this setup neither hit nor count these requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub spare: Vec<Selector>,
+    /// Unless it is empty, they hit and count only these requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<Selector>,
     /// Settings of the brokers, by Kafka's names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
@@ -93,6 +99,8 @@ impl From<Options> for Setup {
             port: None,
             seed,
             timeout_ms: None,
+            spare: Vec::new(),
+            only: Vec::new(),
             settings,
             topics: BTreeMap::new(),
             access: Access::default(),

@@ -5,7 +5,7 @@ use crate::nodes::{Machine, direct};
 use crate::proxy::{self, Proxy};
 use crate::timeline::Lane;
 use crate::trouble::plan::Origin;
-use crate::{Error, Fault, FaultEffect, Request, Service, Setup, Timeline, Trouble};
+use crate::{Error, Fault, FaultEffect, Request, Selector, Service, Setup, Timeline, Trouble};
 use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use std::fmt;
@@ -218,6 +218,16 @@ impl World {
         }
         self.shared.plan.lock().add(fault);
         Ok(())
+    }
+
+    /// From now on, the faults of seeds and replay files spare these requests.
+    pub fn spare(&self, requests: Selector) {
+        self.shared.plan.lock().aim.spare.push(requests);
+    }
+
+    /// From now on, they hit only these requests, and those of other calls of this method.
+    pub fn only(&self, requests: Selector) {
+        self.shared.plan.lock().aim.only.push(requests);
     }
 
     /// Hands a service to the cluster, so that faults can kill it. Dropping the handle takes it back.

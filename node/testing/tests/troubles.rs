@@ -158,6 +158,7 @@ fn options_refuse_a_file_that_they_cannot_hold() {
         read("timeout-ms = 5\ntrouble = [{request = 'Fetch', effect = 'delay'}]").unwrap().troubles.len(),
         1
     );
+    assert!(read("seed = 1\nspare = ['client=shop']").is_err());
     assert!(
         read("trouble = [{request = 'Fetch', effect = 'hold'}]")
             .unwrap_err()
@@ -259,4 +260,17 @@ async fn seeds_stay_within_the_limits_of_a_library_that_names_itself() {
         survey.forget_client_limits();
         assert!(exceeds(&survey), "{software}");
     }
+}
+
+#[tokio::test]
+async fn a_spared_request_is_not_counted_and_meets_only_faults_of_the_test() {
+    let kafka = start(
+        "spare = ['client=sh*,topic=orders']\ntrouble = [{request = 'Produce', effect = 'duplicate', nth = 2}]",
+    );
+    let shop = writer(kafka.client("shop")).await;
+    for (topic, offset) in [("orders", 0), ("invoices", 0), ("orders", 1), ("invoices", 2)] {
+        assert_eq!(write(&shop, topic, 0).await.0, offset);
+    }
+    kafka.fault(Fault::new(Request::Produce, FaultEffect::Duplicate)).unwrap();
+    assert_eq!(write(&shop, "orders", 0).await.0, 3);
 }

@@ -12,7 +12,7 @@ use highwater_core::sync::Mutex;
 use highwater_report::random::random;
 use highwater_test::sweep::Report;
 use highwater_test::timeline::{self, Heading};
-use highwater_test::{Cluster, Fault, Service, World};
+use highwater_test::{Cluster, Fault, Selector, Service, World};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
@@ -30,6 +30,8 @@ enum Command {
     Cut { node: i32 },
     Heal { node: i32 },
     Trouble(Fault),
+    Spare { requests: Selector },
+    Only { requests: Selector },
     ExpireMember { group: String, member: String },
     Advance { ms: u64 },
     Failed { test: String },
@@ -116,6 +118,8 @@ async fn carry_out(control: &Control, command: Command) -> Result<Response, Erro
         Command::Cut { node } => world.cut(node)?,
         Command::Heal { node } => world.heal(node).await?,
         Command::Trouble(fault) => world.fault(fault)?,
+        Command::Spare { requests } => world.spare(requests),
+        Command::Only { requests } => world.only(requests),
         Command::ExpireMember { group, member } => world.expire_member(&group, &member).await?,
         Command::Advance { ms } => world.advance(Duration::from_millis(ms)).await?,
         Command::Failed { test } => return Ok(cluster.report_failure(&test).into_response()),

@@ -5,7 +5,7 @@ use super::variables::Variable;
 use super::{CliError, TestArgs, secured, values};
 use highwater_broker::config::text;
 use highwater_cli_common::output::note;
-use highwater_test::Setup;
+use highwater_test::{Selector, Setup};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use toml::{Table, Value};
@@ -13,7 +13,7 @@ use toml::{Table, Value};
 const FILE_NAME: &str = "highwater-test.toml";
 const FILE_BYTES_MAX: usize = 1 << 20;
 const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, timeout, timeline, out, junit, \
-                    beyond-client-limits, tls, login and set";
+                    spare, only, beyond-client-limits, tls, login and set";
 
 /// Adds what the project's file says. The flags and the replay file win over it.
 pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
@@ -47,6 +47,7 @@ fn find() -> Option<PathBuf> {
 /// Lists begin with the file's entries, so that those of the flags override them.
 fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
     let path = || Ok::<_, String>(directory.join(scalar(value)?));
+    let selector = |text: &str| text.parse::<Selector>().map_err(|why| why.to_string());
     match key {
         "nodes" => args.nodes = args.nodes.or(Some(number(value)?)),
         "first-node-id" => args.first_node_id = args.first_node_id.or(Some(number(value)?)),
@@ -65,6 +66,9 @@ fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Resu
         "env" => prepend(&mut args.variables, &list(value, Some('='))?, Variable::parse)?,
         "set" | "settings" => prepend(&mut args.set, &list(value, Some('='))?, values::setting)?,
         "without" => prepend(&mut args.without, &list(value, None)?, values::kind)?,
+        "spare" => prepend(&mut args.spare, &list(value, None)?, selector)?,
+        "only" if !args.only.is_empty() => {}
+        "only" => prepend(&mut args.only, &list(value, None)?, selector)?,
         // A service that the flags name is meant in the place of the file's, not beside it.
         "service" | "services" if !args.services.is_empty() => {}
         "service" | "services" => {

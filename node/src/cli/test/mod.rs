@@ -22,7 +22,7 @@ use highwater_cli_common::output::note;
 use highwater_core::config::ConfigMap;
 use highwater_report::CliError;
 use highwater_test::access::Account;
-use highwater_test::{Setup, Timeline};
+use highwater_test::{Selector, Setup, Timeline};
 use page::Page;
 use secured::ClientSettings;
 use std::ffi::OsString;
@@ -93,6 +93,12 @@ pub(super) struct TestArgs {
     /// Inject no fault of this kind, such as refuse-for-good or more-partitions; may be repeated
     #[arg(long, value_name = "KIND", value_parser = values::kind, value_delimiter = ',', requires = "seeds")]
     without: Vec<String>,
+    /// Inject no fault into these requests, such as client=shop or request=Produce,topic=orders; may be repeated
+    #[arg(long, value_name = "REQUESTS", requires = "seeds")]
+    spare: Vec<Selector>,
+    /// Inject faults only into these requests; may be repeated [default: all, or those of --service]
+    #[arg(long, value_name = "REQUESTS", requires = "seeds")]
+    only: Vec<Selector>,
     /// Also inject faults that a client library does not survive with its default settings
     #[arg(long, requires = "seeds")]
     beyond_client_limits: bool,
@@ -146,6 +152,10 @@ impl TestArgs {
         self.jobs.map_or(1, NonZeroUsize::get)
     }
 
+    fn aims_at_services(&self) -> bool {
+        !self.services.is_empty() && self.only.is_empty()
+    }
+
     fn flags_for_replay(&self) -> Vec<String> {
         let port = self.port.iter().map(|port| ("--port", port.to_string()));
         let topics = self.topics.iter().map(|(name, partitions)| ("--topic", format!("{name}:{partitions}")));
@@ -164,6 +174,11 @@ impl TestArgs {
         setup.port = self.port.or(setup.port);
         setup.topics.extend(self.topics.iter().cloned());
         setup.settings.extend(self.set.iter().cloned());
+        // A replay file has the selectors of its sweep. Others would change which request is the nth.
+        if self.seeds.is_some() {
+            setup.spare.clone_from(&self.spare);
+            setup.only = if self.aims_at_services() { vec![Selector::service()] } else { self.only.clone() };
+        }
         setup.check().map_err(CliError::usage)?;
         if setup.port.is_some_and(|port| port > 0) && self.seeds.is_some() && self.jobs() > 1 {
             return Err(CliError::usage(

@@ -36,6 +36,13 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
         }
     };
     let mut survey = Survey::of(&plain[0].reports, &plain[1].reports);
+    let misses_services = args.aims_at_services() && !base.only.is_empty() && !survey.has_service();
+    if misses_services {
+        note("no request is known to come from a service, so faults hit all clients");
+        let mut for_all = base.clone();
+        for_all.only.clear();
+        return run(trials, &for_all, seeds);
+    }
     if args.beyond_client_limits {
         survey.forget_client_limits();
     }
@@ -84,10 +91,17 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
              a test runner must not cache results",
         ));
     }
+    let has_selectors = !trials.args.spare.is_empty() || !trials.args.only.is_empty();
+    if has_selectors && survey.is_empty() {
+        return Err(CliError::new(
+            "--spare and --only leave no request, so seeds would test nothing\n  \
+             a run with --timeline shows the names of the clients, topics and groups",
+        ));
+    }
     for trouble in plain.unmet_of_tests() {
         note(trouble.as_unmet());
     }
-    if !trials.args.services.is_empty() && !survey.has_service() {
+    if trials.args.aims_at_services() && !survey.has_service() {
         note(
             "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no fault can kill one",
         );

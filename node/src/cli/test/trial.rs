@@ -10,7 +10,7 @@ use highwater_cli_common::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_test::sweep::{Collector, Report};
 use highwater_test::timeline::Finding;
-use highwater_test::{Cluster, Fault, Options, Setup};
+use highwater_test::{Cluster, Fault, Options, Selector, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::FileExt;
@@ -56,7 +56,12 @@ impl Trials<'_> {
         if let Some(page) = &page {
             note(format!("the cluster's page is at {}", page.url));
         }
-        let collector = Collector::start(setup, older).map_err(CliError::new)?;
+        let mut for_fixtures = setup.clone();
+        // Our services do not reach the clusters that the command starts, which would then get no fault at all.
+        if self.args.aims_at_services() && setup.only == [Selector::service()] {
+            for_fixtures.only.clear();
+        }
+        let collector = Collector::start(&for_fixtures, older).map_err(CliError::new)?;
         let output = self.keeps_output.then(tempfile::tempfile).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
         let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {

@@ -138,6 +138,14 @@ class Cluster:
         """Injects any fault. Fields: nth, times, client, group, topic, partition, ms, error."""
         self._ask("trouble", request=request, effect=effect, **fields)
 
+    def spare(self, requests: str) -> None:
+        """From now on, the faults of seeds and replay files spare these requests, such as "client=shop"."""
+        self._ask("spare", requests=requests)
+
+    def only(self, requests: str) -> None:
+        """From now on, they hit only these requests, and those of other calls of this method."""
+        self._ask("only", requests=requests)
+
     def expire_member(self, group: str, member: str) -> None:
         """Ends the sessions of a group's members with this `client.id` or member id."""
         self._ask("expire-member", group=group, member=member)

@@ -112,6 +112,8 @@ impl Link {
         run.settings.append(&mut own.settings);
         (own.nodes, own.settings) = (own.nodes.max(run.nodes), run.settings);
         own.first_node_id = own.first_node_id.or(run.first_node_id);
+        own.spare.append(&mut run.spare);
+        own.only.append(&mut run.only);
         if run.seed.is_some() || !run.troubles.is_empty() {
             (own.seed, own.troubles) = (run.seed, run.troubles);
         }

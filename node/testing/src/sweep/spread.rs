@@ -48,7 +48,7 @@ impl Survey {
         let turns = self.tests.len().div_ceil(TESTS_PER_SEED).clamp(1, TURNS_MAX) as u64;
         let has_more_partitions = seed % MORE_PARTITIONS_EVERY == 1
             && allows(FaultEffect::MorePartitions.name())
-            && self.targets().any(|it| it.request() == Request::Produce && it.counts.has_default_partitions);
+            && self.targets().any(|it| it.counts.has_default_partitions);
         let mut faults = Vec::new();
         if has_more_partitions {
             faults.push(Fault::new(Request::Produce, FaultEffect::MorePartitions));

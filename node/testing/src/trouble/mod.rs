@@ -1,5 +1,6 @@
 //! A fault is tied to a client's request, never to a time. So it comes back in the next run.
 
+pub(crate) mod aim;
 pub(crate) mod draws;
 pub(crate) mod fault;
 pub(crate) mod library;

@@ -1,5 +1,6 @@
 //! Counts requests, and says which trouble is due.
 
+use super::aim::Aim;
 use super::draws::draw;
 use super::fault::{Fault, FaultEffect};
 use super::library::Library;
@@ -45,6 +46,7 @@ pub(crate) struct Plan {
     seed: Option<u64>,
     drawn_for: SortedSet<Trouble>,
     armed: Vec<Armed>,
+    pub(crate) aim: Aim,
     pub(crate) usage: Usage,
     /// Those of the setup and the seed, in the order in which they happened. A test repeats its own by itself.
     pub(crate) happened: Vec<Fault>,
@@ -90,7 +92,8 @@ impl Plan {
         let armed =
             setup.effective_troubles().map(|fault| Armed::new(fault.clone(), Origin::Setup)).collect();
         let (drawn_for, usage, happened) = Default::default();
-        Self { seed: setup.seed, drawn_for, armed, usage, happened }
+        let aim = Aim { spare: setup.spare.clone(), only: setup.only.clone() };
+        Self { seed: setup.seed, aim, drawn_for, armed, usage, happened }
     }
 
     pub(crate) fn add(&mut self, fault: Fault) {
@@ -106,13 +109,15 @@ impl Plan {
         self.see(seen);
         self.armed.retain(|armed| !armed.is_over());
         let usage = &self.usage;
-        let armed = self.armed.iter_mut().find(|armed| {
-            let suits_connection = seen.is_established || !armed.fault.established;
-            armed.succeeded >= armed.fault.nth - 1
-                && suits_connection
-                && fits(armed.fault.effect)
-                && armed.chooses(seen, usage)
-        })?;
+        let is_allowed = self.aim.allows(seen);
+        let armed =
+            self.armed.iter_mut().filter(|armed| is_allowed || armed.ignores_aim()).find(|armed| {
+                let suits_connection = seen.is_established || !armed.fault.established;
+                armed.succeeded >= armed.fault.nth - 1
+                    && suits_connection
+                    && fits(armed.fault.effect)
+                    && armed.chooses(seen, usage)
+            })?;
         let is_first = armed.met == 0;
         if is_first && !armed.origin.is_test() {
             self.happened.push(armed.fault.clone());
@@ -126,8 +131,12 @@ impl Plan {
     /// The client gets a good answer.
     pub(crate) fn succeeded(&mut self, seen: Sighting<'_>, sender: Sender) {
         self.see(seen);
-        self.usage.count(seen, sender);
-        for armed in self.armed.iter_mut().filter(|armed| armed.chooses(seen, &self.usage)) {
+        let is_allowed = self.aim.allows(seen);
+        if is_allowed {
+            self.usage.count(seen, sender);
+        }
+        let counting = self.armed.iter_mut().filter(|armed| is_allowed || armed.ignores_aim());
+        for armed in counting.filter(|armed| armed.chooses(seen, &self.usage)) {
             armed.succeeded = armed.succeeded.saturating_add(1);
         }
     }
@@ -182,6 +191,11 @@ fn fits(wanted: Option<&String>, name: &str) -> bool {
 impl Armed {
     fn new(fault: Fault, origin: Origin) -> Self {
         Self { fault, origin, succeeded: 0, met: 0, began: None, chosen: Chosen::default() }
+    }
+
+    /// More partitions change a topic for all its clients.
+    fn ignores_aim(&self) -> bool {
+        self.origin.is_test() || self.fault.effect == FaultEffect::MorePartitions
     }
 
     fn is_over(&self) -> bool {

@@ -159,3 +159,24 @@ fn a_service_dies_between_two_writes_and_starts_again() {
     .unwrap();
     assert_eq!(run(WRITES).ok().split_whitespace().collect::<Vec<_>>(), ["one", "two", "one", "two"]);
 }
+
+#[test]
+fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
+    let dir = tempfile::tempdir().unwrap();
+    let topics_hit = |flags: &str, more_defaults: &str| {
+        let program = env!("CARGO_BIN_EXE_highwater");
+        let defaults = format!(
+            "service = 'echo due | {program} produce invoices; touch done'\ntopic = ['orders', 'invoices']\n\
+             without = ['delay', 'refuse', 'kill-node']\n{more_defaults}"
+        );
+        std::fs::write(dir.path().join("highwater-test.toml"), defaults).unwrap();
+        let script = "echo pizza | $0 produce orders; until rm done; do sleep 0.05; done";
+        verdict(&test(dir.path(), &format!("--json --seeds 0 {flags}"), script))["tried"]["topics"]["all"]
+            .clone()
+    };
+    assert_eq!(topics_hit("", ""), 1);
+    assert_eq!(topics_hit("--only client=*", ""), 2);
+    assert_eq!(topics_hit("", "only = 'request=Produce'\nspare = 'service'"), 1);
+    let none = test(dir.path(), "--seeds 0 --only topic=odrers", "echo pizza | $0 produce orders");
+    assert!(none.err.contains("leave no request"), "{}", none.err);
+}

@@ -121,6 +121,16 @@ public final class Cluster implements AutoCloseable {
         control.post("trouble", all);
     }
 
+    /** From now on, the faults of seeds and replay files spare these requests, such as "client=shop". */
+    public void spare(String requests) {
+        control.post("spare", Map.of("requests", requests));
+    }
+
+    /** From now on, they hit only these requests, and those of other calls of this method. */
+    public void only(String requests) {
+        control.post("only", Map.of("requests", requests));
+    }
+
     /** Ends the sessions of a group's members with this {@code client.id} or member id. */
     public void expireMember(String group, String member) {
         control.post("expire-member", Map.of("group", group, "member", member));
