@@ -1,5 +1,6 @@
 //! `highwater test`: runs a command against a fresh cluster, with troubles that can be repeated.
 
+mod advice;
 mod child;
 mod control;
 mod defaults;

@@ -160,11 +160,12 @@ impl Sweep<'_> {
         Ok(outcomes)
     }
 
-    /// Shrinking takes many runs, so it is done once for each set of failing tests.
+    /// Shrinking takes many runs, so it is done once for each cause in each set of failing tests.
     fn explain(&self, outcomes: &mut [Outcome]) -> Result<(), CliError> {
         let mut explained = SortedSet::new();
         for Outcome { seed, verdict, .. } in outcomes {
-            if !verdict.passed && explained.insert(verdict.failed_tests.clone()) {
+            let cause = verdict.diagnosis.as_ref().map(|it| it.cause);
+            if !verdict.passed && explained.insert((cause, verdict.failed_tests.clone())) {
                 *verdict = self.shrinker(*seed).explain(std::mem::take(verdict))?;
             }
         }

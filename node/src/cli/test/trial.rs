@@ -9,7 +9,7 @@ use futures_util::future::select_all;
 use highwater_cli_common::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_test::sweep::{Collector, Report};
-use highwater_test::timeline::Finding;
+use highwater_test::timeline::{Diagnosis, Finding};
 use highwater_test::{Cluster, Fault, Options, Selector, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -142,6 +142,13 @@ impl Trial {
                 .extend(timeline.findings.iter().filter(|it| details.explains(it, &failed_tests)).cloned());
         }
         findings
+    }
+
+    /// The likely cause of its failure. Of several clusters, the one with the gravest cause counts.
+    pub(super) fn diagnosis(&self) -> Diagnosis {
+        let failed_tests = self.failed_tests();
+        let all = self.shown_reports().into_iter().filter_map(|it| it.details.diagnosis(&failed_tests));
+        all.min_by_key(|it| it.cause).cloned().unwrap_or_default()
     }
 
     /// The troubles that happened in any cluster.

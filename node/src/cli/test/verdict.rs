@@ -4,11 +4,11 @@ use super::junit::Case;
 use super::shrink::REPLAYS;
 use super::tally::Tally;
 use super::trial::Trial;
-use super::{CliError, TestArgs};
+use super::{CliError, TestArgs, advice};
 use highwater_cli_common::output::note;
 use highwater_report::words::{count, plain};
 use highwater_test::sweep::REFUSE_FOR_GOOD;
-use highwater_test::timeline::{self, Finding, Heading};
+use highwater_test::timeline::{self, Diagnosis, Finding, Heading};
 use highwater_test::{Fault, Setup};
 use serde::Serialize;
 use std::{fmt, fs};
@@ -34,6 +34,9 @@ pub(super) struct Verdict {
     pub(super) findings: Vec<Finding>,
     #[serde(skip)]
     pub(super) findings_of_failure: Vec<Finding>,
+    /// Only a failed run has one.
+    #[serde(rename = "verdict")]
+    pub(super) diagnosis: Option<Diagnosis>,
     pub(super) replays_failed: Option<u32>,
     pub(super) timeline: Option<String>,
     pub(super) output: Option<String>,
@@ -92,6 +95,7 @@ impl Verdict {
             failed_tests: trial.failed_tests(),
             last_lines: last_lines.iter().map(|line| (*line).to_owned()).collect(),
             troubles: trial.troubles(),
+            diagnosis: (!trial.has_passed()).then(|| trial.diagnosis()),
             findings_of_failure: trial.findings_of_failure(),
             findings: trial.shown_reports().iter().flat_map(|it| it.timeline.findings.clone()).collect(),
             ..Self::default()
@@ -184,6 +188,12 @@ impl fmt::Display for Failure<'_> {
             let doubt = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
             writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
         }
+        if let Some(diagnosis) = &verdict.diagnosis {
+            writeln!(f, "Verdict: {}.", plain(&diagnosis.to_string()))?;
+            if !diagnosis.spare.is_empty() && !verdict.troubles.is_empty() {
+                writeln!(f, "{}", advice::how_to_spare(&diagnosis.spare))?;
+            }
+        }
         // A hint about the service's mistake must not stand beside an excuse for it.
         let has_hint = verdict.findings_of_failure.iter().any(|finding| !finding.hint.is_empty());
         if !has_hint && near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
@@ -213,7 +223,8 @@ impl fmt::Display for Verdict {
         }
         let Some(tried) = &self.tried else { return Ok(()) };
         write!(f, "{}{tried}", if has_failed_run { "\n" } else { "" })?;
-        self.write_seeds(f)
+        self.write_seeds(f)?;
+        advice::write_groups(f, std::iter::once(self).chain(&self.more_failures))
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the page shows beside a [`Timeline`](super::Timeline), whose fields are fixed since the first release.
 
-use super::Finding;
+use super::{Diagnosis, Finding};
 use serde::{Deserialize, Serialize};
 
 /// What the top of the page says about a run.
@@ -31,12 +31,19 @@ pub struct Details {
     pub(super) client_of_step: Vec<Option<usize>>,
     /// In the order in which they began.
     pub(super) tests: Vec<TestDetails>,
+    /// Those of failed tests come first.
+    pub(super) diagnoses: Vec<Diagnosis>,
 }
 
 impl Details {
     /// Whether a finding can explain the failure of these tests. One from another test that has passed cannot.
     pub fn explains(&self, finding: &Finding, failed_tests: &[String]) -> bool {
         finding.steps.last().is_none_or(|step| self.is_near_failure(*step, failed_tests))
+    }
+
+    /// The likely cause of the failure of these tests, or of a run that names none.
+    pub fn diagnosis(&self, failed_tests: &[String]) -> Option<&Diagnosis> {
+        self.diagnoses.iter().find(|it| it.step.is_none_or(|step| self.is_near_failure(step, failed_tests)))
     }
 
     fn is_near_failure(&self, step: usize, failed_tests: &[String]) -> bool {

@@ -224,12 +224,17 @@ impl Journal {
     }
 
     pub(crate) fn details(&self) -> Details {
-        let (clients, client_of_step) = Clients::of(&self.entries, &self.connections).into_details();
+        let clients = Clients::of(&self.entries, &self.connections);
+        let ways = ways::of(&self.entries, &clients);
+        let evidence = Evidence { entries: &self.entries, clients: &clients, ways: &ways };
+        let diagnoses = findings::diagnoses(evidence, &self.spans.parts(self.now_ms(), &self.gaps));
+        let (clients, client_of_step) = clients.into_details();
         let troubled = self.entries.iter().filter_map(|it| Some((it.step.number, it.trouble()?.to_string())));
         Details {
             clients,
             client_of_step,
             troubles: troubled.collect(),
+            diagnoses,
             tests: self.spans.details(&self.entries, self.next_serial),
         }
     }

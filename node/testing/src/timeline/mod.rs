@@ -3,6 +3,7 @@
 mod clients;
 mod data;
 mod details;
+mod diagnosis;
 mod fact;
 mod findings;
 mod html;
@@ -16,6 +17,8 @@ mod ways;
 
 #[doc(hidden)]
 pub use details::{Details, Heading};
+#[doc(hidden)]
+pub use diagnosis::{Cause, Diagnosis};
 pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX, Rejoin};
 pub(crate) use mishap::{Failure, Mishap};

@@ -38,6 +38,7 @@ fn a_failing_seed_shrinks_to_a_replay() {
     let found = test(dir.path(), "--json --seeds 0..30 --jobs 4", script);
     let verdict: Value = serde_json::from_str(&found.out).expect(&found.err);
     assert_eq!((found.code, verdict["troubles"].as_array().map(Vec::len)), (Some(1), Some(1)), "{verdict}");
+    assert_eq!(verdict["verdict"]["cause"], "doubled");
     let replay = format!("--replay {}", verdict["replay"].as_str().unwrap());
     assert!(test(dir.path(), &replay, script).out.contains("is stored twice"));
     test(dir.path(), &replay, &script.replace("--acks 1", "")).ok();

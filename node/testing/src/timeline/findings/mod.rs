@@ -3,6 +3,7 @@
 //! A finding's text says only what the broker has seen. Its hint names a mistake only if the steps rule out the harmless
 //! explanations that we know. docs/internals/hints.md lists the evidence of each hint.
 
+mod causes;
 mod copies;
 mod deaths;
 mod limits;
@@ -15,12 +16,12 @@ mod starts;
 #[cfg(test)]
 mod tests;
 
-use super::Finding;
 use super::clients::Clients;
 use super::details::TestOutcome;
 use super::journal::Entry;
 use super::spans::Part;
 use super::ways::Ways;
+use super::{Cause, Diagnosis, Finding};
 use scope::Scope;
 
 /// Of each kind in one test. More of them would have the same cause.
@@ -41,53 +42,70 @@ pub(super) struct Evidence<'a> {
 type Search = fn(&Scope<'_>) -> Vec<Finding>;
 
 /// Harm to records, the gravest first.
-const HARMS: [Search; 9] = [
-    starts::of_members,
-    lost::unstored,
-    lost::skipped,
-    deaths::at_commit,
-    readers::dirty_reads,
-    order::overtaken,
-    copies::doubled,
-    repeats::redelivered,
-    lost::abandoned,
+const HARMS: [(Cause, Search); 9] = [
+    (Cause::Skipped, starts::of_members),
+    (Cause::Lost, lost::unstored),
+    (Cause::Lost, lost::skipped),
+    (Cause::Lost, deaths::at_commit),
+    (Cause::AbortedRead, readers::dirty_reads),
+    (Cause::Reordered, order::overtaken),
+    (Cause::Doubled, copies::doubled),
+    (Cause::Doubled, repeats::redelivered),
+    (Cause::Stopped, lost::abandoned),
 ];
 /// What correct programs do, too. The first that applies is told, if nothing else explains a failure.
-const CIRCUMSTANCES: [Search; 7] = [
-    starts::of_others,
-    deaths::after_commit,
-    readers::unread_partitions,
-    readers::stopped,
-    readers::never_started,
-    order::across_partitions,
-    order::before_late_record,
+const CIRCUMSTANCES: [(Cause, Search); 7] = [
+    (Cause::Skipped, starts::of_others),
+    (Cause::Lost, deaths::after_commit),
+    (Cause::Skipped, readers::unread_partitions),
+    (Cause::Stopped, readers::stopped),
+    (Cause::Stopped, readers::never_started),
+    (Cause::Reordered, order::across_partitions),
+    (Cause::Reordered, order::before_late_record),
 ];
 
 pub(super) fn of(evidence: Evidence<'_>, parts: &[Part]) -> Vec<Finding> {
-    let mut parts: Vec<_> = parts.iter().collect();
-    parts.sort_by_key(|part| part.outcome);
     let mut findings = Vec::new();
-    for part in parts {
+    for scope in worst_first(evidence, parts) {
+        findings.extend(search(&scope).into_iter().map(|(_, finding)| finding));
         if findings.len() >= FINDINGS_MAX {
             break;
         }
-        let scope = Scope::new(evidence, part);
-        let has_passed = part.outcome == TestOutcome::Passed;
-        // A test that passes undisturbed has done what it meant to do.
-        if has_passed && scope.disturbances.is_empty() {
-            continue;
-        }
-        let count_before = findings.len();
-        let limits = limits::reached(&scope);
-        let harms = HARMS.iter().flat_map(|search| search(&scope));
-        findings.extend(limits.iter().cloned());
-        findings.extend(harms.filter(|harm| limits.iter().all(|limit| limit.steps != harm.steps)));
-        if findings.len() == count_before && !has_passed {
-            let first = CIRCUMSTANCES.iter().map(|search| search(&scope)).find(|found| !found.is_empty());
-            findings.extend(first.unwrap_or_default());
-        }
     }
     findings
+}
+
+/// Why each test would have failed, if it has. A cluster does not always learn that.
+pub(super) fn diagnoses(evidence: Evidence<'_>, parts: &[Part]) -> Vec<Diagnosis> {
+    worst_first(evidence, parts)
+        .filter_map(|scope| causes::diagnose(&scope, &search(&scope)))
+        .take(FINDINGS_MAX)
+        .collect()
+}
+
+fn worst_first<'a>(evidence: Evidence<'a>, parts: &'a [Part]) -> impl Iterator<Item = Scope<'a>> {
+    let mut parts: Vec<_> = parts.iter().collect();
+    parts.sort_by_key(|part| part.outcome);
+    parts.into_iter().map(move |part| Scope::new(evidence, part))
+}
+
+fn search(scope: &Scope<'_>) -> Vec<(Cause, Finding)> {
+    let has_passed = scope.part.outcome == TestOutcome::Passed;
+    // A test that passes undisturbed has done what it meant to do.
+    if has_passed && scope.disturbances.is_empty() {
+        return Vec::new();
+    }
+    let run =
+        |(cause, search): (Cause, Search)| Vec::from_iter(search(scope).into_iter().map(|it| (cause, it)));
+    let mut found = run((Cause::ClientLimit, limits::reached));
+    let mut harms: Vec<_> = HARMS.into_iter().flat_map(run).collect();
+    // These would blame the program for what its library does.
+    harms.retain(|(_, harm)| found.iter().all(|(_, limit)| limit.steps != harm.steps));
+    found.append(&mut harms);
+    if found.is_empty() && !has_passed {
+        return CIRCUMSTANCES.into_iter().map(run).find(|found| !found.is_empty()).unwrap_or_default();
+    }
+    found
 }
 
 fn finding(text: String, hint: impl Into<String>, steps: impl IntoIterator<Item = usize>) -> Finding {
