@@ -4,6 +4,7 @@ mod advice;
 mod child;
 mod control;
 mod defaults;
+mod interruption;
 mod junit;
 mod page;
 mod search;
@@ -24,6 +25,7 @@ use highwater_core::config::ConfigMap;
 use highwater_report::CliError;
 use highwater_test::access::Account;
 use highwater_test::{Selector, Setup, Timeline};
+use interruption::Interruption;
 use page::Page;
 use secured::ClientSettings;
 use std::ffi::OsString;
@@ -206,9 +208,21 @@ pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError
     let args = &TestArgs { client_variables: clients.variables, ..args };
     let limit_of_replay = setup.timeout_ms.map(Duration::from_millis);
     let limit = args.timeout.unwrap_or(Limit::Of(limit_of_replay.unwrap_or(FIRST_LIMIT)));
-    let trials = Trials { args, limit, keeps_output: args.seeds.is_some() || output.is_json() };
+    let interruption = args.seeds.is_some().then(Interruption::listen).transpose()?;
+    let trials = Trials {
+        args,
+        limit,
+        interruption: interruption.as_ref(),
+        keeps_output: args.seeds.is_some() || output.is_json(),
+    };
     let (verdict, code, page) = match args.seeds.clone() {
-        Some(seeds) => (search::run(trials, &setup, seeds)?, 1, None),
+        Some(seeds) => {
+            let verdict = trials.unless_interrupted(search::run(trials, &setup, seeds))?;
+            match trials.interruption.and_then(Interruption::exit_code) {
+                Some(code) => (Verdict { passed: false, interrupted: true, ..verdict }, code, None),
+                None => (verdict, 1, None),
+            }
+        }
         None => once(trials, &setup)?,
     };
     // The verdict comes first: it must not get lost with a report that cannot be written.

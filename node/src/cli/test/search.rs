@@ -146,13 +146,13 @@ impl Sweep<'_> {
         for attempt in 1..=FAILURES_MAX {
             let mut tried = self.try_seeds(&seeds)?;
             if !args.no_shrink {
-                self.explain(&mut tried)?;
+                self.trials.unless_interrupted(self.explain(&mut tried))?;
             }
-            let last = tried.last().expect("the range has a seed");
+            let Some(last) = tried.last() else { break };
             let repeats_badly = last.verdict.replays_failed.is_some_and(|failed| failed < REPLAYS);
             seeds.start = last.seed + 1;
             outcomes.append(&mut tried);
-            if !repeats_badly || seeds.is_empty() || attempt == FAILURES_MAX {
+            if !repeats_badly || seeds.is_empty() || self.trials.is_interrupted() || attempt == FAILURES_MAX {
                 break;
             }
             note("some replays pass; trying further seeds for a failure that repeats better");
@@ -166,7 +166,7 @@ impl Sweep<'_> {
         for Outcome { seed, verdict, .. } in outcomes {
             let cause = verdict.diagnosis.as_ref().map(|it| it.cause);
             if !verdict.passed && explained.insert((cause, verdict.failed_tests.clone())) {
-                *verdict = self.shrinker(*seed).explain(std::mem::take(verdict))?;
+                self.shrinker(*seed).explain(verdict)?;
             }
         }
         Ok(())
@@ -190,7 +190,8 @@ impl Sweep<'_> {
         };
         thread::scope(|scope| {
             let jobs: Vec<_> = seeds.clone().take(args.jobs()).map(|_| scope.spawn(job)).collect();
-            jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
+            jobs.into_iter()
+                .try_for_each(|job| self.trials.unless_interrupted(job.join().expect("a job does not panic")))
         })?;
         let mut outcomes = std::mem::take(&mut *outcomes.lock());
         outcomes.sort_by_key(|outcome| outcome.seed);

@@ -24,16 +24,17 @@ impl Shrinker<'_> {
         Verdict::with_replay(self.trials.args, trial, self.seed, &self.setup(troubles))
     }
 
-    pub(super) fn explain(&self, mut failure: Verdict) -> Result<Verdict, CliError> {
+    /// After an error, `failure` still agrees with its saved files.
+    pub(super) fn explain(&self, failure: &mut Verdict) -> Result<(), CliError> {
         if failure.troubles.is_empty() {
-            return Ok(failure);
+            return Ok(());
         }
         if failure.troubles.len() > 1 {
             note(format!("looking for faults of seed {} that the failure does not need", self.seed));
             let (tests, all) = (failure.failed_tests.clone(), failure.troubles.clone());
             let mut still_fails = |fewer: Vec<Fault>| {
                 let Some(trial) = self.fails_twice(&fewer, &tests)? else { return Ok(None) };
-                failure = self.save(&trial, &fewer)?;
+                *failure = self.save(&trial, &fewer)?;
                 Ok::<_, CliError>(Some(failure.troubles.clone()))
             };
             // Troubles of other tests are hardly ever needed, and a large suite has many.
@@ -48,7 +49,8 @@ impl Shrinker<'_> {
             tell("a replay", &again);
             replays_failed += u32::from(!again.has_passed());
         }
-        Ok(Verdict { replays_failed: Some(replays_failed), ..failure })
+        failure.replays_failed = Some(replays_failed);
+        Ok(())
     }
 
     /// One failure may be luck, and would leave a replay that seldom fails. A failure of other tests is another failure.

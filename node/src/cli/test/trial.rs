@@ -1,6 +1,7 @@
 //! One run of the command against one fresh cluster.
 
 use super::child::{End, Family};
+use super::interruption::Interruption;
 use super::page::Page;
 use super::supervisor::Supervisor;
 use super::values::Limit;
@@ -25,6 +26,8 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 pub(super) struct Trials<'a> {
     pub(super) args: &'a TestArgs,
     pub(super) limit: Limit,
+    /// Only a sweep has one.
+    pub(super) interruption: Option<&'a Interruption>,
     /// If not, the command has this process's input and output.
     pub(super) keeps_output: bool,
 }
@@ -42,12 +45,26 @@ pub(super) struct Trial {
 }
 
 impl Trials<'_> {
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.interruption.and_then(Interruption::exit_code).is_some()
+    }
+
+    /// A run that is interrupted ends with an error. This drops it, so that the results of earlier runs are kept.
+    pub(super) fn unless_interrupted<T: Default>(&self, result: Result<T, CliError>) -> Result<T, CliError> {
+        if self.is_interrupted() { Ok(result.unwrap_or_default()) } else { result }
+    }
+
+    fn check_interruption(&self) -> Result<(), CliError> {
+        if self.is_interrupted() { Err(CliError::new("the sweep is interrupted")) } else { Ok(()) }
+    }
+
     pub(super) fn run(&self, setup: &Setup) -> Result<Trial, CliError> {
         self.run_with(setup, &setup.nearest_options())
     }
 
     /// Clusters that the command starts with release 547a25a of our packages get `older`.
     pub(super) fn run_with(&self, setup: &Setup, older: &Options) -> Result<Trial, CliError> {
+        self.check_interruption()?;
         let began = Instant::now();
         let mut cluster = Cluster::start_from(setup.clone()).map_err(CliError::new)?;
         cluster.keep_quiet();
@@ -99,11 +116,19 @@ impl Trials<'_> {
         };
         let supervisors: Vec<_> = args.services.iter().map(supervise).collect();
         let mut family = Family::start(command, output.is_none() && io::stdin().is_terminal())?;
+        let interrupted = async {
+            match self.interruption {
+                Some(interruption) => interruption.wait().await,
+                None => std::future::pending().await,
+            }
+        };
         let end = tokio::select! {
             biased;
+            () = interrupted => family.wait(Some(Duration::ZERO)).await,
             (error, ..) = async { select_all(supervisors).await }, if !args.services.is_empty() => Err(error),
             end = family.wait(self.limit.time()) => end,
         };
+        self.check_interruption()?;
         Ok((end?, family))
     }
 }

@@ -20,6 +20,8 @@ const NAMES_SHOWN: usize = 10;
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Verdict {
     pub(super) passed: bool,
+    /// Whether a signal has ended the sweep early.
+    pub(super) interrupted: bool,
     /// Only those in which a trouble happened.
     pub(super) seeds_passed: u64,
     pub(super) seeds_without_trouble: Vec<u64>,
@@ -220,6 +222,9 @@ impl fmt::Display for Verdict {
         }
         for failure in &self.more_failures {
             write!(f, "\n{}", Failure(failure))?;
+        }
+        if self.interrupted {
+            writeln!(f, "\nThe sweep was interrupted. Only finished seeds count.")?;
         }
         let Some(tried) = &self.tried else { return Ok(()) };
         write!(f, "{}{tried}", if has_failed_run { "\n" } else { "" })?;

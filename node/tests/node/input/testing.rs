@@ -181,3 +181,18 @@ fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
     let none = test(dir.path(), "--seeds 0 --only topic=odrers", "echo pizza | $0 produce orders");
     assert!(none.err.contains("leave no request"), "{}", none.err);
 }
+
+#[test]
+fn an_interrupted_sweep_groups_the_seeds_that_it_has_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--topic orders --seeds 0..9 --keep-going --without delay,refuse,kill-node";
+    let script = "echo >>runs; runs=$(wc -l <runs); [ $runs = 5 ] && kill $PPID && sleep 600
+                  echo pizza | $0 produce orders; [ $runs -le 2 ]";
+    let swept = test(dir.path(), flags, script);
+    assert_eq!(swept.code, Some(143), "{}", swept.err);
+    for words in
+        ["was interrupted", "2 seeds fail", "Seeds 0, 1: no finding.", "Read highwater-test/seed-0.log"]
+    {
+        assert!(swept.out.contains(words), "{}", swept.out);
+    }
+}
