@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from highwater import Cluster, HighwaterError
 
 if TYPE_CHECKING:
     from typing import Self
 
-__all__ = ["KafkaContainer"]
+__all__ = ["KafkaContainer", "RedpandaContainer", "wait_for_logs"]
 
 # These variables connect the broker to its container, to other nodes or to Java. A test cluster needs none of them.
 _WIRING = re.compile(
@@ -23,6 +24,7 @@ _USE_OWN_SECURITY = "use with_tls() or with_login(user, password), and give clie
 
 _NO_NETWORK = "the cluster listens on 127.0.0.1, where containers cannot reach it"
 _NO_FILES = "there is no container, and the cluster reads no files; use with_env for its settings"
+_USE_OWN_WAIT = "import wait_for_logs from highwater.kafka"
 _WHY_NOT = {
     "with_network": _NO_NETWORK,
     "with_volume_mapping": _NO_FILES,
@@ -34,8 +36,8 @@ _WHY_NOT = {
     "with_command": "there is no container; use with_env for the cluster's settings",
     "with_cluster_id": "a test cluster draws its own id, which an admin client can read",
     "exec": "there is no container; use cluster.create_topic or an admin client",
-    "get_logs": "a test cluster writes no log; see cluster.timeline()",
-    "get_wrapped_container": "there is no container; cluster.kill, restart, cut and heal break the broker",
+    "get_logs": "a test cluster writes no log; see cluster.timeline(), and " + _USE_OWN_WAIT,
+    "get_wrapped_container": "there is no container; use cluster.kill, restart, cut or heal, and " + _USE_OWN_WAIT,
     "get_docker_client": "there is no container; cluster.kill, restart, cut and heal break the broker",
 }
 
@@ -68,7 +70,7 @@ class KafkaContainer:
     def cluster(self) -> Cluster:
         """The cluster behind it, which has the faults and the timeline."""
         if self._cluster is None:
-            raise HighwaterError("the KafkaContainer does not run: call start() first")
+            raise HighwaterError(f"the {type(self).__name__} does not run: call start() first")
         return self._cluster
 
     @property
@@ -138,11 +140,39 @@ class KafkaContainer:
     def __getattr__(self, name: str) -> NoReturn:
         if name in _WHY_NOT:
             raise _UnsupportedError(f"{name} cannot work: {_WHY_NOT[name]}")
-        raise AttributeError(f"Highwater's KafkaContainer has no attribute {name!r}")
+        raise AttributeError(f"Highwater's {type(self).__name__} has no attribute {name!r}")
 
     def _check_port(self, port: int | str) -> None:
         if str(port).removesuffix("/tcp") not in (str(self.port), "9092"):
             raise HighwaterError(f"nothing listens for port {port}: a test cluster has only Kafka's, {self.port}")
+
+
+class RedpandaContainer(KafkaContainer):
+    """The same with the address of the schema registry, as Testcontainers' class for Redpanda has it."""
+
+    redpanda_port = 9092
+    schema_registry_port = 8081
+
+    def __init__(self, image: str = "redpandadata/redpanda", **kwargs: Any) -> None:
+        super().__init__(image, self.redpanda_port, **kwargs)
+
+    def get_schema_registry_address(self) -> str:
+        return self.cluster.schema_registry
+
+    def get_exposed_port(self, port: int | str) -> int:
+        if str(port).removesuffix("/tcp") == str(self.schema_registry_port):
+            return int(self.get_schema_registry_address().rpartition(":")[2])
+        return super().get_exposed_port(port)
+
+
+def wait_for_logs(container: object, *args: object, **kwargs: object) -> float:
+    """Returns at once for a started cluster, which is ready. Other containers go to Testcontainers' function."""
+    if not isinstance(container, KafkaContainer):
+        original = importlib.import_module("testcontainers.core.waiting_utils").wait_for_logs
+        return float(original(container, *args, **kwargs))
+    if container.status != "running":
+        raise HighwaterError("there is nothing to wait for: call start() first")
+    return 0.0
 
 
 class _UnsupportedError(HighwaterError, AttributeError):

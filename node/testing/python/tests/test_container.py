@@ -1,11 +1,14 @@
 """The class that takes the place of Testcontainers' one."""
 
 import socket
+import sys
+from http.client import HTTPConnection
+from types import SimpleNamespace
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from highwater import HighwaterError
-from highwater.kafka import KafkaContainer
+from highwater.kafka import KafkaContainer, RedpandaContainer, wait_for_logs
 
 
 def test_variables_become_settings_and_those_of_docker_are_left_out() -> None:
@@ -34,3 +37,23 @@ def test_what_cannot_work_says_why() -> None:
         KafkaContainer().with_env("KAFKA_NUM_PARTITONS", "4").start()
     with pytest.raises(HighwaterError, match="port 2181"):
         KafkaContainer().get_exposed_port(2181)
+
+
+def test_redpanda_has_a_schema_registry_and_needs_no_wait() -> None:
+    with RedpandaContainer() as redpanda:
+        assert wait_for_logs(redpanda, "Started", timeout=5) == 0
+        host, port = redpanda.get_container_host_ip(), redpanda.get_exposed_port(8081)
+        assert redpanda.get_schema_registry_address() == f"http://{host}:{port}"
+        assert redpanda.get_bootstrap_server() == f"{host}:{redpanda.get_exposed_port(9092)}"
+        registry = HTTPConnection(host, port)
+        registry.request("GET", "/subjects")
+        assert registry.getresponse().read() == b"[]"
+        registry.close()
+    with pytest.raises(HighwaterError, match="call start"):
+        wait_for_logs(redpanda, "Started")
+
+
+def test_testcontainers_still_waits_for_other_containers(monkeypatch: pytest.MonkeyPatch) -> None:
+    original = SimpleNamespace(wait_for_logs=lambda container, predicate, timeout: timeout)
+    monkeypatch.setitem(sys.modules, "testcontainers.core.waiting_utils", original)
+    assert wait_for_logs(object(), "ready", timeout=7) == 7
