@@ -99,6 +99,17 @@ impl<'a> ListenerSettings<'a> {
         Self { mechanism: Some(mechanism), ..self }
     }
 
+    /// The settings of another listener of the same node.
+    #[must_use]
+    pub const fn of(self, listener: &'a str) -> Self {
+        Self::new(self.layers, listener)
+    }
+
+    /// Whether somebody has set it for this listener alone.
+    pub fn has_own(self, name: &str) -> bool {
+        self.find(name).is_some_and(|(full_name, _)| full_name != name)
+    }
+
     /// The name under which a setting applies to nothing else.
     pub fn own_name(self, name: &str) -> String {
         let mechanism = self.mechanism.map(|mechanism| format!("{}.", mechanism.name())).unwrap_or_default();

@@ -20,6 +20,7 @@ use rustls::{
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const CHECKED: &str = "loading has checked that a cipher fits a version";
 
 /// Whose certificates count as those of nodes, beside those with the node's own subject. Clients may have the same issuer.
@@ -41,15 +42,27 @@ pub enum Role {
     Client,
     /// A listener for clients, or the admin port.
     Listener,
+    /// An HTTP port that requests certificates, and judges them as the listener of this name does.
+    TrustingAs(String),
     /// A node towards other nodes, in both directions.
     Node(Nodes),
 }
 
 impl Role {
+    /// The settings that name the trust store.
+    fn trusting<'a>(&'a self, settings: ListenerSettings<'a>) -> ListenerSettings<'a> {
+        match self {
+            Self::TrustingAs(listener) => settings.of(listener),
+            Self::Client | Self::Listener | Self::Node(_) => settings,
+        }
+    }
+
     fn client_auth(&self, settings: ListenerSettings<'_>) -> ClientAuth {
         match self {
             Self::Client => ClientAuth::None,
             Self::Listener => settings.client_auth(),
+            Self::TrustingAs(_) if settings.has_own("ssl.client.auth") => settings.client_auth(),
+            Self::TrustingAs(_) => ClientAuth::Requested,
             Self::Node(nodes) if nodes.must_log_in => ClientAuth::None,
             Self::Node(_) => ClientAuth::Required,
         }
@@ -88,7 +101,7 @@ impl Tls {
             return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
         }
         let client_auth = role.client_auth(settings);
-        let trust_store = Store::load(settings, &TRUSTED)?;
+        let trust_store = Store::load(role.trusting(settings), &TRUSTED)?;
         // Anybody gets a certificate of a public authority for admin.example.org, which a rule may shorten to admin.
         let needs_whole_names = trust_store.is_none() && matches!(role, Role::Node(_));
         let (trusted, trust_origin) = match trust_store {
@@ -113,11 +126,12 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         let versions = versions(settings)?;
-        let rules = match settings.text("ssl.principal.mapping.rules") {
+        let naming = if settings.has_own(MAPPING_RULES) { settings } else { role.trusting(settings) };
+        let rules = match naming.text(MAPPING_RULES) {
             Some(rules) if !needs_whole_names => MappingRules::parse(rules),
             _ => MappingRules::parse("DEFAULT"),
         };
-        let tickets = matches!(role, Role::Listener).then(crate::tickets).transpose();
+        let tickets = matches!(role, Role::Listener | Role::TrustingAs(_)).then(crate::tickets).transpose();
         let tls = Arc::new(Self {
             tickets: tickets.map_err(|error| format!("no key for session tickets: {error}"))?,
             role,
@@ -133,7 +147,7 @@ impl Tls {
             checks_host: settings
                 .text("ssl.endpoint.identification.algorithm")
                 .is_some_and(|name| name != "none"),
-            rules: rules.map_err(|why| format!("ssl.principal.mapping.rules: {why}"))?,
+            rules: rules.map_err(|why| format!("{MAPPING_RULES}: {why}"))?,
         });
         if let Role::Node(_) = tls.role {
             tls.check_own()?;
@@ -297,7 +311,7 @@ pub struct Renewable(Mutex<(Arc<Tls>, Vec<Option<Secret>>)>);
 impl Renewable {
     /// As [`Tls::load`].
     pub fn load(settings: ListenerSettings<'_>, role: Role) -> Result<Self, String> {
-        let sources = sources(settings);
+        let sources = sources(settings, &role);
         Ok(Self(Mutex::new((Tls::load(settings, role)?, sources))))
     }
 
@@ -308,7 +322,7 @@ impl Renewable {
 
     /// Loads again if anything has changed, and says whether it has. After an error the old keys stay. Blocks.
     pub fn renew(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
-        let sources = sources(settings);
+        let sources = sources(settings, &self.current().role);
         if self.0.lock().1 == sources {
             return Ok(false);
         }
@@ -319,7 +333,15 @@ impl Renewable {
 }
 
 /// All that a load depends on. Contents are compared, because copies and links may keep the time of a file.
-fn sources(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
+fn sources(settings: ListenerSettings<'_>, role: &Role) -> Vec<Option<Secret>> {
+    let mut sources = sources_of_listener(settings);
+    if let Role::TrustingAs(listener) = role {
+        sources.extend(sources_of_listener(settings.of(listener)));
+    }
+    sources
+}
+
+fn sources_of_listener(settings: ListenerSettings<'_>) -> Vec<Option<Secret>> {
     let names = highwater_core::config::BROKER
         .definitions()
         .map(|definition| definition.name)

@@ -120,8 +120,8 @@ impl Keys {
         keys.weaker_controllers = door.of_controllers.map(|protocol| (addresses, protocol));
         keys.admin = Self::of_admin(config)?;
         if config.doors.row(&Port::Schemas).is_some_and(|door| door.has_tls) {
-            keys.schemas =
-                Some(Certified::load(config, "the schema registry", SCHEMAS_LISTENER, Role::Listener)?);
+            let role = config.doors.schemas.trusts_as.clone().map_or(Role::Listener, Role::TrustingAs);
+            keys.schemas = Some(Certified::load(config, "the schema registry", SCHEMAS_LISTENER, role)?);
         }
         Ok(keys)
     }

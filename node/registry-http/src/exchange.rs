@@ -1,8 +1,9 @@
 //! One request and its response.
 
-use crate::{Client, RegistryPort, headers};
+use crate::{RegistryPort, headers};
 use bytes::Bytes;
 use highwater_broker::schemas::{SchemaCall, Schemas};
+use highwater_broker::security::HttpClient;
 use highwater_core::security::ANONYMOUS;
 use highwater_net_tcp::Seat;
 use highwater_registry::{BODY_BYTES_MAX, Code, Problem, Request, Response};
@@ -24,7 +25,7 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 impl RegistryPort {
     pub(crate) async fn exchange(
         &self,
-        client: &Client,
+        client: &HttpClient,
         seat: Option<&Seat>,
         request: hyper::Request<Incoming>,
     ) -> hyper::Response<Full<Bytes>> {
@@ -59,7 +60,7 @@ impl RegistryPort {
         &self,
         schemas: &Arc<Schemas>,
         runtime: &Handle,
-        client: &Client,
+        client: &HttpClient,
         seat: Option<&Seat>,
         head: &Parts,
         body: &mut Incoming,
@@ -93,25 +94,18 @@ impl RegistryPort {
         &self,
         schemas: &Arc<Schemas>,
         runtime: &Handle,
-        client: &Client,
+        client: &HttpClient,
         headers: &HeaderMap,
     ) -> Result<Arc<str>, Problem> {
+        let access = &self.entry.access;
+        if !access.needs_login && client.certified.is_none() {
+            return Ok(ANONYMOUS.into());
+        }
         // Where nobody logs in, a password that a client was given for another registry does no harm.
-        if self.entry.needs_login
-            && let Some(credentials) = headers::credentials(headers)?
-        {
-            let (schemas, listeners, host) = (schemas.clone(), self.entry.listeners.clone(), client.host);
-            let login = runtime.spawn(async move { schemas.log_in(&listeners, host, credentials).await });
-            return login.await.map_err(|_| node_is_gone())?;
-        }
-        match &client.certified {
-            Some(user) => Ok(format!("User:{user}").into()),
-            None if self.entry.needs_login => {
-                let message = "The schema registry needs credentials: a user of the broker with its password (Basic), or a token (Bearer).";
-                Err(Problem::new(Code::Unauthenticated, message))
-            }
-            None => Ok(ANONYMOUS.into()),
-        }
+        let credentials = if access.needs_login { headers::credentials(headers)? } else { None };
+        let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
+        let login = runtime.spawn(async move { schemas.log_in(&access, &client, credentials).await });
+        login.await.map_err(|_| node_is_gone())?
     }
 
     /// Memory is taken as the bytes arrive, so that a length alone holds none.

@@ -9,7 +9,9 @@
 mod exchange;
 mod headers;
 
+use highwater_broker::config::HttpAccess;
 use highwater_broker::schemas::Schemas;
+use highwater_broker::security::HttpClient;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::{AcceptTrouble, Listen, Lobby, Seat, Stream, contained};
 use hyper::server::conn::http1;
@@ -42,10 +44,8 @@ pub type FindRegistry = Box<dyn Fn() -> Option<(Arc<Schemas>, Handle)> + Send + 
 /// Who gets in.
 #[derive(Clone, Debug, Default)]
 pub struct Entry {
-    /// Whether a client without a password, a token or a certificate is refused. If not, it is `User:ANONYMOUS`.
-    pub needs_login: bool,
-    /// The listeners whose users may log in.
-    pub listeners: Vec<String>,
+    /// What clients must show.
+    pub access: HttpAccess,
     /// Whether the port is bound to loopback, so that no other name can honestly lead to it.
     pub is_local: bool,
 }
@@ -62,15 +62,6 @@ impl fmt::Debug for RegistryPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("RegistryPort").field(&self.entry).finish()
     }
-}
-
-/// The other end of a connection.
-#[derive(Clone, Debug)]
-pub struct Client {
-    /// Where it is.
-    pub host: IpAddr,
-    /// The user that its certificate names.
-    pub certified: Option<String>,
 }
 
 impl RegistryPort {
@@ -95,7 +86,7 @@ impl RegistryPort {
     async fn meet(self: Arc<Self>, mut stream: impl Stream, host: IpAddr, seat: Arc<Seat>) {
         match timeout(HANDSHAKE_MAX, std::future::poll_fn(|cx| stream.poll_handshake(cx))).await {
             Ok(Ok(certified)) => {
-                self.converse(stream, Client { host: host.to_canonical(), certified }, Some(seat)).await;
+                self.converse(stream, HttpClient { host: host.to_canonical(), certified }, Some(seat)).await;
             }
             Ok(Err(error)) => self.tell_failed_handshake(host, &error),
             Err(error) => self.tell_failed_handshake(host, &error),
@@ -106,7 +97,7 @@ impl RegistryPort {
     pub async fn attend(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        client: Client,
+        client: HttpClient,
     ) {
         self.converse(stream, client, None).await;
     }
@@ -114,7 +105,7 @@ impl RegistryPort {
     async fn converse(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        client: Client,
+        client: HttpClient,
         seat: Option<Arc<Seat>>,
     ) {
         let (host, begun) = (client.host, Notify::new());

@@ -6,8 +6,10 @@ use crate::access::{Access, TlsAcceptor};
 use crate::nodes::LISTENER;
 use crate::world::listen;
 use crate::{Error, World};
+use highwater_broker::config::{HttpAccess, SCHEMAS_LISTENER};
+use highwater_broker::security::HttpClient;
 use highwater_net_tcp::ACCEPT_BACKOFF;
-use highwater_registry_http::{Client, Entry, RegistryPort};
+use highwater_registry_http::{Entry, RegistryPort};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -19,8 +21,15 @@ pub(crate) async fn open(world: World, access: Access) -> Result<String, Error> 
         let running = world.shared.reachable().into_iter().next()?;
         Some((running.node.schemas().clone(), running.host))
     };
-    let entry =
-        Entry { needs_login: access.login.is_some(), listeners: vec![LISTENER.to_owned()], is_local: true };
+    let entry = Entry {
+        access: HttpAccess {
+            port: SCHEMAS_LISTENER,
+            needs_login: access.login.is_some(),
+            listeners: vec![LISTENER.to_owned()],
+            trusts_as: None,
+        },
+        is_local: true,
+    };
     let scheme = if access.tls.is_some() { "https" } else { "http" };
     tokio::spawn(serve(listener, RegistryPort::new(Box::new(find), entry), access.tls));
     Ok(format!("{scheme}://{address}"))
@@ -32,7 +41,8 @@ async fn serve(listener: TcpListener, port: Arc<RegistryPort>, tls: Option<TlsAc
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let (port, tls, client) = (port.clone(), tls.clone(), Client { host: peer.ip(), certified: None });
+        let (port, tls, client) =
+            (port.clone(), tls.clone(), HttpClient { host: peer.ip(), certified: None });
         tokio::spawn(async move {
             stream.set_nodelay(true)?;
             match tls {

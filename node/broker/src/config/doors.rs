@@ -4,7 +4,7 @@
 //! `config explain` and the page show it.
 
 use super::node_door::{Demand, LOGIN, NodeDoor, TLS};
-use super::{AdminListener, NodeConfig};
+use super::{AdminListener, HttpAccess, NodeConfig};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::{
     ANONYMOUS, Acls, Authorizer, ClientAuth, ListenerSettings, Operation, Resource, SecurityProtocol, Subject,
@@ -79,8 +79,8 @@ pub struct Doors {
     pub nodes: NodeDoor,
     /// Whether the page stays shut without a password, also to this machine.
     pub page_needs_password: bool,
-    /// Whether the schema registry answers only to users with a password, a token or a certificate.
-    pub schemas_need_login: bool,
+    /// Who gets in at the schema registry.
+    pub schemas: HttpAccess,
     /// Whether some client must log in, or ACLs limit what clients do.
     limits_clients: bool,
 }
@@ -111,16 +111,11 @@ impl Doors {
         };
         rows.push(node_door(config, &nodes));
         rows.extend(admin_doors(config, page_needs_password));
+        let names = config.listeners.iter().map(|listener| listener.name.clone()).collect();
         // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
-        let schemas_need_login = listeners_that_ask > 0;
-        rows.extend(schemas_door(config, schemas_need_login));
-        Self {
-            rows,
-            nodes,
-            page_needs_password,
-            schemas_need_login,
-            limits_clients: has_acls || listeners_that_ask > 0,
-        }
+        let schemas = HttpAccess::of(fixed, SCHEMAS_LISTENER, names, listeners_that_ask > 0);
+        rows.extend(schemas_door(config, &schemas));
+        Self { rows, nodes, page_needs_password, schemas, limits_clients: has_acls || listeners_that_ask > 0 }
     }
 
     /// The row of a port, if the node has it.
@@ -194,16 +189,23 @@ fn client_door(fixed: &ConfigMap, listener: &super::Listener, proof: Option<Stri
     door_of_users(fixed, Port::Clients(listener.name.clone()), listener.bind.to_string(), has_tls, proof)
 }
 
-fn schemas_door(config: &NodeConfig, needs_login: bool) -> Option<DoorRow> {
+fn schemas_door(config: &NodeConfig, access: &HttpAccess) -> Option<DoorRow> {
     let fixed = &config.fixed;
     let address = config.schemas.as_ref()?.to_string();
     let has_tls = fixed.get("highwater.schemas.tls").is_some_and(|value| value == "true");
-    let needs_certificate =
-        has_tls && ListenerSettings::fixed(fixed, SCHEMAS_LISTENER).client_auth() == ClientAuth::Required;
-    let proof = if needs_certificate {
+    let settings = ListenerSettings::fixed(fixed, SCHEMAS_LISTENER);
+    let proofs = access.proofs(settings);
+    let needs_certificate = has_tls && settings.client_auth() == ClientAuth::Required;
+    let proof = if needs_certificate && proofs.certificate {
         Some("clients with a trusted certificate".to_owned())
+    } else if !access.needs_login {
+        None
+    } else if has_tls {
+        Some(format!("the users of the listeners, with {}", proofs.in_words()))
+    } else if proofs.credentials.is_empty() {
+        Some("nobody, until highwater.schemas.tls=true lets clients show their certificates".to_owned())
     } else {
-        needs_login.then(|| "the users of the listeners, with a password or a token".to_owned())
+        Some("the users of the listeners, with a password or a token".to_owned())
     };
     Some(door_of_users(fixed, Port::Schemas, address, has_tls, proof))
 }

@@ -14,12 +14,12 @@ mod cache;
 mod peers;
 mod work;
 
-use crate::config::schemas_listener;
+use crate::config::{HttpAccess, schemas_listener};
 use crate::controller::ControllerCell;
 use crate::partition::Shell;
 use crate::registration::Membership;
 use crate::runtime::clock::Clock;
-use crate::security::{HttpCredentials, NodeSecurity};
+use crate::security::{HttpClient, HttpCredentials, NodeSecurity};
 use crate::view::View;
 use bytes::Bytes;
 use cache::Cache;
@@ -194,15 +194,15 @@ impl Schemas {
         (response.status, response.body)
     }
 
-    /// The user that an HTTP client has proved to be, by the logins that these listeners have.
+    /// The user that an HTTP client has proved to be.
     pub async fn log_in(
         &self,
-        listeners: &[String],
-        host: IpAddr,
-        credentials: HttpCredentials,
+        access: &HttpAccess,
+        client: &HttpClient,
+        credentials: Option<HttpCredentials>,
     ) -> Result<Arc<str>, Problem> {
         self.until_informed(self.clock.mono() + PATIENCE).await?;
-        self.security.log_in_over_http(&self.shell.patterns, listeners, host, credentials).await
+        self.security.identify_over_http(&self.shell.patterns, access, client, credentials).await
     }
 
     /// Counts a response for the metrics.

@@ -3,11 +3,12 @@
 //! Every request brings its credentials again, so the removal of a user or a password holds at once.
 
 use super::NodeSecurity;
+use crate::config::HttpAccess;
 use crate::runtime::turns::{Steps, Turns, Unfinished};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::security::sasl::{Exchange, Mechanism, Realm, Step};
 use highwater_core::security::scram::{Credential, Hash};
-use highwater_core::security::{Secret, quoted};
+use highwater_core::security::{ANONYMOUS, Secret, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_registry::{Code, Problem};
 use std::net::IpAddr;
@@ -28,6 +29,15 @@ impl std::fmt::Debug for HttpCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("HttpCredentials")
     }
+}
+
+/// The other end of an HTTP connection.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    /// Where it is.
+    pub host: IpAddr,
+    /// The user that its certificate names.
+    pub certified: Option<String>,
 }
 
 /// The SCRAM passwords that were right, as a quick digest beside the credential that they fit. SCRAM's own check takes milliseconds.
@@ -60,11 +70,47 @@ impl Steps for Hashing {
 }
 
 impl NodeSecurity {
-    /// The principal that these credentials prove at one of the listeners. After a failure the verdict waits, as with SASL.
-    pub(crate) async fn log_in_over_http(
+    /// The principal that a client would have at one of the listeners, with its certificate and these credentials.
+    pub(crate) async fn identify_over_http(
         &self,
         turns: &Turns,
-        listeners: &[String],
+        access: &HttpAccess,
+        client: &HttpClient,
+        credentials: Option<HttpCredentials>,
+    ) -> Result<Arc<str>, Problem> {
+        let proofs = access.proofs(self.settings(&self.view.image(), access.port));
+        let mut listeners = proofs.credentials.clone();
+        if client.certified.is_some() {
+            listeners.extend(&proofs.certified_credentials);
+        }
+        match (credentials, &client.certified) {
+            (Some(credentials), _) if !listeners.is_empty() => {
+                self.log_in_over_http(turns, &listeners, client.host, credentials).await
+            }
+            (_, Some(user)) if proofs.certificate => Ok(format!("User:{user}").into()),
+            _ if !access.needs_login => Ok(ANONYMOUS.into()),
+            _ => {
+                let mut sentences =
+                    vec![format!("This port needs the credentials of a broker user: {}.", proofs.in_words())];
+                if !listeners.is_empty() {
+                    sentences.push("Send a password as Basic, or a token as Bearer.".to_owned());
+                }
+                if client.certified.is_none() && proofs.include_certificates() {
+                    let port = access.port.to_ascii_lowercase();
+                    sentences.push(format!(
+                        "No certificate came. Clients can show one only if the node has highwater.{port}.tls=true."
+                    ));
+                }
+                Err(Problem::new(Code::Unauthenticated, sentences.join(" ")))
+            }
+        }
+    }
+
+    /// The principal that these credentials prove at one of the listeners. After a failure the verdict waits, as with SASL.
+    async fn log_in_over_http(
+        &self,
+        turns: &Turns,
+        listeners: &[&str],
         host: IpAddr,
         credentials: HttpCredentials,
     ) -> Result<Arc<str>, Problem> {
@@ -72,9 +118,7 @@ impl NodeSecurity {
         let mut offered = Vec::new();
         for listener in listeners {
             let settings = self.settings(&image, listener);
-            if settings.protocol().has_sasl {
-                offered.extend(settings.mechanisms().map(|mechanism| (listener.as_str(), mechanism)));
-            }
+            offered.extend(settings.mechanisms().map(|mechanism| (*listener, mechanism)));
         }
         let (claimed, verdict) = match &credentials {
             HttpCredentials::Basic(user, password) => {
@@ -85,7 +129,7 @@ impl NodeSecurity {
         let clock = self.view.clock().steady();
         let delays = self.attempts.lock().delays(self.view.clock().mono(), host, claimed, verdict.is_err());
         if delays > 0 {
-            let listener = listeners.first().map_or("", String::as_str);
+            let listener = listeners.first().copied().unwrap_or_default();
             let delay_ms =
                 self.settings(&image, listener).number("connection.failed.authentication.delay.ms");
             clock.sleep(Duration::from_millis(delay_ms.unsigned_abs()) * delays).await;

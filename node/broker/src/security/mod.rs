@@ -7,7 +7,7 @@ mod revocation;
 mod rights;
 
 pub use attempts::Attempts;
-pub use http::HttpCredentials;
+pub use http::{HttpClient, HttpCredentials};
 pub(crate) use login::Session;
 pub(crate) use rights::Rights;
 

@@ -197,11 +197,7 @@ impl SchemasPort {
         keys: &Keys,
         connections_max: usize,
     ) -> String {
-        let entry = Entry {
-            needs_login: config.doors.schemas_need_login,
-            listeners: config.listeners.iter().map(|listener| listener.name.clone()).collect(),
-            is_local: self.address.ip().is_loopback(),
-        };
+        let entry = Entry { access: config.doors.schemas.clone(), is_local: self.address.ip().is_loopback() };
         let (schemas, runtime) = (Arc::downgrade(node.schemas()), Handle::current());
         let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), entry);
         tokio::spawn(port.serve(TlsListen(self.listener, keys.schemas.clone()), connections_max));

@@ -88,6 +88,32 @@ async fn a_certificate_names_a_user() {
 }
 
 #[tokio::test]
+async fn a_listener_that_requires_a_certificate_and_a_password_makes_the_registry_require_both() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = secured(dir.path()).set("listener.name.sasl_ssl.ssl.client.auth=required").start();
+    let password = std::fs::read_to_string(dir.path().join("admin.password")).unwrap();
+    let login = basic("admin", password.trim());
+    let https = |user| Http::over(dial(dir.path(), user), broker.told("schemas").unwrap());
+    let (status, refusal) = https("admin").with(&login).get("/config").await;
+    assert!(status == 401 && refusal.to_string().contains("No certificate came"), "{refusal}");
+    assert_eq!(https("client-billing").get("/config").await.0, 401);
+    assert_eq!(https("client-billing").with(&login).get("/config").await.0, 200);
+}
+
+#[tokio::test]
+async fn clients_of_an_mtls_listener_get_in_under_the_names_that_they_have_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = secured(dir.path())
+        .set("listener.security.protocol.map=SASL_SSL:SSL")
+        .set("ssl.client.auth=required")
+        .set("listener.name.sasl_ssl.ssl.principal.mapping.rules=RULE:CN=billing/admin/,DEFAULT")
+        .start();
+    let https = |user| Http::over(dial(dir.path(), user), broker.told("schemas").unwrap());
+    assert_eq!(https("client-billing").register("s", 1).await, 1);
+    assert_eq!(https("admin").get("/subjects").await.0, 401);
+}
+
+#[tokio::test]
 async fn tokens_and_plain_passwords_are_those_of_the_listener() {
     const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net-tcp/security/tests/files");
     let broker = Serve::ephemeral()
