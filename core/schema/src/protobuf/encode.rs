@@ -164,6 +164,9 @@ impl<'a> Encoder<'a> {
                 self.value(field.value_type, item).map_err(|error| within(&format!("[{index}]"), error))?;
             if field.is_packed {
                 packed.value(encoded.raw());
+            } else if entry.is_some() {
+                // The entries of a map are never delimited.
+                out.field(field.number, encoded.raw());
             } else {
                 write(out, field, &encoded);
             }
@@ -276,7 +279,7 @@ impl<'a> Encoder<'a> {
 
 fn write(out: &mut Writer, field: &Field, value: &Encoded) {
     match value.raw() {
-        Raw::Bytes(bytes) if field.is_group => out.field(field.number, Raw::Group(bytes)),
+        Raw::Bytes(bytes) if field.is_delimited => out.field(field.number, Raw::Group(bytes)),
         zero if field.omits_zero && zero.is_zero() => {}
         raw => out.field(field.number, raw),
     }

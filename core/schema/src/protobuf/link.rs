@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ast::{self, FieldType, File, Label, Mistake, NUMBER_MAX, Reserved, Syntax, TypeName, join};
+use super::features::Features;
 use super::scanner::check_length;
 use super::types::{EnumId, EnumType, Field, MessageId, MessageType, Name, Type, Types, search_steps};
 use super::well_known::WellKnown;
@@ -49,13 +50,16 @@ struct Linker<'a> {
     budget: &'a mut Budget,
     file: &'a File,
     file_name: Arc<str>,
+    /// Those of the file.
+    features: Features,
     /// The full names of the types that this file has declared so far.
     declared: BTreeSet<String>,
 }
 
 impl<'a> Linker<'a> {
     fn new(types: &'a mut Types, budget: &'a mut Budget, file_name: &str, file: &'a File) -> Self {
-        Self { types, budget, file, file_name: file_name.into(), declared: BTreeSet::new() }
+        let features = Features::default().with(&file.options);
+        Self { types, budget, file, file_name: file_name.into(), features, declared: BTreeSet::new() }
     }
 
     fn name(&mut self, scope: &str, name: &str, at: usize) -> Result<Name, Mistake> {
@@ -230,6 +234,13 @@ impl<'a> Linker<'a> {
         let is_proto3 = self.file.syntax == Some(Syntax::Proto3);
         let is_message = matches!(value_type, Type::Message(_));
         let is_number = value_type.wire_type() != WireType::Bytes;
+        let features = self.features.with(&field.options);
+        let packs_by_default = features.is_packed.unwrap_or(is_proto3);
+        let is_implicit = match label {
+            None => is_proto3,
+            Some(Label::Optional) => features.is_implicit == Some(true),
+            Some(Label::Required | Label::Repeated) => false,
+        };
         let option = |name| ast::standard_option(&field.options, name);
         let name = if field.is_group() { field.name.to_ascii_lowercase() } else { field.name.clone() };
         Ok(Field {
@@ -241,8 +252,9 @@ impl<'a> Linker<'a> {
             oneof,
             default: option("default").map(str::to_owned),
             is_group: field.is_group(),
-            is_packed: is_number && option("packed").map_or(is_proto3, |packed| packed == "true"),
-            omits_zero: is_proto3 && label.is_none() && oneof.is_none() && !is_message,
+            is_delimited: field.is_group() || (is_message && features.is_delimited == Some(true)),
+            is_packed: is_number && option("packed").map_or(packs_by_default, |packed| packed == "true"),
+            omits_zero: is_implicit && oneof.is_none() && !is_message,
         })
     }
 
@@ -310,6 +322,7 @@ fn entry_field(name: &str, number: i32, value_type: Type) -> Field {
         oneof: None,
         default: None,
         is_group: false,
+        is_delimited: false,
         is_packed: false,
         omits_zero: false,
     }

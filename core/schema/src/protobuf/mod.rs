@@ -18,6 +18,7 @@ mod compare;
 mod decode;
 mod descriptor;
 mod encode;
+mod features;
 mod indexes;
 mod link;
 mod normalize;
@@ -31,6 +32,7 @@ mod warnings;
 mod well_known;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -50,7 +52,6 @@ const NAME_BYTES_MAX: usize = 1024;
 const RECORD_DEPTH_MAX: usize = 100;
 
 const EMPTY: &str = "the schema is empty";
-const NO_EDITIONS: &str = "Protobuf's editions are not supported: use `syntax = \"proto3\";` or \"proto2\"";
 
 /// A parsed Protobuf schema. [`Schema`](crate::Schema) describes the methods.
 pub struct ProtobufSchema {
@@ -159,6 +160,14 @@ impl ProtobufSchema {
         payload.append(&mut encode::encode(&self.types, message, json)?);
         Ok(payload)
     }
+}
+
+/// The files that a schema imports, each once, without the built-in ones.
+pub fn imports(text: &str) -> Result<Vec<String>, Invalid> {
+    crate::limits::check_sizes(text, &[])?;
+    let mut seen = BTreeSet::new();
+    let paths = Document::read(text)?.file.imports.into_iter().map(|import| import.path);
+    Ok(paths.filter(|path| builtin::types().file(path).is_none() && seen.insert(path.clone())).collect())
 }
 
 /// A file, and the text into which its offsets point.

@@ -91,12 +91,15 @@ impl Normalizer<'_> {
         sort_reserved(&mut message.reserved);
         self.options(scope, &mut message.options)?;
         self.fields(scope, &mut message.fields)?;
-        message.oneofs.retain(|oneof| !oneof.fields.is_empty());
+        // Confluent does not count groups as the fields of a oneof, here and in the order below.
+        message.oneofs.retain(|oneof| !oneof.fields.iter().all(Field::is_group));
         for oneof in &mut message.oneofs {
             self.options(scope, &mut oneof.options)?;
             self.fields(scope, &mut oneof.fields)?;
         }
-        message.oneofs.sort_by_key(|oneof| oneof.fields[0].number);
+        message.oneofs.sort_by_key(|oneof| {
+            oneof.fields.iter().find(|field| !field.is_group()).map(|field| field.number)
+        });
         for mut statement in take(&mut message.extensions) {
             self.options(scope, &mut statement.options)?;
             for range in statement.ranges {

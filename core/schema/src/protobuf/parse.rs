@@ -1,12 +1,15 @@
 //! The grammar of `.proto` files. It takes what Confluent's registry takes, which is more than `protoc` does.
 
+use super::NESTING_MAX;
 use super::ast::{
     Enum, EnumValue, Extend, Extensions, Field, FieldType, File, Import, ImportKind, Label, Message, Method,
     Mistake, NUMBER_MAX, Oneof, Payload, Range, Reserved, Scalar, Service, Setting, Syntax, TypeName, Value,
     standard_option,
 };
 use super::scanner::{Scanner, is_word_byte};
-use super::{NESTING_MAX, NO_EDITIONS};
+
+const NO_EDITIONS: &str = "Protobuf's editions are not supported as text: send the file's descriptor in Base64, \
+                           as serializers do, or use `syntax = \"proto3\";` or \"proto2\"";
 
 pub(super) fn parse(text: &str) -> Result<File, Mistake> {
     Parser { scanner: Scanner::new(text), is_proto3: false }.file()
@@ -161,7 +164,10 @@ impl Parser<'_> {
         self.keyword("extend");
         let at = self.scanner.offset();
         let extendee = self.scanner.dotted_name("the name of a message")?;
-        Ok(Extend { extendee, at, fields: self.fields(Place::Extend)? })
+        let mut fields = self.fields(Place::Extend)?;
+        // Confluent takes a group here, and leaves it out of the stored text. Records show it by its number.
+        fields.retain(|field| !field.is_group());
+        Ok(Extend { extendee, at, fields })
     }
 
     fn fields(&mut self, place: Place) -> Result<Vec<Field>, Mistake> {
@@ -200,8 +206,8 @@ impl Parser<'_> {
             Some("a map takes no label")
         } else if is_map && matches!(place, Place::Oneof | Place::Extend) {
             Some("a map cannot stand in a oneof or be an extension")
-        } else if is_group && matches!(place, Place::Group | Place::Extend) {
-            Some("a group inside a group or an `extend` is not supported")
+        } else if is_group && place == Place::Group {
+            Some("a group inside a group is not supported as text: send the file's descriptor in Base64")
         } else if place == Place::Oneof && label.is_some() {
             Some("a field of a oneof takes no label")
         } else if self.is_proto3 && label == Some(Label::Required) {

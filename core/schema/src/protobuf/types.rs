@@ -121,6 +121,8 @@ pub(super) struct Field {
     pub oneof: Option<usize>,
     pub default: Option<String>,
     pub is_group: bool,
+    /// Whether it is written as a group is. In an edition, any message can be.
+    pub is_delimited: bool,
     pub is_packed: bool,
     /// Whether writers leave out a zero or an empty text, as they do for proto3's plain fields.
     pub omits_zero: bool,

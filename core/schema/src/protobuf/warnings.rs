@@ -126,12 +126,15 @@ impl Search<'_> {
     /// `is_compared` says whether the verdict looks at this field. What it refuses needs no warning.
     fn field(&mut self, path: &str, old: &Field, new: &Field, is_compared: bool) -> Result<(), Exhausted> {
         let change = type_change((self.old, old.value_type), (self.new, new.value_type));
-        if change.is_some() || old.is_group != new.is_group {
-            if !is_compared {
+        let is_map = self.new.map_entry(new.value_type).is_some();
+        let changes_framing = old.is_delimited != new.is_delimited && !is_map;
+        if change.is_some() || changes_framing {
+            let is_refused = is_compared && change.is_some();
+            if !is_refused {
                 let describe = |types: &Types, field: &Field| {
                     format!(
                         "{}{}",
-                        if field.is_group { "the group " } else { "" },
+                        if field.is_delimited { "the group " } else { "" },
                         types.describe(field.value_type)
                     )
                 };

@@ -60,6 +60,9 @@ pub(super) const METHOD: Options = Options {
     names: "deprecated idempotency_level features",
 };
 
+/// Confluent's text has only the features of edition 2023. The later ones do not change records.
+const FEATURE_NUMBER_MAX: i32 = 6;
+
 fn is_custom(name: &str) -> bool {
     name.contains('.')
 }
@@ -153,6 +156,9 @@ fn read_message(bytes: &[u8], id: MessageId) -> Result<Value, Mistake> {
     let message = builtin::types().message(id);
     let mut entries = Vec::new();
     for field in &message.fields {
+        if message.name.full == "google.protobuf.FeatureSet" && field.number > FEATURE_NUMBER_MAX {
+            continue;
+        }
         let mut values = read_values(&part, field)?;
         if field.is_repeated() && !values.is_empty() {
             entries.push((field.name.clone(), Value::List(values)));

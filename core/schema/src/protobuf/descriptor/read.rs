@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NAME, enum_value, enumeration, field, file, message, method, options, range, service};
+use crate::protobuf::NESTING_MAX;
 use crate::protobuf::ast::{
     Enum, EnumValue, Extend, Extensions, Field, FieldType, File, Import, ImportKind, Label, Message, Method,
     Mistake, Oneof, Payload, Range, Reserved, Scalar, Service, Setting, Syntax, TypeName, Value,
@@ -11,7 +12,6 @@ use crate::protobuf::ast::{
 };
 use crate::protobuf::parse::order_field_options;
 use crate::protobuf::wire::{self, Malformed, Raw, Reader};
-use crate::protobuf::{NESTING_MAX, NO_EDITIONS};
 
 impl From<Malformed> for Mistake {
     fn from(malformed: Malformed) -> Self {
@@ -99,10 +99,8 @@ impl<'a> Part<'a> {
 
 pub(in crate::protobuf) fn read(bytes: &[u8]) -> Result<File, Mistake> {
     let part = Part::new(bytes)?;
-    let syntax = match part.text(file::SYNTAX)?.as_deref() {
-        Some("editions") => return Err(Mistake::new(NO_EDITIONS)),
-        name => name.and_then(Syntax::named),
-    };
+    // Confluent stores a file of an edition without a syntax, so as proto2. Its `features` stay, as options.
+    let syntax = part.text(file::SYNTAX)?.as_deref().and_then(Syntax::named);
     let is_known = |number: i32| (NAME..=file::SYNTAX).contains(&number);
     if !part.0.iter().any(|(number, value)| is_known(*number) && matches!(value, Raw::Bytes(_))) {
         return Err(Mistake::new("the schema is neither a .proto text nor a descriptor in Base64"));

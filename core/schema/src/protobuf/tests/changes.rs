@@ -129,6 +129,11 @@ fn changes_that_pass_and_spoil_data_get_a_warning() {
         ("2:required string a = 1;", "2:optional string a = 1;", "FIELD_NO_LONGER_REQUIRED M.a"),
         ("2:optional int32 a = 1 [default = 1];", "2:optional int32 a = 1;", "FIELD_DEFAULT_CHANGED M.a"),
         ("int32 a = 1;", "oneof o { string a = 1; }", "FIELD_TYPE_CHANGED M.a"),
+        (
+            "2:optional M a = 1;",
+            "2:optional M a = 1 [features.message_encoding = DELIMITED];",
+            "FIELD_TYPE_CHANGED M.a",
+        ),
         ("2:optional group A = 1 {}", "2:optional bool a = 1;", "FIELD_TYPE_CHANGED M.a"),
         (
             "oneof o { bool a = 1; } oneof p { bool b = 2; }",

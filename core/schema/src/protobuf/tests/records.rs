@@ -216,3 +216,27 @@ fn deep_records_are_refused_without_a_crash() {
     let lists = format!(r#"{{"doc":{{"a":{}{}}}}}"#, "[".repeat(400), "]".repeat(400));
     assert!(schema.encode(&lists, None).unwrap_err().message.contains("nested more than"));
 }
+
+/// Python's `protobuf` has written the descriptor and the bytes. The file has implicit presence. Of the fields, `b` has
+/// explicit presence, `d` is expanded, and `e` is delimited.
+#[test]
+fn the_features_of_an_edition_survive_in_the_stored_text() {
+    let sent = schema(
+        "CgFlIlMKAU0SCQoBYRgBIAEoBRIQCgFiGAIgASgFQgWqAQIIARIJCgFjGAMgAygFEhAKAWQYBCADKAVC\
+         BaoBAhgCEhQKAWUYBSABKAsyAi5NQgWqAQIoAkIFkgMCCAJiCGVkaXRpb25zcOgH",
+    );
+    let beginning =
+        "\noption features = {\n  field_presence: IMPLICIT\n};\n\nmessage M {\n  optional int32 a = 1;";
+    assert!(sent.text().starts_with(beginning), "{}", sent.text());
+    let stored = schema(sent.text());
+    assert_both_ways(&stored, r#"{"b":0,"c":[1,2],"d":[1,2],"e":{"a":1}}"#, "10001a020102200120022b08012c");
+    assert_eq!(stored.encode(r#"{"a":0}"#, None).unwrap(), payload(""));
+}
+
+#[test]
+fn a_group_in_an_extension_is_left_out_of_the_text_and_kept_in_records() {
+    let with = |group: &str| schema(&format!("message M {{ extensions 1; }} extend M {{ {group} }}"));
+    let extended = with("optional group G = 1 { optional int32 a = 1; }");
+    assert_eq!(extended.text(), with("").text());
+    assert_both_ways(&extended, r##"{"#1":[{"group":"CAE="}]}"##, "0b08010c");
+}
