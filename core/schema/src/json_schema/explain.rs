@@ -111,7 +111,7 @@ impl Words {
             Change::Required => self.either(
                 (
                     format!("{subject} is now required, but old records may lack it"),
-                    "leave it optional, or give it a default",
+                    "leave it optional, or give it a default that is not null and stands beside no `$ref`",
                 ),
                 (
                     format!("{subject} is no longer required, but old readers need it"),

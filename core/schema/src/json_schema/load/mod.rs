@@ -219,8 +219,10 @@ impl<'j> Loader<'_, 'j> {
             schema.flag("readOnly")?;
             schema.flag("writeOnly")?;
         }
-        let is_old_reference = schema.draft != Draft::Modern && matches!(node.shape, Shape::Reference(_));
-        node.has_default = schema.json.get("default").is_some() && !is_old_reference;
+        // Confluent loses a default that stands beside a `$ref`. In the modern drafts, it also takes null for none.
+        let is_reference = matches!(node.shape, Shape::Reference(_));
+        let counts = |default: &Json| schema.draft != Draft::Modern || !default.is_null();
+        node.has_default = schema.json.get("default").is_some_and(counts) && !is_reference;
         node.is_connect_bytes = schema.json.get("connect.type").and_then(Json::as_str) == Some("bytes");
         for &(keyword, _) in NOTED_KEYWORDS {
             let is_judged = match keyword {

@@ -214,3 +214,27 @@ fn a_schema_of_another_kind_may_not_follow() {
     assert_eq!(findings.len(), 1);
     assert!(findings[0].1.problem.ends_with("from AVRO to JSON"), "{findings:?}");
 }
+
+#[test]
+fn the_modern_drafts_ignore_a_default_that_is_null_or_beside_a_reference() {
+    let closed = |rest: &str| format!("{{MODERN,'type':'object','additionalProperties':false,{rest}}}");
+    let optional = closed("'properties':{'a':{}}");
+    let required =
+        |default: &str| closed(&format!("'properties':{{'a':{{'default':{default}}}}},'required':['a']"));
+    check(&[
+        (&optional, &required("null"), "REQUIRED_ATTRIBUTE_ADDED", ""),
+        (&optional, &required("false"), "", ""),
+        (
+            &optional,
+            &closed("'properties':{'a':{'$ref':'#/$defs/x','default':1}},'required':['a'],'$defs':{'x':{}}"),
+            "REQUIRED_ATTRIBUTE_ADDED",
+            "",
+        ),
+        (
+            &closed("'properties':{}"),
+            &required("null"),
+            "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+            "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+        ),
+    ]);
+}
