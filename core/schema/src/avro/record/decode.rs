@@ -124,7 +124,7 @@ impl Decoder<'_> {
             return self.value(branch, path);
         }
         self.open('{', path)?;
-        self.key(self.types[branch].full_name());
+        self.key(&union::tag_of(self.types, branches, branch));
         self.value(branch, path)?;
         self.close('}');
         Ok(())

@@ -1,9 +1,12 @@
 //! Which branch of a union a plain JSON value belongs to, and when a value has to name its branch.
 
+use std::borrow::Cow;
+
+use super::scalar;
 use super::wire::Reader;
 use crate::avro::logical::Logical;
 use crate::avro::model::{Primitive, Record, Shape, Type, TypeId, Types};
-use crate::json::{Json, Number, Object, Value};
+use crate::json::{self, Json, Number, Object, Value};
 use crate::limits::{Budget, Exhausted};
 
 /// How well a value suits a branch, judged without looking into its members. The best comes first.
@@ -50,8 +53,21 @@ pub(super) fn candidates<'a>(
     Ok(found.into_iter().map(|(_, index, json)| (index, json)).collect())
 }
 
-/// Whether `tag` is the branch's full name, or its simple name while no branch has that as its full name.
+/// The branch's full name. A dot comes first if `{"Name": value}` would pass for a record of the union.
+pub(super) fn tag_of<'a>(types: &'a Types, branches: &[TypeId], branch: TypeId) -> Cow<'a, str> {
+    let name = types[branch].full_name();
+    let has_only_that_field = |&id: &TypeId| match &types[id].shape {
+        Shape::Record(record) => record.fields.len() == 1 && record.field(name).is_some(),
+        _ => false,
+    };
+    if branches.iter().any(has_only_that_field) { format!(".{name}").into() } else { name.into() }
+}
+
+/// Whether `tag` is the branch's [`tag_of`] or full name, or its simple name while no branch has that as its full name.
 pub(super) fn is_named(types: &Types, branches: &[TypeId], branch: TypeId, tag: &str) -> bool {
+    if tag.strip_prefix('.') == Some(types[branch].full_name()) {
+        return tag == tag_of(types, branches, branch);
+    }
     let has_full_name = |&id: &TypeId| types[id].full_name() == tag;
     has_full_name(&branch) || (types[branch].simple_name() == tag && !branches.iter().any(has_full_name))
 }
@@ -123,11 +139,51 @@ pub(super) fn needs_tag(
             };
             first_key.is_some_and(is_tag) || others.any(|other| matches!(other.shape, Shape::Record(_)))
         }
-        (Shape::Primitive(Primitive::Bytes) | Shape::Fixed(_), None) => others.any(prints_as_string),
-        // A date is also a local timestamp, and a decimal fits one with another scale.
-        (_, Some(_)) => others.any(|other| Logical::of(other).is_some()),
-        _ => false,
+        (Shape::Array(_) | Shape::Union(_) | Shape::Primitive(Primitive::Null | Primitive::Boolean), _) => {
+            false
+        }
+        // Most unions only make a value optional.
+        _ if others.clone().all(|other| other.is(Primitive::Null)) => false,
+        // People could not tell these apart, even where the encoder can.
+        (Shape::Primitive(Primitive::Bytes) | Shape::Fixed(_), None)
+            if others.clone().any(prints_as_string) =>
+        {
+            true
+        }
+        (_, Some(_)) if others.any(|other| Logical::of(other).is_some()) => true,
+        _ => match peek_scalar(chosen, ahead) {
+            Some(json) => branch_of_scalar(types, branches, &json, budget)? != Some(branch),
+            None => true,
+        },
     })
+}
+
+/// The JSON that the decoder is about to print. `None` if the bytes are malformed.
+fn peek_scalar(scalar: &Type, mut ahead: Reader<'_>) -> Option<Json> {
+    if let Shape::Enum(enumeration) = &scalar.shape {
+        let symbol = enumeration.symbols.get(usize::try_from(ahead.long().ok()?).ok()?)?;
+        return Some(symbol.as_str().into());
+    }
+    let mut text = String::new();
+    scalar::decode(scalar, &mut ahead, &mut text).ok()?;
+    json::parse(&text).ok()
+}
+
+/// The branch in which the encoder writes a number or a string.
+fn branch_of_scalar(
+    types: &Types,
+    branches: &[TypeId],
+    json: &Json,
+    budget: &mut Budget,
+) -> Result<Option<TypeId>, Exhausted> {
+    for (index, _) in candidates(types, branches, json, budget)? {
+        budget.spend(json.as_str().map_or(0, str::len) / 8)?;
+        let branch = &types[branches[index]];
+        if scalar::encode(branch, Logical::of(branch), json, &mut Vec::new()).is_some() {
+            return Ok(Some(branches[index]));
+        }
+    }
+    Ok(None)
 }
 
 fn prints_as_string(branch: &Type) -> bool {

@@ -43,12 +43,7 @@ fn encode_takes_back_what_decode_prints() {
             let again = schema.decode(&encoded).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             assert_eq!(parse_json(&again), parse_json(&json), "seed {seed}: {}", schema.text());
             assert!(parse_json(&json).is_ok(), "seed {seed}: {json}");
-            // A plain value does not say which branch it came from, such as int or long.
-            let has_union = schema.text().starts_with('[')
-                || ["type", "items", "values"]
-                    .iter()
-                    .any(|key| schema.text().contains(&format!("\"{key}\":[")));
-            assert!(has_union || encoded == bytes, "seed {seed}: {json} of {}", schema.text());
+            assert_eq!(encoded, bytes, "seed {seed}: {json} of {}", schema.text());
         }
     }
 }

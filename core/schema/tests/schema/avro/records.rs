@@ -69,6 +69,8 @@ fn a_union_shows_its_branch_only_where_the_value_hides_it() {
     assert_both_ways(EVENTS, b"\x02\x02", "{'n.Cancelled':{'id':1}}");
     assert_both_ways(EVENTS, b"\x04\x02x", "{'note':'x'}");
     assert_both_ways(&format!("[{DECIMAL},'float']"), &[&[2], &1.5f32.to_le_bytes()[..]].concat(), "1.5");
+    assert_both_ways("['int','long']", b"\x02\x0a", "{'long':5}");
+    assert_both_ways("['int','long']", b"\0\x0a", "5");
     assert_both_ways("['null','bytes']", b"\x02\x02x", "'x'");
     assert_both_ways("['string','bytes']", b"\x02\x02x", "{'bytes':'x'}");
     let times = format!("[{},{}]", logical("long", "local-timestamp-millis"), logical("int", "date"));
@@ -76,6 +78,46 @@ fn a_union_shows_its_branch_only_where_the_value_hides_it() {
     let int_or_map = "['int',{'type':'map','values':'int'}]";
     assert_both_ways(int_or_map, b"\x02\x02\x02k\x02\0", "{'k':1}");
     assert_both_ways(int_or_map, b"\x02\x02\x06int\x02\0", "{'map':{'int':1}}");
+}
+
+#[test]
+fn every_union_of_three_branches_gives_its_bytes_back() {
+    let date = logical("int", "date");
+    let time = logical("long", "time-micros");
+    // The name by which a union tells the type from others, the type, and values that print like those of others.
+    let types: [(&str, &str, &[&[u8]]); 15] = [
+        ("int", "'int'", &[b"\x01"]),
+        ("int", &date, &[b"\0"]),
+        ("long", "'long'", &[b"\x01"]),
+        ("long", &time, &[b"\x01", b"\0"]),
+        ("float", "'float'", &[&1.5f32.to_le_bytes(), &f32::NAN.to_le_bytes()]),
+        ("double", "'double'", &[&1.5f64.to_le_bytes(), &f64::NAN.to_le_bytes()]),
+        ("string", "'string'", &[b"\x06NaN", b"\x141970-01-01", b"\x080.01"]),
+        ("bytes", "'bytes'", &[b"\x06NaN"]),
+        ("bytes", DECIMAL, &[b"\x02\x01"]),
+        ("E", "{'type':'enum','name':'E','symbols':['NaN']}", &[b"\0"]),
+        ("F", "{'type':'enum','name':'F','symbols':['NaN']}", &[b"\0"]),
+        ("G", "{'type':'fixed','name':'G','size':3}", &[b"NaN"]),
+        ("R", "{'type':'record','name':'R','fields':[{'name':'long','type':'int'}]}", &[b"\x01"]),
+        (
+            "S",
+            "{'type':'record','name':'S','fields':[{'name':'map','type':{'type':'map','values':'int'}}]}",
+            &[b"\0"],
+        ),
+        ("map", "{'type':'map','values':'int'}", &[b"\0", b"\x02\x08long\x01\0", b"\x02\x0a.long\x01\0"]),
+    ];
+    for a in &types {
+        for b in types.iter().filter(|b| b.0 != a.0) {
+            for c in types.iter().filter(|c| c.0 != a.0 && c.0 != b.0) {
+                let schema = parse(&format!("[{},{},{}]", a.1, b.1, c.1));
+                for value in b.2 {
+                    let bytes = [&[2], *value].concat();
+                    let json = schema.decode(&bytes).unwrap();
+                    assert_eq!(schema.encode(&json, None), Ok(bytes), "{json} of {}", schema.text());
+                }
+            }
+        }
+    }
 }
 
 #[test]
