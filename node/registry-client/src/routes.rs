@@ -39,6 +39,8 @@ pub(crate) struct Found {
     /// One subject that has it. It tells in which context the references lie.
     #[serde(default)]
     pub(crate) subject: Option<String>,
+    #[serde(default)]
+    pub(crate) guid: Option<String>,
     #[serde(flatten)]
     pub(crate) definition: Definition,
 }
@@ -120,11 +122,20 @@ impl Registry {
         Ok(!first.is_empty())
     }
 
-    /// Whether the registry hands out a schema for this id. Some refuse an unknown id with another status than 404.
-    pub(crate) async fn has_id(&self, id: i32) -> Result<bool, RegistryError> {
-        match self.exchange("GET", &format!("/schemas/ids/{id}"), String::new()).await {
+    /// What an id means in a context, or a GUID anywhere. Some registries refuse an unknown one with another status than 404.
+    pub(crate) async fn meaning(
+        &self,
+        context: &str,
+        name: SchemaId,
+    ) -> Result<Option<Found>, RegistryError> {
+        let target = match name {
+            SchemaId::Guid(_) => format!("/schemas/guids/{name}"),
+            SchemaId::Id(id) if context.is_empty() => format!("/schemas/ids/{id}"),
+            SchemaId::Id(id) => format!("/schemas/ids/{id}?subject={}", escaped(context)),
+        };
+        match self.get(target).await {
             Err(error) if error.concerns_all_calls() => Err(error),
-            answer => Ok(answer.is_ok()),
+            answer => Ok(answer.ok()),
         }
     }
 
@@ -218,7 +229,11 @@ impl Registry {
         }
         let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
         let verdict: Verdict = self.call("POST", target, body(definition).to_string()).await?;
-        Ok((!verdict.is_compatible).then(|| verdict.messages.unwrap_or_default()))
+        // The list ends with the old schema and the settings, which are no objections.
+        let is_appendix =
+            |text: &str| ["{oldSchema", "{validateFields"].iter().any(|it| text.starts_with(it));
+        let messages = verdict.messages.into_iter().flatten().filter(|text| !is_appendix(text));
+        Ok((!verdict.is_compatible).then(|| messages.collect()))
     }
 }
 
@@ -234,7 +249,7 @@ impl Registry {
         self.post_version(subject, body(definition), normalize).await
     }
 
-    /// Adds a version under its own number and id. The subject must be in the mode `IMPORT`.
+    /// Adds a version under its own number, id and GUID. The subject must be in the mode `IMPORT`.
     pub(crate) async fn import_version(
         &self,
         subject: &str,
@@ -243,6 +258,15 @@ impl Registry {
         let mut body = body(&version.definition);
         body["id"] = version.id.into();
         body["version"] = version.version.into();
+        if let Some(guid) = &version.guid {
+            let mut with_guid = body.clone();
+            with_guid["guid"] = guid.as_str().into();
+            match self.post_version(subject, with_guid, false).await {
+                // Somebody else's registry may refuse a field that it does not know.
+                Err(RegistryError::Refused { code: 400 | 422, .. }) if self.url().is_some() => {}
+                answer => return answer,
+            }
+        }
         self.post_version(subject, body, false).await
     }
 

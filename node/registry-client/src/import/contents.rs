@@ -1,7 +1,9 @@
 //! All that a registry holds: what `highwater schema export` writes, and what an import compares.
 
+use super::gap::is_floor;
 use super::plan::IMPORT;
 use crate::{Config, Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
+use highwater_schema::frame::SchemaId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,6 +21,10 @@ pub struct Contents {
     /// By prefix, such as `:.test:`.
     pub(super) contexts: BTreeMap<String, Settings>,
     pub(super) subjects: BTreeMap<String, Subject>,
+    /// The highest id that a context has assigned, by its prefix, if that schema is deleted permanently or hidden from the user.
+    /// Records may still carry it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) max_ids: BTreeMap<String, i32>,
 }
 
 /// What a subject, a context or a registry has set for itself.
@@ -47,7 +53,13 @@ impl Subject {
 
 impl Default for Contents {
     fn default() -> Self {
-        Self { format: FORMAT, global: None, contexts: BTreeMap::new(), subjects: BTreeMap::new() }
+        Self {
+            format: FORMAT,
+            global: None,
+            contexts: BTreeMap::new(),
+            subjects: BTreeMap::new(),
+            max_ids: BTreeMap::new(),
+        }
     }
 }
 
@@ -60,7 +72,19 @@ impl Contents {
         known: &Self,
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Self, RegistryError> {
-        Self::read_subjects(registry, &registry.subjects(Deleted::Included).await?, known, progress).await
+        let names = registry.subjects(Deleted::Included).await?;
+        let mut contents = Self::read_subjects(registry, &names, known, progress).await?;
+        for (context, highest) in contents.highest_ids() {
+            let max = registry.max_id(&context, highest).await.unwrap_or(highest);
+            // No record carries the id that ends a gap. An id that has a schema is only newer than the reading.
+            if max > highest
+                && !is_floor(max)
+                && registry.meaning(&context, SchemaId::Id(max)).await?.is_none()
+            {
+                contents.max_ids.insert(context, max);
+            }
+        }
+        Ok(contents)
     }
 
     /// Reads of a target only what an import of `source` can touch.
@@ -151,6 +175,7 @@ impl Contents {
             ));
         }
         let mut moved = Self::default();
+        moved.max_ids.extend(self.max_ids.get("").map(|max| (prefix.to_owned(), *max)));
         moved.contexts.insert(prefix.to_owned(), self.global.unwrap_or_default());
         for (name, mut subject) in self.subjects {
             for reference in subject.versions.iter_mut().flat_map(|it| &mut it.definition.references) {
@@ -172,10 +197,14 @@ impl Contents {
         }
     }
 
-    /// The highest id of the default context; 0 if there is none.
-    pub(super) fn highest_id(&self) -> i32 {
-        let subjects = self.subjects.iter().filter(|(name, _)| subject::split(name).0.is_empty());
-        subjects.flat_map(|(_, subject)| &subject.versions).map(|it| it.id).max().unwrap_or(0)
+    /// The highest id of each context's versions, by its prefix. The default context is always there, with 0 if it is empty.
+    pub(super) fn highest_ids(&self) -> BTreeMap<String, i32> {
+        let mut ids = BTreeMap::from([(String::new(), 0)]);
+        for (name, subject) in &self.subjects {
+            let highest = ids.entry(subject::split(name).0.to_owned()).or_default();
+            *highest = subject.versions.iter().map(|version| version.id).fold(*highest, i32::max);
+        }
+        ids
     }
 
     /// The same without the modes of the registry and its contexts, so that a target keeps its own.
@@ -234,7 +263,11 @@ async fn read_subject(
         };
         // A subject that was deleted for good begins at version 1 again, so the newest known version is fetched to be sure.
         match remembered {
-            Some(remembered) if remembered.id == version.id => is_known_confirmed = true,
+            Some(remembered)
+                if remembered.id == version.id && remembered.definition == version.definition =>
+            {
+                is_known_confirmed = true
+            }
             Some(_) => known = None,
             None => {}
         }

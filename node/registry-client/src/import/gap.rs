@@ -1,10 +1,11 @@
-//! Keeps the ids that our registry assigns far above those of a mirror's source, which goes on assigning its own.
+//! Keeps the ids that our registry assigns far above those of a source: a mirror's goes on assigning its own, and an
+//! import may have left some out.
 //!
 //! A registry never assigns an id below one that it has had. So a schema is imported with a high id, and deleted permanently.
 
 use super::Contents;
 use super::plan::IMPORT;
-use crate::{Registry, RegistryError, Version, subject};
+use crate::{Registry, RegistryError, Version};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -16,10 +17,27 @@ const SOURCE_ID_MAX: i32 = 1_000_000_000;
 pub(super) const GAP_SUBJECT: &str = "__highwater_mirror_gap";
 
 /// The id above which our registry assigns its own, by the prefix of the context.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Gaps(BTreeMap<String, i32>);
 
 impl Gaps {
+    /// Whether an id lies below the end of a gap.
+    pub(super) fn covers(&self, context: &str, id: i32) -> bool {
+        self.0.get(context).is_some_and(|floor| *floor >= id)
+    }
+
+    /// Makes our registry assign only ids above `floor`.
+    pub(super) async fn make(
+        &mut self,
+        ours: &Registry,
+        context: &str,
+        floor: i32,
+    ) -> Result<(), RegistryError> {
+        use_up(ours, context, floor).await?;
+        self.0.insert(context.to_owned(), floor);
+        Ok(())
+    }
+
     /// Widens the gap in each context where it is too small for what `source` holds.
     pub(super) async fn keep(
         &mut self,
@@ -27,7 +45,7 @@ impl Gaps {
         contents: &Contents,
         ours: &Registry,
     ) -> Result<(), RegistryError> {
-        for (context, highest) in highest_ids(contents) {
+        for (context, highest) in contents.highest_ids() {
             if self.0.get(&context).is_some_and(|floor| floor - GAP >= highest) {
                 continue;
             }
@@ -36,27 +54,25 @@ impl Gaps {
             if highest > SOURCE_ID_MAX {
                 continue;
             }
-            let floor = (highest / GAP + 2) * GAP;
-            match use_up(ours, &context, floor).await {
-                Ok(()) => {
-                    self.0.insert(context, floor);
-                }
+            let floor = floor_above(highest);
+            match self.make(ours, &context, floor).await {
                 Err(error) if error.concerns_all_calls() => return Err(error),
-                // Our registry is past this id already, or is read-only and assigns none. The next copy tries again.
-                Err(_) => {}
+                // A registry that refuses is past this id already, or is read-only and assigns none. The next copy tries again.
+                _ => {}
             }
         }
         Ok(())
     }
 }
 
-fn highest_ids(contents: &Contents) -> BTreeMap<String, i32> {
-    let mut ids = BTreeMap::from([(String::new(), 0)]);
-    for (name, subject) in &contents.subjects {
-        let highest = ids.entry(subject::split(name).0.to_owned()).or_default();
-        *highest = subject.versions.iter().map(|version| version.id).fold(*highest, i32::max);
-    }
-    ids
+/// Leaves at least [`GAP`] ids above the source's highest one.
+pub(super) const fn floor_above(highest: i32) -> i32 {
+    (highest / GAP + 2).saturating_mul(GAP)
+}
+
+/// Whether a gap can end with this id.
+pub(super) const fn is_floor(id: i32) -> bool {
+    id > GAP && id % GAP == 0
 }
 
 /// Can be repeated, and then also removes what an interrupted call has left.

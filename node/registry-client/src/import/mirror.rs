@@ -1,6 +1,6 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
-use super::gap::{GAP_SUBJECT, Gaps};
+use super::gap::GAP_SUBJECT;
 use super::plan::IMPORT;
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
@@ -8,6 +8,7 @@ use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
     OwnRegistry, RegistryAnswer, SchemaChanges, SchemaCopier, SchemaReport,
 };
+use highwater_schema::frame::SchemaId;
 
 /// A subject without versions, which has a mode for a moment.
 const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
@@ -24,7 +25,6 @@ pub fn open_registry(
         contents: Contents::default(),
         seen: Glance::default(),
         copied: None,
-        gaps: Gaps::default(),
     }))
 }
 
@@ -36,7 +36,6 @@ struct Copier {
     /// The newest glance, and the one that came before the last copy.
     seen: Glance,
     copied: Option<Glance>,
-    gaps: Gaps,
 }
 
 /// What two calls show of a registry.
@@ -60,8 +59,8 @@ impl Copier {
 
     async fn glance(&mut self) -> Result<bool, RegistryError> {
         let subjects = self.source.subjects(Deleted::Included).await?;
-        let next_id = self.contents.highest_id().saturating_add(1);
-        let next_id = self.source.has_id(next_id).await?.then_some(next_id);
+        let next_id = self.contents.highest_ids()[""].saturating_add(1);
+        let next_id = self.source.meaning("", SchemaId::Id(next_id)).await?.is_some().then_some(next_id);
         self.seen = Glance { subjects, next_id };
         // An id that no readable subject has stays the next one, and is news only once.
         Ok(self.copied.as_ref().is_none_or(|copied| {
@@ -73,7 +72,7 @@ impl Copier {
         self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
         // The source may be making a gap for a mirror of its own.
         self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
-        self.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
+        self.import.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
         self.import.only_adds = changes == SchemaChanges::Additions;
         // People close the old registry for the move. That must not close the new one.
         let wanted = self.contents.clone().without_shared_modes();

@@ -6,13 +6,15 @@
 mod contents;
 mod gap;
 mod mirror;
+mod pass;
 mod plan;
 
 pub use contents::Contents;
 pub use mirror::open_registry;
 
-use crate::{Registry, RegistryError, Version};
-use plan::{IMPORT, Plan, Step};
+use crate::{Registry, RegistryError};
+use gap::Gaps;
+use pass::{Effect, Pass};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -28,6 +30,7 @@ pub struct Import {
     is_complete: bool,
     /// Whether the target keeps its settings, and what it has or has deleted.
     only_adds: bool,
+    gaps: Gaps,
 }
 
 /// What a run has changed, or would change.
@@ -41,6 +44,9 @@ pub struct Changes {
     pub configured: u64,
     /// Subjects that were not copied whole, each with the reason.
     pub failed: BTreeMap<String, String>,
+    /// For each context, by its prefix, in which ids of the source were not copied: new schemas get ids above this one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub new_ids_above: BTreeMap<String, i32>,
 }
 
 impl Import {
@@ -52,18 +58,14 @@ impl Import {
             wanted: Contents::default(),
             is_complete: false,
             only_adds: false,
+            gaps: Gaps::default(),
         }
     }
 
-    /// What [`Import::run`] would change. Only the run itself finds ids that other subjects of the target have.
+    /// What [`Import::run`] would change. Only the run itself finds ids whose schemas the target has deleted permanently.
     pub async fn preview(&self, source: &Contents) -> Result<Changes, RegistryError> {
         let present = Contents::read_target(&self.target, source, &self.present).await?;
-        let plan = Plan::of(source, &present);
-        let mut changes = Changes::of_conflicts(&plan);
-        for step in &plan.steps {
-            changes.count(step);
-        }
-        Ok(changes)
+        Pass::new(&self.target, source, &present, Effect::Preview).run(&mut Gaps::default(), &|_, _| {}).await
     }
 
     /// Changes the target. After an error, or if it is dropped halfway, the next run goes on.
@@ -82,76 +84,11 @@ impl Import {
         self.wanted = source;
         self.present = Contents::read_target(&self.target, &self.wanted, &self.present).await?;
         let additions = self.only_adds.then(|| self.wanted.clone().yielding_to(&self.present));
-        let plan = Plan::of(additions.as_ref().unwrap_or(&self.wanted), &self.present);
-        let mut changes = Changes::of_conflicts(&plan);
-        for (done, step) in (1..).zip(&plan.steps) {
-            self.attempt(step, &mut changes).await?;
-            progress(done, plan.steps.len());
-        }
+        let wanted = additions.as_ref().unwrap_or(&self.wanted);
+        let changes = Pass::new(&self.target, wanted, &self.present, Effect::Write)
+            .run(&mut self.gaps, progress)
+            .await?;
         self.is_complete = changes.failed.is_empty();
         Ok(changes)
-    }
-
-    /// Takes a step. A refusal concerns one subject, and the others go on.
-    async fn attempt(&self, step: &Step<'_>, changes: &mut Changes) -> Result<(), RegistryError> {
-        if let Step::Register(name, version) = step
-            && changes.holds_back(name, version)
-        {
-            return Ok(());
-        }
-        match self.take(step).await {
-            Ok(()) => changes.count(step),
-            Err(error) if error.concerns_all_calls() => return Err(error),
-            Err(error) => {
-                let (scope, what) = match step {
-                    Step::Register(name, it) => (name, format!("version {} (id {})", it.version, it.id)),
-                    Step::Delete(name, number) => (name, format!("deleting version {number}")),
-                    Step::Config(scope, _) => (scope, "its level".to_owned()),
-                    Step::Open(scope) | Step::Mode(scope, _) => (scope, "its mode".to_owned()),
-                };
-                changes.failed.entry((*scope).to_owned()).or_insert_with(|| format!("{what}: {error}"));
-            }
-        }
-        Ok(())
-    }
-
-    async fn take(&self, step: &Step<'_>) -> Result<(), RegistryError> {
-        match *step {
-            Step::Open(scope) => self.target.set_mode(scope, Some(IMPORT)).await,
-            Step::Register(name, version) => match self.target.import_version(name, version).await? {
-                id if id == version.id => Ok(()),
-                id => Err(RegistryError::Invalid(format!("the target knows this schema by id {id}"))),
-            },
-            Step::Delete(name, number) => self.target.delete(name, Some(number)).await.map(drop),
-            Step::Config(scope, config) => self.target.set_config(scope, config).await,
-            Step::Mode(scope, mode) => self.target.set_mode(scope, mode).await,
-        }
-    }
-}
-
-impl Changes {
-    fn of_conflicts(plan: &Plan<'_>) -> Self {
-        let failed = plan.conflicts.iter().map(|(name, why)| ((*name).to_owned(), why.clone()));
-        Self { failed: failed.collect(), ..Self::default() }
-    }
-
-    fn count(&mut self, step: &Step<'_>) {
-        match step {
-            Step::Register(..) => self.registered += 1,
-            Step::Delete(..) => self.deleted += 1,
-            Step::Config(..) => self.configured += 1,
-            Step::Open(_) | Step::Mode(..) => {}
-        }
-    }
-
-    /// Whether a version must stay out, because an earlier one or one that it uses has failed. In the target, its reference could
-    /// lead to another schema.
-    fn holds_back(&mut self, name: &str, version: &Version) -> bool {
-        let uses = version.definition.uses(name);
-        if let Some((used, _)) = uses.iter().find(|(used, _)| self.failed.contains_key(used)) {
-            let why = format!("version {} uses {used}, which was not imported", version.version);
-            self.failed.entry(name.to_owned()).or_insert(why);
-        }
-        self.failed.contains_key(name)
     }
 }

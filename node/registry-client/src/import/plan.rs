@@ -2,7 +2,7 @@
 //! needs no notes to go on.
 
 use super::contents::{Contents, GLOBAL_CONTEXT, Settings, Subject};
-use crate::{Config, Version, subject};
+use crate::{Config, Definition, Version, subject};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const IMPORT: &str = "IMPORT";
@@ -163,22 +163,26 @@ fn conflict(source: &Contents, target: &Contents, name: &str) -> Option<String> 
         if there.id != id {
             return Some(format!("version {version} has id {} here, and id {id} in the source", there.id));
         }
-        let is_same = is_same_schema(name, (source, wanted), (target, there));
+        let is_same = is_same_schema(name, (source, &wanted.definition), (target, &there.definition));
         (!is_same).then(|| format!("version {version} (id {id}) is another schema here than in the source"))
     })
 }
 
 /// Registries print one schema in different ways, so texts that differ are compared as we print them.
-fn is_same_schema(name: &str, one: (&Contents, &Version), other: (&Contents, &Version)) -> bool {
-    let [first, second] = [one, other].map(|(_, version)| &version.definition);
-    if first.uses(name) != second.uses(name) {
+pub(super) fn is_same_schema(
+    name: &str,
+    one: (&Contents, &Definition),
+    other: (&Contents, &Definition),
+) -> bool {
+    let [first, second] = [one.1, other.1];
+    if first.type_name() != second.type_name() || first.uses(name) != second.uses(name) {
         return false;
     }
     if first.schema == second.schema {
         return true;
     }
-    let [first, second] = [one, other].map(|(contents, version)| {
-        let parsed = version.definition.parse(name, &|subject, number| contents.definition(subject, number));
+    let [first, second] = [one, other].map(|(contents, definition)| {
+        let parsed = definition.parse(name, &|subject, number| contents.definition(subject, number));
         parsed.ok().and_then(|schema| schema.normalized().ok())
     });
     first.zip(second).is_some_and(|(first, second)| first.text() == second.text())

@@ -26,7 +26,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
   highwater schema import --from https://registry.example --config client.properties --follow
   highwater schema import --from schemas.json --context old
 
-It keeps ids, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It ends with 1 if a \
+It keeps ids, GUIDs, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It ends with 1 if a \
 subject could not be copied, for example because its id means another schema here; all others are copied.")]
 pub(in crate::cli) struct ImportArgs {
     /// The address of a registry, or a file of `highwater schema export`, or - for standard input
@@ -185,7 +185,9 @@ async fn catch_up(
 ) -> Result<String, CliError> {
     match copy(import, contents).await {
         Ok(changes) => {
-            if changes.registered + changes.deleted + changes.configured > 0 {
+            if changes.registered + changes.deleted + changes.configured > 0
+                || !changes.new_ids_above.is_empty()
+            {
                 tell(args, contents, &changes, target, output)?;
             }
             Ok(failures(&changes))
@@ -201,6 +203,13 @@ fn tell(
     target: &Registry,
     output: Output,
 ) -> Result<(), CliError> {
+    for (context, floor) in &changes.new_ids_above {
+        let place = if context.is_empty() { String::new() } else { format!(" in {context}") };
+        let get = if args.dry_run { "would get" } else { "get" };
+        note(format!(
+            "new schemas{place} {get} ids above {floor}, because the source has assigned ids that are not copied"
+        ));
+    }
     let outcome = Outcome {
         subjects: contents.subject_count(),
         versions: contents.version_count(),

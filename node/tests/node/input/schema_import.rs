@@ -98,3 +98,72 @@ fn a_follower_copies_what_changes_later() {
         "its records can still be read here"
     );
 }
+
+/// Imports a file with one version for each subject, after a dry run that must tell the same.
+#[track_caller]
+fn import_as_previewed(target: &Broker, versions: &Value) -> Value {
+    let mut file = json!({ "format": 1, "contexts": {}, "subjects": {} });
+    for (name, version) in versions.as_object().unwrap() {
+        file["subjects"][name] = json!({ "versions": [version] });
+        file["subjects"][name]["versions"][0]["version"] = 1.into();
+    }
+    let [previewed, done] = [" --dry-run", ""].map(|flag| {
+        let ran =
+            target.run_with(&format!("schema import --from - --json{flag}"), file.to_string().as_bytes());
+        let mut told: Value = serde_json::from_str(&ran.out).expect(&ran.err);
+        assert_eq!(ran.code == Some(0), told["failed"] == json!({}));
+        told["is_dry_run"].take();
+        told
+    });
+    assert_eq!(previewed, done);
+    done
+}
+
+#[test]
+fn the_id_of_a_schema_that_is_left_out_stays_free_for_it() {
+    let target = broker();
+    let references = json!([{ "name": "Place", "subject": "place", "version": 1 }]);
+    let mut versions = json!({
+        "a": { "id": 2, "schema": r#"["null","Place"]"#, "references": references },
+        ":.test:b": { "id": 1, "schemaType": "XML", "schema": "<a/>" },
+    });
+    assert_eq!(import_as_previewed(&target, &versions)["registered"], 0);
+    for subject in ["new", ":.test:new"] {
+        assert_eq!(register(&target, subject, "\"int\"")["id"], 200_001);
+    }
+    versions["place"] = json!({ "id": 1, "schema": PLACE });
+    assert_eq!(import_as_previewed(&target, &versions)["registered"], 2);
+}
+
+#[test]
+fn an_id_that_the_source_has_deleted_permanently_is_not_assigned_again() {
+    let (source, target) = (broker(), broker());
+    register(&source, "kept", "\"int\"");
+    register(&source, "gone", "\"long\"");
+    source.run("schema delete gone --permanent").ok();
+    target
+        .run_with("schema import --from -", export(&source).to_string().as_bytes())
+        .tells(0, &["ids above"]);
+    assert_eq!(register(&target, "new", "\"float\"")["id"], 200_001);
+}
+
+#[test]
+fn a_dry_run_finds_each_id_and_guid_with_two_meanings() {
+    let target = broker();
+    register(&target, "own", "\"int\"");
+    let guid = target.run("schema show own --json").json()["guid"].take();
+    let versions = json!({
+        "first": { "id": 2, "schema": "\"long\"" },
+        "id-twice": { "id": 2, "schema": "\"float\"" },
+        "id-taken": { "id": 1, "schema": "\"double\"" },
+        "guid-taken": { "id": 3, "guid": guid, "schema": "\"bytes\"" },
+        "guid-differs": { "id": 1, "guid": "abababab-abab-abab-abab-abababababab", "schema": "\"int\"" },
+        "respelt": { "id": 1, "schema": r#"{ "type": "int" }"# },
+    });
+    for registered in [3, 0] {
+        let done = import_as_previewed(&target, &versions);
+        let failed = Vec::from_iter(done["failed"].as_object().unwrap().keys());
+        assert_eq!(failed, ["guid-differs", "guid-taken", "id-taken", "id-twice"]);
+        assert_eq!(done["registered"], registered);
+    }
+}

@@ -1,0 +1,310 @@
+//! Takes the steps of a plan, and verifies that each id and GUID means in the target what it means in the source.
+//!
+//! A preview makes the same checks and leaves out the writes, so that it promises no more than a run does.
+
+use super::gap::{Gaps, floor_above};
+use super::plan::{IMPORT, Plan, Step, is_same_schema};
+use super::{Changes, Contents};
+use crate::{Definition, Deleted, Registry, RegistryError, Version, subject};
+use highwater_core::coordinator::schemas::Subject;
+use highwater_schema::frame::SchemaId;
+use highwater_schema::limits::SCHEMA_BYTES_MAX;
+use highwater_schema::{Kind, json, parse_guid};
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Effect {
+    Preview,
+    Write,
+}
+
+pub(super) struct Pass<'a> {
+    target: &'a Registry,
+    source: &'a Contents,
+    /// What the target had of the source before.
+    present: &'a Contents,
+    effect: Effect,
+    changes: Changes,
+    /// What this pass has added, by context and id, and by GUID. A preview cannot ask the target for it.
+    added: BTreeMap<(&'a str, SchemaId), &'a Version>,
+    /// The highest id that the target is known to have in each context.
+    highest: BTreeMap<String, i32>,
+    /// Subjects with a version that has the source's id and not its GUID. This holds back no other version.
+    other_guids: BTreeMap<&'a str, String>,
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(
+        target: &'a Registry,
+        source: &'a Contents,
+        present: &'a Contents,
+        effect: Effect,
+    ) -> Self {
+        Self {
+            target,
+            source,
+            present,
+            effect,
+            changes: Changes::default(),
+            added: BTreeMap::new(),
+            highest: present.highest_ids(),
+            other_guids: BTreeMap::new(),
+        }
+    }
+
+    pub(super) async fn run(
+        mut self,
+        gaps: &mut Gaps,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<Changes, RegistryError> {
+        let Plan { steps, conflicts } = Plan::of(self.source, self.present);
+        for (name, why) in conflicts {
+            self.fail(name, why);
+        }
+        self.compare_present_guids();
+        // The settings come last. They may open the target for producers, or close it for us, so the gaps come before them.
+        let (versions, settings) =
+            steps.split_at(steps.partition_point(|step| !matches!(step, Step::Config(..) | Step::Mode(..))));
+        for (done, step) in (1..).zip(versions) {
+            self.attempt(step).await?;
+            progress(done, steps.len());
+        }
+        self.keep_missing_ids_free(gaps).await?;
+        for (done, step) in (versions.len() + 1..).zip(settings) {
+            self.attempt(step).await?;
+            progress(done, steps.len());
+        }
+        for (name, why) in std::mem::take(&mut self.other_guids) {
+            self.fail(name, why);
+        }
+        Ok(self.changes)
+    }
+
+    /// The first reason of a scope counts.
+    fn fail(&mut self, scope: &str, why: String) {
+        self.changes.failed.entry(scope.to_owned()).or_insert(why);
+    }
+
+    /// Takes a step. A refusal concerns one subject, and the others go on.
+    async fn attempt(&mut self, step: &Step<'a>) -> Result<(), RegistryError> {
+        if let Step::Register(name, version) = step
+            && self.holds_back(name, version)
+        {
+            return Ok(());
+        }
+        match self.take(step).await {
+            Ok(()) => match step {
+                Step::Register(..) => self.changes.registered += 1,
+                Step::Delete(..) => self.changes.deleted += 1,
+                Step::Config(..) => self.changes.configured += 1,
+                Step::Open(_) | Step::Mode(..) => {}
+            },
+            Err(error) if error.concerns_all_calls() => return Err(error),
+            Err(error) => {
+                let (scope, what) = match step {
+                    Step::Register(name, it) => (name, format!("version {} (id {})", it.version, it.id)),
+                    Step::Delete(name, number) => (name, format!("deleting version {number}")),
+                    Step::Config(scope, _) => (scope, "its level".to_owned()),
+                    Step::Open(scope) | Step::Mode(scope, _) => (scope, "its mode".to_owned()),
+                };
+                self.fail(scope, format!("{what}: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a version must stay out, because an earlier one or one that it uses has failed. In the target, its reference could
+    /// lead to another schema.
+    fn holds_back(&mut self, name: &str, version: &Version) -> bool {
+        let uses = version.definition.uses(name);
+        if let Some((used, _)) = uses.iter().find(|(used, _)| self.changes.failed.contains_key(used)) {
+            self.fail(name, format!("version {} uses {used}, which was not imported", version.version));
+        }
+        self.changes.failed.contains_key(name)
+    }
+
+    async fn take(&mut self, step: &Step<'a>) -> Result<(), RegistryError> {
+        match *step {
+            Step::Register(name, version) => self.register(name, version).await,
+            _ if self.effect == Effect::Preview => Ok(()),
+            Step::Open(scope) => self.target.set_mode(scope, Some(IMPORT)).await,
+            Step::Delete(name, number) => self.target.delete(name, Some(number)).await.map(drop),
+            Step::Config(scope, config) => self.target.set_config(scope, config).await,
+            Step::Mode(scope, mode) => self.target.set_mode(scope, mode).await,
+        }
+    }
+
+    async fn register(&mut self, name: &'a str, wanted: &'a Version) -> Result<(), RegistryError> {
+        let context = subject::split(name).0;
+        let mut copy = self.without_second_meaning(name, wanted).await?;
+        self.check_storable(name, &copy).await?;
+        if self.effect == Effect::Write {
+            let id = self.target.import_version(name, &copy).await?;
+            if id != wanted.id {
+                return Err(RegistryError::Invalid(format!("the target knows this schema by id {id}")));
+            }
+            copy = self.target.version(name, Some(wanted.version), Deleted::Included).await?;
+            if copy.id != wanted.id {
+                return Err(RegistryError::Invalid(format!("the target has stored it with id {}", copy.id)));
+            }
+        }
+        self.compare_guids(name, wanted, &copy);
+        self.note_id(context, wanted.id);
+        if self.effect == Effect::Preview {
+            self.added.entry((context, SchemaId::Id(wanted.id))).or_insert(wanted);
+            self.added.extend(guid_of(wanted).map(|guid| (("", guid), wanted)));
+        }
+        Ok(())
+    }
+
+    /// The version as it is to be sent, unless its id or GUID means another schema. Not every registry checks that itself.
+    async fn without_second_meaning(
+        &mut self,
+        name: &'a str,
+        wanted: &Version,
+    ) -> Result<Version, RegistryError> {
+        let context = subject::split(name).0;
+        let source = self.source;
+        let is_same = |other: &Definition| {
+            contract(other) == contract(&wanted.definition)
+                && is_same_schema(name, (source, &wanted.definition), (source, other))
+        };
+        let taken = |what: &str| RegistryError::Invalid(format!("its {what} means another schema here"));
+        if let Some((definition, guid)) = self.meaning(context, SchemaId::Id(wanted.id)).await? {
+            self.note_id(context, wanted.id);
+            if !is_same(&definition) {
+                return Err(taken("id"));
+            }
+            // The target takes the id only with the spelling that it has.
+            return Ok(Version { guid, definition, ..*wanted });
+        }
+        if let Some(guid) = guid_of(wanted)
+            && let Some((definition, _)) = self.meaning("", guid).await?
+            && definition.schema != wanted.definition.schema
+            && !is_same(&definition)
+        {
+            return Err(taken("GUID"));
+        }
+        Ok(wanted.clone())
+    }
+
+    /// The schema that has this name in the target, and its GUID.
+    async fn meaning(
+        &self,
+        context: &'a str,
+        name: SchemaId,
+    ) -> Result<Option<(Definition, Option<String>)>, RegistryError> {
+        let found = self.target.meaning(context, name).await?.map(|it| (it.definition, it.guid));
+        Ok(found
+            .or_else(|| self.added.get(&(context, name)).map(|it| (it.definition.clone(), it.guid.clone()))))
+    }
+
+    /// Refuses what the target cannot store even as it is.
+    async fn check_storable(&self, name: &str, version: &Version) -> Result<(), RegistryError> {
+        let refuse = |why: String| Err(RegistryError::Invalid(why));
+        let definition = &version.definition;
+        if version.id < 0 || version.version < 1 || definition.schema.trim().is_empty() {
+            return refuse("it needs a schema, an id from 0 and a version from 1".to_owned());
+        }
+        // Somebody else's registry has its own types and limits.
+        let is_ours = self.target.url().is_none();
+        if is_ours && let Err(why) = Subject::parse(name).validate() {
+            return refuse(format!("the subject's name cannot be used: {why}"));
+        }
+        if is_ours && definition.type_name().parse::<Kind>().is_err() {
+            return refuse(format!("schemas of type {} are unknown", definition.type_name()));
+        }
+        if is_ours && definition.schema.len() > SCHEMA_BYTES_MAX {
+            return refuse(format!("it has more than {SCHEMA_BYTES_MAX} bytes"));
+        }
+        for (used, number) in definition.uses(name) {
+            // A reference to version -1 means the latest.
+            let is_copied = self
+                .source
+                .subjects
+                .get(&used)
+                .is_some_and(|it| number == -1 || it.version(number).is_some());
+            if !is_copied
+                && let Err(error) = self.target.version(&used, Some(number), Deleted::Included).await
+            {
+                let why = format!("it uses version {number} of {used}, which neither registry has");
+                return if error.is_not_found() { refuse(why) } else { Err(error) };
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_present_guids(&mut self) {
+        for (name, subject) in &self.present.subjects {
+            for copy in &subject.versions {
+                if let Some(wanted) = self.source.subjects.get(name).and_then(|it| it.version(copy.version)) {
+                    self.compare_guids(name, wanted, copy);
+                }
+            }
+        }
+    }
+
+    /// Older registries have no GUIDs, and then there is nothing to compare.
+    fn compare_guids(&mut self, name: &'a str, wanted: &Version, copy: &Version) {
+        if let (Some(theirs), Some(ours)) = (guid_of(wanted), guid_of(copy))
+            && theirs != ours
+        {
+            let Version { version, id, .. } = wanted;
+            self.other_guids.entry(name).or_insert_with(|| {
+                format!(
+                    "version {version} (id {id}) has GUID {ours} here and {theirs} in the source, so records that carry the \
+                     GUID cannot be read"
+                )
+            });
+        }
+    }
+
+    fn note_id(&mut self, context: &str, id: i32) {
+        let highest = self.highest.entry(context.to_owned()).or_default();
+        *highest = id.max(*highest);
+    }
+
+    /// A registry assigns ids above its highest. If the source has assigned higher ones, a gap keeps those free for a later run.
+    async fn keep_missing_ids_free(&mut self, gaps: &mut Gaps) -> Result<(), RegistryError> {
+        let mut assigned = self.source.highest_ids();
+        for (context, max) in &self.source.max_ids {
+            let highest = assigned.entry(context.clone()).or_default();
+            *highest = (*highest).max(*max);
+        }
+        for (context, theirs) in assigned {
+            let ours = self.highest.get(&context).copied().unwrap_or(0);
+            let is_past = ours >= theirs
+                || gaps.covers(&context, theirs)
+                || self.target.max_id(&context, ours.max(1)).await >= Some(theirs);
+            if is_past {
+                continue;
+            }
+            let floor = floor_above(theirs);
+            let made = match self.effect {
+                Effect::Preview => Ok(()),
+                Effect::Write => gaps.make(self.target, &context, floor).await,
+            };
+            match made {
+                Ok(()) => {
+                    self.changes.new_ids_above.insert(context, floor);
+                }
+                Err(error) if error.concerns_all_calls() => return Err(error),
+                Err(error) => {
+                    self.fail(&context, format!("the ids up to {theirs} cannot be kept free: {error}"))
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn guid_of(version: &Version) -> Option<SchemaId> {
+    parse_guid(version.guid.as_deref()?).map(SchemaId::Guid)
+}
+
+/// A hash of the metadata and the rules that does not depend on how a registry prints them.
+fn contract(definition: &Definition) -> [u8; 16] {
+    let [metadata, rule_set] =
+        [&definition.metadata, &definition.rule_set].map(|it| json::parse(&it.as_ref()?.to_string()).ok());
+    highwater_schema::guid("", &[], metadata.as_ref(), rule_set.as_ref())
+}
