@@ -74,3 +74,15 @@ pub fn join(id: SchemaId, payload: &[u8]) -> Vec<u8> {
         SchemaId::Guid(guid) => [&[MAGIC_GUID][..], &guid, payload].concat(),
     }
 }
+
+/// Whether serializers register the keys, or else the values, of a topic under this subject, which is given without its context.
+///
+/// Other bytes can begin like an id by chance, as a number of eight bytes does. So a schema of any other subject is a guess.
+pub fn is_subject_of(subject: &str, topic: &str, is_key: bool) -> bool {
+    match subject.strip_prefix(topic).and_then(|rest| rest.strip_prefix('-')) {
+        None => false,
+        Some("key") => is_key,
+        // This is `value`, or a record's name from `TopicRecordNameStrategy`. With a hyphen, it belongs to another topic.
+        Some(rest) => !is_key && !rest.contains('-'),
+    }
+}

@@ -6,7 +6,8 @@ use crate::output::note;
 use clap::Args;
 use highwater_client::ConsumedRecord;
 use highwater_core::config::ConfigMap;
-use highwater_registry_client::{DecodedRecord, Decoder, Registry, RegistryError, Remote, URL_SETTING};
+use highwater_core::sorted::SortedSet;
+use highwater_registry_client::{DecodedRecord, Decoder, Part, Registry, RegistryError, Remote, URL_SETTING};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use std::future::Future;
@@ -138,13 +139,15 @@ impl RegistryArgs {
     }
 }
 
-/// Decodes the records that a command prints, and says on standard error why some stay bytes.
+/// Decodes the records that a command prints, and says on standard error why some stay bytes, and which are guesses.
 #[derive(Debug)]
 pub struct Decoding {
     decoder: Decoder,
     /// What the user can do about records that stay bytes.
     advice: Option<String>,
     told: Vec<Arc<str>>,
+    /// The topics and parts for which a guess was told.
+    guessed: SortedSet<(Arc<str>, Part)>,
 }
 
 impl Decoding {
@@ -157,7 +160,7 @@ impl Decoding {
     }
 
     fn with(decoder: Decoder) -> Self {
-        Self { decoder, advice: None, told: Vec::new() }
+        Self { decoder, advice: None, told: Vec::new(), guessed: SortedSet::new() }
     }
 
     /// The same with a line that follows the first reason.
@@ -174,6 +177,20 @@ impl Decoding {
                 if let Err(reason) = &it.json {
                     self.tell(record, part.name(), reason);
                 }
+            }
+        }
+        for (part, it) in decoded.parts() {
+            if it.is_guess && self.guessed.insert((topic.clone(), part)) {
+                let ConsumedRecord { lane, offset, .. } = record;
+                note(format!(
+                    "the JSON for the {} of {}-{} at {offset} is a guess: its bytes fit schema {}, which was not found in {}\n  \
+                     --raw prints the bytes; --json marks each further guess",
+                    part.name(),
+                    lane.topic,
+                    lane.partition,
+                    it.id,
+                    part.subject(topic)
+                ));
             }
         }
         decoded

@@ -26,8 +26,16 @@ pub(crate) struct Key {
     pub(crate) topic: Arc<str>,
 }
 
+/// The schema of a [`Key`].
+#[derive(Clone, Debug)]
+pub(crate) struct Known {
+    pub(crate) schema: Arc<Schema>,
+    /// Whether it is known to belong to that part of that topic.
+    pub(crate) belongs: bool,
+}
+
 /// A schema, or why there is none.
-pub(crate) type Answer = Result<Arc<Schema>, Arc<str>>;
+pub(crate) type Answer = Result<Known, Arc<str>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
@@ -42,7 +50,7 @@ pub(crate) struct Cache {
 
 #[derive(Debug)]
 struct Entry {
-    schema: Arc<Schema>,
+    schema: Known,
     text_bytes: usize,
     last_use: u64,
 }
@@ -76,7 +84,7 @@ impl Cache {
     }
 
     /// Keeps a schema, in the place of those that were used longest ago.
-    pub(crate) fn keep(&mut self, key: Key, schema: Arc<Schema>, text_bytes: usize) {
+    pub(crate) fn keep(&mut self, key: Key, schema: Known, text_bytes: usize) {
         while self.schemas.len() >= SCHEMAS_MAX || self.text_bytes + text_bytes > TEXT_BYTES_MAX {
             let oldest =
                 self.schemas.iter().min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
@@ -111,8 +119,8 @@ mod tests {
         Key { name: SchemaId::Id(id as i32), part, topic: "t".into() }
     }
 
-    fn schema() -> Arc<Schema> {
-        Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap())
+    fn schema() -> Known {
+        Known { schema: Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap()), belongs: true }
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Turns keys and values that name a schema into JSON.
 
-use crate::cache::{Answer, Cache, Key};
-use crate::{Registry, RegistryError};
+use crate::cache::{Answer, Cache, Key, Known};
+use crate::{Registry, RegistryError, Unregistered, subject};
 use highwater_client::ConsumedRecord;
 use highwater_core::sync::Mutex;
+use highwater_schema::Kind;
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Kind, Schema};
 use serde::ser::{Error, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -40,6 +40,8 @@ pub struct Decoded {
     pub kind: Option<Kind>,
     /// One line of JSON, or why it stays bytes.
     pub json: Result<String, Arc<str>>,
+    /// Whether the JSON may mislead: the bytes begin with an id and fit its schema, but that is not one of the topic's.
+    pub is_guess: bool,
 }
 
 /// What has become of a record. A part that names no schema is `None`.
@@ -65,15 +67,24 @@ impl Part {
         format!("{topic}-{}", self.name())
     }
 
+    /// The header that names this part's schema.
+    #[inline]
+    fn header(self, record: &ConsumedRecord) -> Option<&[u8]> {
+        let name = match self {
+            Self::Key => frame::KEY_HEADER,
+            Self::Value => frame::VALUE_HEADER,
+        };
+        record.headers.iter().rev().find(|it| it.key == name.as_bytes())?.value.as_deref()
+    }
+
     /// The schema that this part of a record names, and the bytes for it.
     #[inline]
     pub fn split(self, record: &ConsumedRecord) -> Option<(SchemaId, Cow<'_, [u8]>)> {
-        let (bytes, header) = match self {
-            Self::Key => (record.key.as_deref()?, frame::KEY_HEADER),
-            Self::Value => (record.value.as_deref()?, frame::VALUE_HEADER),
+        let bytes = match self {
+            Self::Key => record.key.as_deref()?,
+            Self::Value => record.value.as_deref()?,
         };
-        let header = record.headers.iter().rev().find(|it| it.key == header.as_bytes());
-        let (id, payload) = frame::split_record(header.and_then(|it| it.value.as_deref()), bytes)?;
+        let (id, payload) = frame::split_record(self.header(record), bytes)?;
         // Every small number of eight bytes begins so, and registries count from 1.
         if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
     }
@@ -111,11 +122,13 @@ impl Decoder {
     async fn decode_part(&self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<Decoded> {
         let (id, payload) = part.split(record)?;
         Some(match self.schema(Key { name: id, part, topic: topic.clone() }).await {
-            Ok(schema) => {
+            Ok(Known { schema, belongs }) => {
                 let misfit = |why| format!("the bytes do not fit schema {id}: {why}").into();
-                Decoded { id, kind: Some(schema.kind()), json: schema.decode(&payload).map_err(misfit) }
+                let json = schema.decode(&payload).map_err(misfit);
+                let is_guess = json.is_ok() && !belongs && part.header(record).is_none();
+                Decoded { id, kind: Some(schema.kind()), json, is_guess }
             }
-            Err(reason) => Decoded { id, kind: None, json: Err(reason) },
+            Err(reason) => Decoded { id, kind: None, json: Err(reason), is_guess: false },
         })
     }
 
@@ -153,14 +166,27 @@ impl Decoder {
     }
 }
 
-async fn fetch(registry: &Registry, key: &Key) -> Result<(Arc<Schema>, usize), RegistryError> {
+async fn fetch(registry: &Registry, key: &Key) -> Result<(Known, usize), RegistryError> {
     let usual_subject = key.part.subject(&key.topic);
     let found = registry.named(key.name, &usual_subject).await?;
-    registry.parse_with_size(found.subject.as_ref().unwrap_or(&usual_subject), &found.definition).await
+    let home = found.subject.as_ref().unwrap_or(&usual_subject);
+    let (schema, text_bytes) = registry.parse_with_size(home, &found.definition, Unregistered::new()).await?;
+    let is_own = |name: &str| frame::is_subject_of(subject::split(name).1, &key.topic, key.part == Part::Key);
+    let belongs = match key.name {
+        // No bytes begin with a registered GUID by chance.
+        SchemaId::Guid(_) => true,
+        SchemaId::Id(_) if found.subject.as_deref().is_some_and(is_own) => true,
+        // If a registry does not tell where the schema is registered, it stays a guess.
+        SchemaId::Id(_) => {
+            let places = registry.places(key.name, &usual_subject).await.unwrap_or_default();
+            places.iter().any(|place| is_own(&place.subject))
+        }
+    };
+    Ok((Known { schema, belongs }, text_bytes))
 }
 
 impl Decoded {
-    /// Its schema as JSON: `id` or `guid`, and `type` if that is known.
+    /// Its schema as JSON: `id` or `guid`, `type` if that is known, and `is_guess` if it is one.
     pub fn schema(&self) -> serde_json::Value {
         let mut schema = match self.id {
             SchemaId::Id(id) => serde_json::json!({ "id": id }),
@@ -168,6 +194,9 @@ impl Decoded {
         };
         if let Some(kind) = self.kind {
             schema["type"] = kind.to_string().into();
+        }
+        if self.is_guess {
+            schema["is_guess"] = true.into();
         }
         schema
     }

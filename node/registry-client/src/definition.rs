@@ -65,6 +65,9 @@ fn false_if_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
+/// Schemas that a registry does not have yet, by the subject and version that references give them.
+pub type Unregistered = BTreeMap<(String, i32), Definition>;
+
 /// Finds the schema of a subject and a version.
 pub(crate) type Find<'a> = &'a dyn Fn(&str, i32) -> Option<&'a Definition>;
 
@@ -116,14 +119,15 @@ impl Definition {
 impl Registry {
     /// Fetches what a schema of `subject` uses, and parses it.
     pub async fn parse(&self, subject: &str, definition: &Definition) -> Result<Arc<Schema>, RegistryError> {
-        Ok(self.parse_with_size(subject, definition).await?.0)
+        Ok(self.parse_with_size(subject, definition, Unregistered::new()).await?.0)
     }
 
-    /// The same, with the size of all texts that went into it.
-    pub(crate) async fn parse_with_size(
+    /// The same, with the size of all texts that went into it. References may also name `unregistered` schemas.
+    pub async fn parse_with_size(
         &self,
         subject: &str,
         definition: &Definition,
+        mut unregistered: Unregistered,
     ) -> Result<(Arc<Schema>, usize), RegistryError> {
         let mut used: BTreeMap<(String, i32), Definition> = BTreeMap::new();
         let mut wanted = definition.uses(subject);
@@ -134,10 +138,16 @@ impl Registry {
             if used.len() == USED_MAX {
                 return Err(RegistryError::Invalid(format!("it uses more than {USED_MAX} other schemas")));
             }
-            match self.version(&place.0, Some(place.1), Deleted::Included).await {
+            let found = match unregistered.remove(&place) {
+                Some(given) => Ok(given),
+                None => {
+                    self.version(&place.0, Some(place.1), Deleted::Included).await.map(|it| it.definition)
+                }
+            };
+            match found {
                 Ok(found) => {
-                    wanted.extend(found.definition.uses(&place.0));
-                    used.insert(place, found.definition);
+                    wanted.extend(found.uses(&place.0));
+                    used.insert(place, found);
                 }
                 // The parser names the reference that lacks it.
                 Err(error) if error.is_not_found() => break,

@@ -28,7 +28,7 @@ pub mod subject;
 pub mod summary;
 
 pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
-pub use definition::{Definition, Reference, Version};
+pub use definition::{Definition, Reference, Unregistered, Version};
 pub use error::RegistryError;
 pub use registry::Registry;
 pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};

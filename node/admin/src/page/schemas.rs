@@ -129,6 +129,9 @@ impl Carried {
 
     fn count(&mut self, decoded: &Decoded) {
         self.records += 1;
+        if decoded.is_guess {
+            self.schema = decoded.schema();
+        }
         if let Err(reason) = &decoded.json {
             self.undecoded += 1;
             self.reason = Some(reason.to_string());

@@ -18,6 +18,8 @@ const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Encoded {
     is_key: bool,
     id: SchemaId,
+    /// Whether the bytes may only happen to begin like an id. A header or a GUID is no accident.
+    may_be_chance: bool,
     /// `None` if it is too long.
     payload: Option<Bytes>,
 }
@@ -28,11 +30,12 @@ impl Encoded {
         let parts = [(true, &record.key, frame::KEY_HEADER), (false, &record.value, frame::VALUE_HEADER)];
         let encoded = parts.into_iter().filter_map(|(is_key, bytes, header)| {
             let header = record.headers.iter().rev().find(|it| it.key == header.as_bytes());
-            let (id, payload) =
-                frame::split_record(header.and_then(|it| it.value.as_deref()), bytes.as_ref()?)?;
+            let header = header.and_then(|it| it.value.as_deref());
+            let (id, payload) = frame::split_record(header, bytes.as_ref()?)?;
+            let may_be_chance = header.is_none() && matches!(id, SchemaId::Id(_));
             let payload = (payload.len() <= PAYLOAD_BYTES_MAX).then(|| Bytes::copy_from_slice(&payload));
             // Every small number of eight bytes begins with id 0, and registries count from 1.
-            (id != SchemaId::Id(0)).then_some(Self { is_key, id, payload })
+            (id != SchemaId::Id(0)).then_some(Self { is_key, id, may_be_chance, payload })
         });
         encoded.collect()
     }
@@ -47,12 +50,12 @@ pub(crate) struct Schemas {
 }
 
 impl Schemas {
-    /// Whether these facts have a record whose schema was not registered at the last look.
+    /// Whether these facts have a record whose schema was not registered for its topic at the last look.
     pub(crate) fn lacks_any(&self, facts: &[Fact]) -> bool {
         facts.iter().any(|fact| {
             let Fact::Wrote(write) = fact else { return false };
             let mut parts = write.records.iter().flat_map(|record| &record.encoded);
-            parts.any(|part| self.find(&write.place.topic, part).is_none())
+            parts.any(|part| !self.belongs(&write.place.topic, part))
         })
     }
 
@@ -79,10 +82,20 @@ impl Schemas {
             let shown = if part.is_key { &mut record.key } else { &mut record.value };
             let bytes = shown.take().unwrap_or_default();
             *shown = Some(match self.json(topic, &part) {
+                Ok(json) if part.may_be_chance && !self.belongs(topic, &part) => format!(
+                    "{} (a guess: schema {} is not this topic's)",
+                    beginning(json.as_bytes()),
+                    part.id
+                ),
                 Ok(json) => beginning(json.as_bytes()),
                 Err(why) => format!("{bytes} (not decoded: {})", printable(&why)),
             });
         }
+    }
+
+    fn belongs(&self, topic: &str, part: &Encoded) -> bool {
+        let (Some(id), Some(catalog)) = (self.find(topic, part), &self.catalog) else { return false };
+        catalog.uses(&id).any(|found| frame::is_subject_of(&found.subject.name, topic, part.is_key))
     }
 
     fn json(&mut self, topic: &str, part: &Encoded) -> Result<String, String> {

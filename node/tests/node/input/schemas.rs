@@ -326,3 +326,27 @@ fn the_timeline_of_a_failed_test_shows_records_as_json() {
     let timeline = std::fs::read_to_string(dir.path().join("highwater-test/timeline.html")).unwrap();
     assert!(timeline.contains(":424242}"), "the number is there only if the record was decoded");
 }
+
+#[test]
+fn a_schema_of_another_topic_is_called_a_guess() {
+    let cluster = highwater_test::Cluster::start().unwrap();
+    let run = |line: &str, input: &[u8]| {
+        ran(command(&Vec::from_iter(line.split(' ').chain(["-b", &cluster.bootstrap()]))), input)
+    };
+    for subject in ["counts-eu-key", "counts-shop.Count"] {
+        run(&format!("schema register {subject} -"), b"\"long\"").ok();
+    }
+    run("topic create counts", b"").ok();
+    // The key is 25,264,641 as Kafka's `LongSerializer` writes it.
+    run("produce counts -K |", b"\0\0\0\0\x01\x81\x82\x01|\0\0\0\0\x01\x02").ok();
+    let read = run("consume counts --json", b"");
+    read.tells(0, &["the key of counts-", "is a guess", "--raw"]);
+    assert_eq!(read.json()["key_schema"]["is_guess"], true);
+    assert_eq!(read.json()["value_schema"].get("is_guess"), None);
+    let timeline = cluster.timeline();
+    assert!(timeline.records[0].key.as_ref().unwrap().contains("a guess"));
+    assert_eq!(timeline.records[0].value.as_deref(), Some("1"));
+
+    run("schema register counts-key -", b"\"long\"").ok();
+    assert_eq!(run("consume counts --json", b"").err, "");
+}

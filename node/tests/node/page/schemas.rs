@@ -76,7 +76,7 @@ fn schemas_are_shown_as_text_and_records_are_decoded() {
     other.run("topic create copy").ok();
     other.run_with("produce copy --raw", b"\0\0\0\0\x03\x54").ok();
     browser.open(&format!("{}#/messages?topic=copy", word(&other, "page=")));
-    browser.until("document.querySelector('.record .value').innerText === '42'");
+    browser.until("document.querySelector('.record .value .guess').nextSibling.textContent === '42'");
     browser.until("/--schema-registry http:..127/.test(document.querySelector('.command code').innerText)");
 }
 

@@ -84,6 +84,8 @@ function isJson(content) {
   }
 }
 
+const GUESS = "The bytes fit this schema, but it was not found in the topic's subject.";
+
 /**
  * A key or value: as its schema reads it, or else as it was sent.
  * @param {any} record
@@ -91,7 +93,9 @@ function isJson(content) {
  */
 export function text(record, part) {
   const json = record[`${part}_json`];
-  return json === undefined ? stored(record, part) : h("span", null, json);
+  if (json === undefined) return stored(record, part);
+  const isGuess = record[`${part}_schema`].is_guess === true;
+  return h("span", null, isGuess && h("span", { class: "tag warn guess", title: GUESS }, "guess"), json);
 }
 
 /**
@@ -125,6 +129,7 @@ export function line(record) {
 function schemaOf(record, part) {
   const [schema, reason] = [record[`${part}_schema`], record[`${part}_undecoded`]];
   if (reason !== undefined) return h("div", { class: "late" }, `The ${part} is shown as bytes: ${reason}`);
+  if (schema?.is_guess) return h("div", { class: "late" }, `The schema of the ${part} is a guess: ${schema.type}, ${schemaName(schema)}. ${GUESS} `, part === "key" && ["As sent: ", stored(record, part)]);
   return schema !== undefined && h("div", null, h("span", { class: "quiet" }, `Schema of the ${part} `), `${schema.type}, ${schemaName(schema)}`);
 }
 

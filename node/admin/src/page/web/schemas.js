@@ -91,7 +91,7 @@ export function openSchemas(main) {
 function carriedRow(carried) {
   const versions = carried.versions.map((/** @type {any} */ { subject, version }) => h("a", { class: "chip", href: subjectAddress(subject, version) }, `${subject} version ${version}`));
   const trouble = carried.undecoded > 0 && h("span", { class: "problem" }, `${number(carried.undecoded)} not decoded: ${carried.reason}`);
-  return [carried.part, number(carried.records), [carried.schema.type, schemaName(carried.schema)].filter(Boolean).join(", "), h("span", { class: "chips" }, versions, trouble)];
+  return [carried.part, number(carried.records), [carried.schema.type, schemaName(carried.schema), carried.schema.is_guess && "a guess"].filter(Boolean).join(", "), h("span", { class: "chips" }, versions, trouble)];
 }
 
 /**
