@@ -1,13 +1,14 @@
 //! `highwater schema check`
 
 use super::TargetArgs;
+use super::draft::{Draft, Drafts};
 use super::file::FileArgs;
 use super::level::parse_level;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::count;
 use highwater_registry_client::review::{Earlier, Remark, Review};
-use highwater_registry_client::{Definition, Registry, RegistryError};
+use highwater_registry_client::{Registry, RegistryError};
 use highwater_report::CliError;
 use highwater_schema::{Level, Schema};
 use serde::Serialize;
@@ -21,7 +22,8 @@ use std::path::{Path, PathBuf};
       compares two files, and needs no broker
 
 It ends with 1 if the schema may not follow, and names each field with the cure. It also warns of changes that the rules allow and \
-that spoil data. Between two files, --reference takes NAME=FILE.")]
+that spoil data. Between two files, --reference takes NAME=FILE. With -I, changed imports are checked against their own \
+subjects, too. Nothing is registered.")]
 pub(in crate::cli) struct CheckArgs {
     /// The subject, or the file with the old schema
     #[arg(value_name = "SUBJECT|OLD_FILE")]
@@ -53,6 +55,17 @@ pub(super) struct Verdict {
     pub(super) review: Review,
     /// The registry's own words, where it refuses what we would allow.
     objections: Vec<String>,
+    /// The imports that would get a new version. If one of them may not, neither may this schema.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    imports: Vec<ImportVerdict>,
+}
+
+#[derive(Serialize)]
+struct ImportVerdict {
+    file: String,
+    subject: String,
+    #[serde(flatten)]
+    verdict: Verdict,
 }
 
 impl Verdict {
@@ -65,26 +78,55 @@ impl Verdict {
             registered_as: None,
             review,
             objections: Vec::new(),
+            imports: Vec::new(),
         }
     }
 
-    /// As the registry would answer a producer that registers this schema.
-    pub(super) async fn of_subject(
+    /// The verdict on a file with its imports, at `level` or else at that of each subject.
+    pub(super) async fn of_all(
         registry: &Registry,
-        subject: &str,
-        definition: &Definition,
-        schema: &Schema,
+        drafts: &Drafts,
+        level: Option<Level>,
     ) -> Result<Self, RegistryError> {
+        let judge = async |draft: &Draft| match level {
+            Some(level) => Self::at_level(registry, draft, level).await,
+            None => Self::of_subject(registry, draft).await,
+        };
+        let mut whole = judge(&drafts.main).await?;
+        for draft in &drafts.imports {
+            let verdict = judge(draft).await?;
+            whole.is_compatible &= verdict.is_compatible;
+            whole.imports.push(ImportVerdict {
+                file: draft.name.clone(),
+                subject: draft.subject.clone(),
+                verdict,
+            });
+        }
+        Ok(whole)
+    }
+
+    async fn at_level(registry: &Registry, draft: &Draft, level: Level) -> Result<Self, RegistryError> {
+        Ok(Self::of(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
+    }
+
+    /// As the registry would answer a producer that registers this schema.
+    pub(super) async fn of_subject(registry: &Registry, draft: &Draft) -> Result<Self, RegistryError> {
+        let Draft { subject, definition, schema, .. } = draft;
         let level = registry.level(subject).await?;
+        if draft.awaits_imports() {
+            return Self::at_level(registry, draft, level).await;
+        }
         if let Some(known) = registry.look_up(subject, definition, false).await? {
             return Ok(Self { registered_as: Some(known.version), ..Self::of(level, schema, &[]) });
         }
-        let mut verdict = Self::of(level, schema, &registry.earlier(subject, level).await?);
-        if verdict.against.is_empty() {
-            return Ok(verdict);
-        }
+        let mut verdict = Self::at_level(registry, draft, level).await?;
         // The registry has the last word: it may have other rules, or compare only within a compatibility group.
-        match registry.objections(subject, definition).await? {
+        let objections = match registry.objections(subject, definition).await {
+            // Some registries check nothing for a subject without versions.
+            Err(error) if verdict.against.is_empty() && error.is_not_found() => None,
+            answer => answer?,
+        };
+        match objections {
             None => verdict.review.warnings.append(&mut verdict.review.problems),
             Some(objections) if verdict.is_compatible => {
                 verdict.is_compatible = false;
@@ -97,8 +139,19 @@ impl Verdict {
         Ok(verdict)
     }
 
+    /// The verdict in words, after those on the imports. `subject` is `None` between two files.
+    pub(super) fn text(&self, file: &str, subject: Option<&str>) -> String {
+        let imports: String =
+            self.imports.iter().map(|it| it.verdict.text(&it.file, Some(&it.subject))).collect();
+        format!("{imports}{}\n{}", self.headline(file, subject), self.details())
+    }
+
+    fn warning_count(&self) -> usize {
+        self.review.warnings.len() + self.imports.iter().map(|it| it.verdict.warning_count()).sum::<usize>()
+    }
+
     /// A line for each problem and each warning.
-    pub(super) fn details(&self) -> String {
+    fn details(&self) -> String {
         let line = |label: &str, remark: &Remark| match self.against.len() {
             1 => format!("  {label}: {}\n", remark.text),
             _ => format!("  {label} against {}: {}\n", remark.against, remark.text),
@@ -108,10 +161,16 @@ impl Verdict {
         problems.chain(objections).chain(self.review.warnings.iter().map(|it| line("warning", it))).collect()
     }
 
-    /// The verdict on `file` in a sentence. `subject` is `None` between two files.
-    pub(super) fn headline(&self, file: &str, subject: Option<&str>) -> String {
+    /// The verdict on `file` in a sentence.
+    fn headline(&self, file: &str, subject: Option<&str>) -> String {
+        if let Some(refused) = self.imports.iter().find(|it| !it.verdict.is_compatible) {
+            return format!("{file} may not be registered, because it imports {}", refused.file);
+        }
         let earlier = match (subject, &self.against[..], self.registered_as) {
             (Some(subject), _, Some(version)) => return format!("{file} is version {version} of {subject}"),
+            (Some(subject), [], None) if !self.is_compatible => {
+                return format!("{file} may not be the first version of {subject}");
+            }
             (Some(subject), [], None) => {
                 return format!("{file} is valid, and {subject} has no versions yet");
             }
@@ -137,13 +196,8 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     } else {
         let file = &file;
         args.target.run(|registry| async move {
-            let (definition, schema) = args.schema.resolve(file, &args.old, &registry).await?;
-            let verdict = match args.level {
-                Some(level) => {
-                    registry.earlier(&args.old, level).await.map(|it| Verdict::of(level, &schema, &it))
-                }
-                None => Verdict::of_subject(&registry, &args.old, &definition, &schema).await,
-            };
+            let drafts = Drafts::of(&args.schema, file, &args.old, false, &registry).await?;
+            let verdict = Verdict::of_all(&registry, &drafts, args.level).await;
             verdict.map_err(|error| error.of_command(format!("subject {}", args.old)))
         })?
     };
@@ -154,10 +208,8 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
         return Err(CliError::usage(format!("{} is neither a file nor a subject", args.old)));
     }
     let subject = if is_old_a_file { None } else { Some(args.old.as_str()) };
-    output.print(&verdict, |verdict| {
-        format!("{}\n{}", verdict.headline(&file.name, subject), verdict.details())
-    })?;
-    match verdict.review.warnings.len() {
+    output.print(&verdict, |verdict| verdict.text(&file.name, subject))?;
+    match verdict.warning_count() {
         _ if !verdict.is_compatible => Err(CliError::new("the schema is not compatible").told()),
         warnings @ 1.. if args.strict => Err(CliError::new(format!(
             "{}, and --strict allows none",

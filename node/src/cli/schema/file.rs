@@ -1,12 +1,13 @@
 //! A schema in a file: its text, its type and its references.
 
+use super::import_path::Imports;
 use clap::Args;
 use highwater_broker::config::text::{self, Legacy};
-use highwater_registry_client::{Definition, Deleted, Reference, Registry, RegistryError, subject};
+use highwater_registry_client::{Deleted, Reference, Registry, subject};
 use highwater_report::CliError;
 use highwater_schema::{Kind, Schema, Source};
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Above what a schema may have, so that the parser's own limit speaks first.
@@ -21,14 +22,17 @@ pub(super) struct FileArgs {
     /// The type, import or $ref NAME is this subject's latest version, or the given one; may be repeated
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<(String, String)>,
+    /// Look for Protobuf's imports in this directory, as protoc does; may be repeated
+    #[arg(short = 'I', long, aliases = ["proto-path", "proto_path"], value_name = "DIR", value_delimiter = ':')]
+    import_path: Vec<PathBuf>,
 }
 
 /// The text of a file, and its type.
 pub(super) struct SchemaFile {
     /// The path as the user gave it.
     pub(super) name: String,
-    kind: Kind,
-    text: String,
+    pub(super) kind: Kind,
+    pub(super) text: String,
 }
 
 fn parse_kind(text: &str) -> Result<Kind, String> {
@@ -109,18 +113,25 @@ fn kind_of(path: &Path, text: &str) -> Kind {
 
 impl FileArgs {
     pub(super) fn read(&self, path: &Path) -> Result<SchemaFile, CliError> {
-        let text = read_text(path)?;
-        let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
-        Ok(SchemaFile { name, kind: self.kind.unwrap_or_else(|| kind_of(path, &text)), text })
+        // As with protoc, the file itself may be named from a directory of the import path.
+        let is_found = path == Path::new("-") || path.exists();
+        let mut candidates = self.import_path.iter().map(|directory| directory.join(path));
+        let elsewhere = if is_found { None } else { candidates.find(|it| it.is_file()) };
+        SchemaFile::read(elsewhere.as_deref().unwrap_or(path), self.kind)
     }
 
-    /// The file as a schema of `subject`, with references that name their versions.
-    pub(super) async fn resolve(
+    /// What the file imports from the import path. `--reference` takes precedence.
+    pub(super) fn imports(&self, file: &SchemaFile) -> Result<Imports, CliError> {
+        let given = Vec::from_iter(self.references.iter().map(|(name, _)| name.as_str()));
+        Imports::find(file, &self.import_path, &given)
+    }
+
+    /// Those of `--reference` for a schema of `subject`, with their versions.
+    pub(super) async fn references(
         &self,
-        file: &SchemaFile,
         subject: &str,
         registry: &Registry,
-    ) -> Result<(Definition, Arc<Schema>), CliError> {
+    ) -> Result<Vec<Reference>, CliError> {
         let mut references = Vec::new();
         for (name, place) in &self.references {
             let (used, version) = split_version(place);
@@ -132,17 +143,7 @@ impl FileArgs {
                 version: found.version,
             });
         }
-        let definition = Definition {
-            schema_type: Some(file.kind.to_string()),
-            schema: file.text.clone(),
-            references,
-            ..Definition::default()
-        };
-        match registry.parse(subject, &definition).await {
-            Ok(schema) => Ok((definition, schema)),
-            Err(RegistryError::Invalid(why)) => Err(file.invalid(&why)),
-            Err(error) => Err(error.of_command(format!("the references of {}", file.name))),
-        }
+        Ok(references)
     }
 
     /// Parses files without a registry. References then name files, each behind those that it uses.
@@ -155,8 +156,11 @@ impl FileArgs {
                 text.map_err(|error| error.context("between two files, a reference is NAME=FILE"))?,
             ));
         }
-        let sources = Vec::from_iter(texts.iter().map(|(name, text)| Source { name, text }));
         let [first, second] = files.map(|file| {
+            let imports = self.imports(file)?;
+            let given = texts.iter().map(|(name, text)| Source { name, text });
+            let found = imports.files.iter().map(|it| Source { name: &it.name, text: &it.file.text });
+            let sources = Vec::from_iter(given.chain(found));
             Schema::parse(file.kind, &file.text, &sources).map_err(|why| file.invalid(&why.to_string()))
         });
         Ok([Arc::new(first?), Arc::new(second?)])
@@ -164,7 +168,14 @@ impl FileArgs {
 }
 
 impl SchemaFile {
-    fn invalid(&self, why: &str) -> CliError {
+    /// Without a `kind`, the name or the content tells it.
+    pub(super) fn read(path: &Path, kind: Option<Kind>) -> Result<Self, CliError> {
+        let text = read_text(path)?;
+        let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
+        Ok(Self { name, kind: kind.unwrap_or_else(|| kind_of(path, &text)), text })
+    }
+
+    pub(super) fn invalid(&self, why: &str) -> CliError {
         CliError::new(format!("{} is no valid {} schema: {why}", self.name, self.kind))
     }
 }

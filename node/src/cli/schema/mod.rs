@@ -2,9 +2,11 @@
 
 mod check;
 mod delete;
+mod draft;
 mod export;
 mod file;
 mod import;
+mod import_path;
 mod level;
 mod list;
 mod register;

@@ -350,3 +350,43 @@ fn a_schema_of_another_topic_is_called_a_guess() {
     run("schema register counts-key -", b"\"long\"").ok();
     assert_eq!(run("consume counts --json", b"").err, "");
 }
+
+#[test]
+fn an_import_path_registers_the_imports_unless_one_file_is_refused() {
+    let broker = broker();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("shop")).unwrap();
+    let write = |name: &str, body: &str| {
+        std::fs::write(dir.path().join(name), format!("syntax = 'proto3'; {body}")).unwrap();
+    };
+    let with_path =
+        |words: &str| broker.run(&format!("schema {words} order.proto -I {}", dir.path().display()));
+    let imports = "import 'shop/item.proto'; import 'shop/money.proto'; import 'google/protobuf/any.proto';";
+    write("order.proto", &format!("{imports} message Order {{ Item item = 1; Money tip = 2; }}"));
+    write("shop/item.proto", "import 'shop/money.proto'; message Item { Money price = 1; }");
+    with_path("register orders-value").tells(1, &["item.proto imports \"shop/money.proto\""]);
+    for (import, why) in [("shop/item.proto", "cycle"), ("shop/../order.proto", "below a directory")] {
+        write("shop/money.proto", &format!("import '{import}';"));
+        with_path("register orders-value").tells(1, &[why]);
+    }
+    write("shop/money.proto", "message Money { int64 cents = 1; }");
+    with_path("check orders-value").ok();
+    with_path(&format!("check {}", dir.path().join("order.proto").display())).ok();
+    for context in ["", ":.test:"] {
+        let first = with_path(&format!("register {context}orders-value --json")).json();
+        assert_eq!(first["imports"][0]["subject"], format!("{context}shop/money.proto"));
+        assert_eq!(first["id"], 3);
+    }
+    assert_eq!(with_path("register orders-value --json").json()["is_new"], false);
+
+    write("shop/money.proto", "message Money { int64 cents = 1; string currency = 2; }");
+    write("shop/item.proto", "message Item { bool price = 1; }");
+    assert_eq!(with_path("check new-value").code, Some(1));
+    with_path("register new-value").tells(1, &["may not follow version 1 of shop/item.proto"]);
+    assert_eq!(broker.run("schema show shop/money.proto --json").json()["version"], 1);
+
+    write("shop/item.proto", "import 'shop/money.proto'; message Item { Money price = 1; }");
+    let pinned = with_path("register orders-value --json --reference shop/money.proto=shop/money.proto:1");
+    assert_eq!(pinned.json()["version"], 1);
+    assert_eq!(with_path("register orders-value --json").json()["version"], 2);
+}

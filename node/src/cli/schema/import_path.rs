@@ -1,0 +1,98 @@
+//! Finds the files that a Protobuf schema imports, as `protoc -I` does.
+
+use super::file::SchemaFile;
+use highwater_report::CliError;
+use highwater_schema::{Kind, protobuf};
+use std::path::{Component, Path, PathBuf};
+
+/// How long a chain of imports may be. The search recurses along it.
+const CHAIN_MAX: usize = 100;
+
+/// All that a file imports, directly or not, but for the built-in files.
+#[derive(Default)]
+pub(super) struct Imports {
+    /// The names in the file's own `import` statements.
+    pub(super) direct: Vec<String>,
+    /// Each comes after those that it imports.
+    pub(super) files: Vec<Imported>,
+}
+
+pub(super) struct Imported {
+    /// The name by which it is imported. Serializers take that for its subject.
+    pub(super) name: String,
+    pub(super) file: SchemaFile,
+    /// The names in its own `import` statements.
+    pub(super) direct: Vec<String>,
+}
+
+impl Imports {
+    /// The first directory that has a file wins. The names in `given` are not looked for.
+    pub(super) fn find(file: &SchemaFile, directories: &[PathBuf], given: &[&str]) -> Result<Self, CliError> {
+        if directories.is_empty() {
+            return Ok(Self::default());
+        }
+        if file.kind != Kind::Protobuf {
+            return Err(CliError::usage(format!(
+                "-I finds the imports of Protobuf, and {} is {}: name what it uses with --reference",
+                file.name, file.kind
+            )));
+        }
+        if let Some(wrong) = directories.iter().find(|directory| !directory.is_dir()) {
+            return Err(CliError::usage(format!("-I {}: there is no such directory", wrong.display())));
+        }
+        let mut search = Search { directories, given, chain: Vec::new(), files: Vec::new() };
+        let direct = search.visit(file)?;
+        Ok(Self { direct, files: search.files })
+    }
+}
+
+struct Search<'a> {
+    directories: &'a [PathBuf],
+    given: &'a [&'a str],
+    /// The imports that lead to the present file.
+    chain: Vec<String>,
+    files: Vec<Imported>,
+}
+
+impl Search<'_> {
+    /// Adds what a file imports, and returns the names of its direct imports.
+    fn visit(&mut self, importer: &SchemaFile) -> Result<Vec<String>, CliError> {
+        let names = protobuf::imports(&importer.text).map_err(|why| importer.invalid(&why.to_string()))?;
+        for name in &names {
+            if self.given.contains(&name.as_str()) || self.files.iter().any(|known| known.name == *name) {
+                continue;
+            }
+            if let Some(start) = self.chain.iter().position(|earlier| earlier == name) {
+                let cycle = self.chain[start..].join(" -> ");
+                return Err(
+                    importer.invalid(&format!("its imports form a cycle, {cycle} -> {name}: remove one"))
+                );
+            }
+            if self.chain.len() == CHAIN_MAX {
+                return Err(importer.invalid(&format!("imports are nested more than {CHAIN_MAX} deep")));
+            }
+            let file = SchemaFile::read(&self.locate(importer, name)?, Some(Kind::Protobuf))?;
+            self.chain.push(name.clone());
+            let direct = self.visit(&file)?;
+            self.chain.pop();
+            self.files.push(Imported { name: name.clone(), file, direct });
+        }
+        Ok(names)
+    }
+
+    fn locate(&self, importer: &SchemaFile, name: &str) -> Result<PathBuf, CliError> {
+        // Otherwise a schema could make the command publish files from anywhere.
+        let stays_inside = Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
+        if !stays_inside {
+            return Err(
+                importer.invalid(&format!("write the import {name:?} as a path below a directory of -I"))
+            );
+        }
+        self.directories.iter().map(|directory| directory.join(name)).find(|path| path.is_file()).ok_or_else(|| {
+            CliError::new(format!(
+                "{} imports {name:?}, which no directory of -I has\n  add its directory, or name its subject with --reference",
+                importer.name
+            ))
+        })
+    }
+}
