@@ -131,7 +131,7 @@ fn changes_that_pass_and_spoil_data_get_a_warning() {
         ("int32 a = 1;", "oneof o { string a = 1; }", "FIELD_TYPE_CHANGED M.a"),
         (
             "2:optional M a = 1;",
-            "2:optional M a = 1 [features.message_encoding = DELIMITED];",
+            "2:optional M a = 1 [features = { message_encoding: DELIMITED }];",
             "FIELD_TYPE_CHANGED M.a",
         ),
         ("2:optional group A = 1 {}", "2:optional bool a = 1;", "FIELD_TYPE_CHANGED M.a"),
