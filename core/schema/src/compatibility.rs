@@ -54,6 +54,15 @@ pub enum Direction {
     Forward,
 }
 
+/// The setting `compatibilityPolicy`. Only JSON Schema tells the two apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// The reader takes all that the writer's schema allows.
+    Strict,
+    /// Optional properties may come and go, whatever an object says of those that it does not list.
+    Lenient,
+}
+
 /// What a subject demands of a new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {

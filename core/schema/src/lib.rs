@@ -16,9 +16,11 @@ mod kind;
 pub mod limits;
 pub mod protobuf;
 mod schema;
+mod tags;
 
-pub use compatibility::{Direction, Finding, Level, check};
+pub use compatibility::{Direction, Finding, Level, Policy, check};
 pub use error::{Invalid, Position, Undecodable, Unencodable, UnknownName};
 pub use guid::{Reference, format_guid, guid, parse_guid};
 pub use kind::{Kind, Source};
-pub use schema::Schema;
+pub use schema::{Format, Schema};
+pub use tags::{Entity, Tagged};

@@ -3,7 +3,8 @@
 use crate::avro::AvroSchema;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
-use crate::{Direction, Finding, Invalid, Kind, Source, Undecodable, Unencodable, limits};
+use crate::tags::{TAGS_KEY, Visit};
+use crate::{Direction, Finding, Invalid, Kind, Policy, Source, Undecodable, Unencodable, limits};
 
 /// A parsed schema, with all that it refers to.
 #[derive(Debug)]
@@ -16,6 +17,29 @@ enum Parsed {
     Json(JsonSchema),
 }
 
+/// Another way to write a schema. Each belongs to one kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Avro with its referenced types defined in the text.
+    Resolved,
+    /// Protobuf's descriptor in Base64.
+    Serialized,
+    /// Protobuf without extensions and custom options.
+    IgnoreExtensions,
+}
+
+impl Format {
+    /// The format that the REST API calls so, if this kind has it.
+    pub fn of(kind: Kind, name: &str) -> Option<Format> {
+        match (kind, name.to_ascii_lowercase().as_str()) {
+            (Kind::Avro, "resolved") => Some(Format::Resolved),
+            (Kind::Protobuf, "serialized") => Some(Format::Serialized),
+            (Kind::Protobuf, "ignore_extensions") => Some(Format::IgnoreExtensions),
+            _ => None,
+        }
+    }
+}
+
 impl Schema {
     /// Parses a schema. Protobuf may be text, or a descriptor in Base64.
     pub fn parse(kind: Kind, text: &str, references: &[Source<'_>]) -> Result<Schema, Invalid> {
@@ -26,6 +50,69 @@ impl Schema {
             Kind::Json => Parsed::Json(JsonSchema::parse(text, references)?),
         };
         Ok(Schema(parsed))
+    }
+
+    /// What a registry demands only of new schemas: Avro's names are identifiers, and its defaults fit their types.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.validate(),
+            Parsed::Protobuf(_) | Parsed::Json(_) => Ok(()),
+        }
+    }
+
+    /// What the setting `validateFields` demands of the text. `references` are those that it was parsed with.
+    pub fn validate_fields(&self, references: &[Source<'_>]) -> Result<(), Invalid> {
+        match &self.0 {
+            Parsed::Avro(_) => Ok(()),
+            Parsed::Protobuf(schema) => schema.check_imports(references),
+            Parsed::Json(schema) => {
+                match schema.top_level_fields().iter().find(|name| name.starts_with("$$")) {
+                    Some(name) => {
+                        Err(Invalid::new(format!("the property `{name}` begins with `$$`: rename it")))
+                    }
+                    None => Ok(()),
+                }
+            }
+        }
+    }
+
+    /// The names of the fields of the outermost record, messages or object.
+    pub fn top_level_fields(&self) -> Vec<String> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.top_level_fields(),
+            Parsed::Protobuf(schema) => schema.top_level_fields(),
+            Parsed::Json(schema) => schema.top_level_fields(),
+        }
+    }
+
+    /// Whether a look-up with one finds the other. In Avro it does not count whether a type is referenced or written out,
+    /// nor in which order attributes and aliases come.
+    pub fn is_equivalent(&self, other: &Schema) -> bool {
+        match (&self.0, &other.0) {
+            (Parsed::Avro(one), Parsed::Avro(other)) => one.is_equivalent(other),
+            _ => self.kind() == other.kind() && self.text() == other.text(),
+        }
+    }
+
+    /// The text in a format; the stored text if that is a format of another kind.
+    pub fn formatted(&self, format: Format) -> Result<String, Invalid> {
+        match (&self.0, format) {
+            (Parsed::Avro(schema), Format::Resolved) => schema.resolved(),
+            (Parsed::Protobuf(schema), Format::Serialized) => Ok(schema.serialized()),
+            (Parsed::Protobuf(schema), Format::IgnoreExtensions) => schema.without_extensions(),
+            _ => Ok(self.text().to_owned()),
+        }
+    }
+
+    /// Shows the tags of each record and field to `visit`, and returns the text with what that has made of them.
+    pub(crate) fn visit_tags(&self, visit: &mut Visit<'_>) -> Result<String, Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.visit_tags(visit),
+            Parsed::Protobuf(schema) => schema.visit_tags(visit),
+            Parsed::Json(_) => Err(Invalid::new(format!(
+                "this registry has no paths for the tags of a JSON schema: read and write `{TAGS_KEY}` in its text"
+            ))),
+        }
     }
 
     /// Its language.
@@ -75,20 +162,28 @@ impl Schema {
 
     /// Why this schema may not follow `writer` at level `BACKWARD`. Empty if it may.
     pub fn reads(&self, writer: &Schema) -> Vec<Finding> {
-        self.compare(writer, Direction::Backward)
+        self.follows(writer, Direction::Backward, Policy::Strict)
     }
 
     /// Why this schema may not follow `reader` at level `FORWARD`. Empty if it may.
     pub fn is_read_by(&self, reader: &Schema) -> Vec<Finding> {
-        reader.compare(self, Direction::Forward)
+        self.follows(reader, Direction::Forward, Policy::Strict)
+    }
+
+    /// Why this schema may not follow `earlier` in one direction. Empty if it may.
+    pub fn follows(&self, earlier: &Schema, direction: Direction, policy: Policy) -> Vec<Finding> {
+        match direction {
+            Direction::Backward => self.compare(earlier, direction, policy),
+            Direction::Forward => earlier.compare(self, direction, policy),
+        }
     }
 
     /// Why this schema cannot read the records of `writer`.
-    fn compare(&self, writer: &Schema, direction: Direction) -> Vec<Finding> {
+    fn compare(&self, writer: &Schema, direction: Direction, policy: Policy) -> Vec<Finding> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.compare(writer, direction),
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.compare(writer, direction),
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, direction),
+            (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare_under(policy, writer, direction),
             _ => {
                 let (earlier, new) = match direction {
                     Direction::Backward => (writer.kind(), self.kind()),

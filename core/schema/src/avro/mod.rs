@@ -9,12 +9,13 @@ mod path;
 mod print;
 mod record;
 mod resolve;
+mod rewrite;
 mod validate;
 mod warnings;
 
 use std::collections::BTreeSet;
 
-use self::model::{TypeId, Types};
+use self::model::{Shape, TypeId, Types};
 use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable, json};
 
 /// A parsed Avro schema. [`Schema`](crate::Schema) describes the methods.
@@ -28,7 +29,7 @@ pub struct AvroSchema {
 }
 
 impl AvroSchema {
-    /// Parses a schema. Like Confluent, it lets invalid defaults and namespaces pass: many registered schemas have them.
+    /// Parses a schema. Like Confluent, it lets invalid defaults and names pass: many registered schemas have them.
     pub fn parse(text: &str, references: &[Source<'_>]) -> Result<AvroSchema, Invalid> {
         let schema = AvroSchema::parse_once(text, references)?;
         // Printing moves a type that is used before its definition, and there its name can mean another type.
@@ -65,9 +66,17 @@ impl AvroSchema {
         &self.text
     }
 
-    /// Sorts attributes and aliases. As in Confluent, this also demands valid defaults and names.
+    pub(crate) fn validate(&self) -> Result<(), Invalid> {
+        validate::strictly(&self.types)
+    }
+
+    pub(crate) fn top_level_fields(&self) -> Vec<String> {
+        let Shape::Record(record) = &self.types[self.root].shape else { return Vec::new() };
+        record.fields.iter().map(|field| field.name.clone()).collect()
+    }
+
+    /// Sorts attributes and aliases.
     pub fn normalized(&self) -> Result<AvroSchema, Invalid> {
-        validate::strictly(&self.types)?;
         AvroSchema::new(normalize::normalized(&self.types), self.root, self.referenced.clone())
     }
 

@@ -289,14 +289,12 @@ impl Parser {
     }
 }
 
-/// Java takes the letters and digits of Unicode's basic plane, where the specification has only ASCII.
+/// Other registries hold names such as `user-id`, whose records must stay readable. `validate` has the rule for new schemas.
 fn check_name(name: &str, position: Position) -> Result<(), Invalid> {
-    let starts_well = name.starts_with(|first: char| first.is_alphabetic() || first == '_');
-    if starts_well && name.chars().all(|c| c == '_' || (c.is_alphanumeric() && c.len_utf16() == 1)) {
-        return Ok(());
+    if name.is_empty() || name.contains(char::is_control) {
+        return Err(Invalid::at(position, "a name must not be empty, or have control characters"));
     }
-    let rule = "it must have only letters, digits and `_`, and must not begin with a digit";
-    Err(Invalid::at(position, format!("`{}` is not a valid name: {rule}", shortened(name))))
+    Ok(())
 }
 
 /// Java reads a string as a number if the field is a float or double. That is how a default can be NaN.

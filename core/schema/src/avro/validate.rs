@@ -1,4 +1,4 @@
-//! The rules that Confluent enforces only when it normalises: defaults fit their types, and all names are ASCII identifiers.
+//! The rules that Confluent enforces only for new schemas: defaults fit their types, and all names are ASCII identifiers.
 
 use super::model::{Field, Primitive, Shape, Type, TypeId, Types};
 use crate::json::{Json, Number, Value};
@@ -24,8 +24,7 @@ pub(super) fn strictly(types: &Types) -> Result<(), Invalid> {
 
 fn check_names(checked: &Type) -> Result<(), Invalid> {
     if let Some(named) = &checked.named {
-        let aliases = named.aliases.iter().map(|alias| alias.simple());
-        for name in named.name.full().split('.').chain(aliases) {
+        for name in named.name.full().split('.') {
             check_name(name, checked.position)?;
         }
     }

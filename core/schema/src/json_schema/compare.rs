@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::model::{Model, NodeId};
 use super::pattern::{Matcher, Pattern};
 use super::rules::{Fault, Judge};
+use crate::Policy;
 use crate::limits::{Budget, Exhausted};
 
 /// What the first look at a pair counts for. It bounds the memory of a comparison, too.
@@ -43,6 +44,7 @@ pub(super) struct Comparison<'a> {
     writer: &'a Model,
     reader: &'a Model,
     chains: Chains,
+    pub(super) policy: Policy,
     pub(super) budget: Budget,
     index: BTreeMap<Pair, usize>,
     verdicts: Vec<Verdict>,
@@ -60,6 +62,7 @@ impl<'a> Comparison<'a> {
             writer,
             reader,
             chains,
+            policy: Policy::Strict,
             budget: Budget::default(),
             index: BTreeMap::new(),
             verdicts: Vec::new(),
@@ -67,6 +70,10 @@ impl<'a> Comparison<'a> {
             current: None,
             matchers: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn with_policy(self, policy: Policy) -> Comparison<'a> {
+        Comparison { policy, ..self }
     }
 
     pub(super) fn root(&self) -> Pair {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-use super::compare::{Chains, Comparison};
-use super::model::{Model, Shape};
+use super::compare::Comparison;
+use super::model::Shape;
 use super::place::{self, Place, Places, Step};
 use super::rules::{Cause, Change, Value};
 use crate::json::shortened;
@@ -12,9 +12,9 @@ use crate::limits::{Exhausted, FINDINGS_MAX};
 use crate::{Direction, Finding};
 
 /// Why `reader` does not take all documents of `writer`.
-pub(super) fn findings(writer: &Model, reader: &Model, chains: Chains, direction: Direction) -> Vec<Finding> {
+pub(super) fn findings(comparison: Comparison<'_>, direction: Direction) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(exhausted) = collect(Comparison::new(writer, reader, chains), direction, &mut findings) {
+    if let Err(exhausted) = collect(comparison, direction, &mut findings) {
         findings.push(exhausted.into());
     }
     findings

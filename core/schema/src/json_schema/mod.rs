@@ -27,8 +27,8 @@ use std::sync::Arc;
 
 use crate::json::{self, Json, Number, Syntax, Value};
 use crate::limits::RECORD_BYTES_MAX;
-use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable};
-use compare::Chains;
+use crate::{Direction, Finding, Invalid, Policy, Source, Undecodable, Unencodable};
+use compare::{Chains, Comparison};
 use decimal::Decimal;
 use documents::Documents;
 use model::Model;
@@ -72,7 +72,25 @@ impl JsonSchema {
 
     /// Why this schema does not take all documents of `writer`.
     pub fn compare(&self, writer: &JsonSchema, direction: Direction) -> Vec<Finding> {
-        explain::findings(&writer.model, &self.model, Chains::FirstLink, direction)
+        self.compare_under(Policy::Strict, writer, direction)
+    }
+
+    pub(crate) fn compare_under(
+        &self,
+        policy: Policy,
+        writer: &JsonSchema,
+        direction: Direction,
+    ) -> Vec<Finding> {
+        explain::findings(
+            Comparison::new(&writer.model, &self.model, Chains::FirstLink).with_policy(policy),
+            direction,
+        )
+    }
+
+    pub(crate) fn top_level_fields(&self) -> Vec<String> {
+        let root = read(&self.text).ok();
+        let properties = root.as_ref().and_then(|root| root.get("properties")?.as_object());
+        properties.into_iter().flat_map(json::Object::iter).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// The changes from `earlier` to this schema that the rules allow, but that spoil data.

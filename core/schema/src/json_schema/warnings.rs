@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::compare::Chains;
+use super::compare::{Chains, Comparison};
 use super::explain;
 use super::model::{Combined, Model, Node, NodeId, Note, ObjectRules, Shape};
 use super::place::{self, Place, Places, Step};
@@ -68,10 +68,13 @@ pub(super) fn warnings(earlier: &Model, new: &Model) -> Vec<Finding> {
 fn behind_chains(earlier: &Model, new: &Model) -> Vec<Finding> {
     let is_reference = |id| matches!(new.shape(id), Shape::Reference(_));
     let has_chain = (0..new.nodes.len()).any(|id| is_reference(id) && is_reference(new.follow_once(id)));
-    if !has_chain || !explain::findings(earlier, new, Chains::FirstLink, Direction::Backward).is_empty() {
+    if !has_chain
+        || !explain::findings(Comparison::new(earlier, new, Chains::FirstLink), Direction::Backward)
+            .is_empty()
+    {
         return Vec::new();
     }
-    explain::findings(earlier, new, Chains::ToTheEnd, Direction::Backward)
+    explain::findings(Comparison::new(earlier, new, Chains::ToTheEnd), Direction::Backward)
 }
 
 /// Visits the nodes that describe the same place in both schemas.

@@ -24,10 +24,12 @@ mod link;
 mod normalize;
 mod parse;
 mod print;
+mod rewrite;
 mod scanner;
 #[cfg(test)]
 mod tests;
 mod types;
+mod validate;
 mod warnings;
 mod well_known;
 mod wire;

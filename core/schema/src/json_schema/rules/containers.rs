@@ -4,6 +4,7 @@
 //! open* if `patternProperties` or `additionalProperties` has a schema for it. Tuples are the same with their items.
 
 use super::{Change, Judge, Limits, Value, limit};
+use crate::Policy;
 use crate::json_schema::model::{ArrayRules, NodeId, ObjectRules, Others, Shape};
 use crate::json_schema::place::Step;
 use crate::limits::Exhausted;
@@ -56,6 +57,7 @@ impl<'a> Judge<'_, 'a> {
         writer: &'a ObjectRules,
         reader: &'a ObjectRules,
     ) -> Result<(), Exhausted> {
+        let is_lenient = self.comparison.policy == Policy::Lenient;
         for (name, &demanded) in &reader.properties {
             self.spend_on(name)?;
             let step = Step::Property(name);
@@ -67,6 +69,9 @@ impl<'a> Judge<'_, 'a> {
                 self.descend(step, promised, demanded)?;
                 continue;
             }
+            if is_lenient && !is_demanded {
+                continue;
+            }
             if let Some(others) = self.unlisted(writer, name, OF_OBJECT.added_not_covered)? {
                 self.listed_by_reader(step, others, demanded, &OF_OBJECT)?;
             }
@@ -76,14 +81,17 @@ impl<'a> Judge<'_, 'a> {
         }
         for (name, &promised) in &writer.properties {
             self.spend_on(name)?;
-            if !reader.properties.contains_key(name)
+            if !is_lenient
+                && !reader.properties.contains_key(name)
                 && let Some(others) = self.unlisted(reader, name, OF_OBJECT.removed_not_covered)?
             {
                 self.listed_by_writer(Step::Property(name), promised, others, &OF_OBJECT)?;
             }
         }
         self.dependencies(writer, reader)?;
-        self.others(writer.others, reader.others, &OF_OBJECT)?;
+        if !is_lenient || matches!((writer.others, reader.others), (Others::Fit(_), Others::Fit(_))) {
+            self.others(writer.others, reader.others, &OF_OBJECT)?;
+        }
         self.counts(&PROPERTIES, writer.count, reader.count);
         Ok(())
     }

@@ -71,7 +71,7 @@ fn an_invalid_schema_is_refused_with_place_and_cause() {
             holding("{'type':'enum','name':'E','symbols':['A'],'default':'B'}"),
             "`B` is not one of its symbols",
         ),
-        (record("{'name':'a-b','type':'int'}"), "`a-b` is not a valid name"),
+        (record("{'name':'','type':'int'}"), "a name must not be empty"),
         (record("{'name':'a','type':'int'},{'name':'a','type':'int'}"), "two fields named `a`"),
     ] {
         let invalid = Schema::parse(Kind::Avro, &quoted(&text), &[]).unwrap_err();
@@ -102,15 +102,13 @@ fn the_normal_form_sorts_attributes_and_aliases() {
 }
 
 #[test]
-fn only_normalising_refuses_invalid_defaults_and_namespaces() {
-    let default = parse(&holding("'string','default':null")).normalized().unwrap_err();
-    assert_eq!(default.message, "the default of `a` is null, which is not of type string");
-    assert!(
-        parse("{'type':'fixed','name':'my-db.F','size':1}")
-            .normalized()
-            .unwrap_err()
-            .message
-            .contains("`my-db`")
+fn only_validating_refuses_invalid_defaults_and_names() {
+    let refusal = |text: &str| parse(text).normalized().unwrap().validate().unwrap_err().message;
+    assert_eq!(
+        refusal(&holding("'string','default':null")),
+        "the default of `a` is null, which is not of type string"
     );
-    assert!(parse(&holding("['string','null'],'default':null")).normalized().is_ok());
+    assert!(refusal("{'type':'fixed','name':'my-db.F','size':1}").contains("`my-db`"));
+    assert!(refusal(&record("{'name':'a-b','type':'int'}")).contains("`a-b`"));
+    assert!(parse(&holding("['string','null'],'default':null")).validate().is_ok());
 }

@@ -1,0 +1,37 @@
+//! What the setting `validateFields` asks about a Protobuf schema.
+
+use std::collections::BTreeSet;
+
+use super::ast::ImportKind;
+use super::{Document, OWN_FILE, ProtobufSchema};
+use crate::{Invalid, Source};
+
+impl ProtobufSchema {
+    pub(crate) fn top_level_fields(&self) -> Vec<String> {
+        let fields = self.record_messages().iter().flat_map(|id| &self.types.message(*id).fields);
+        fields.map(|field| field.name.clone()).collect()
+    }
+
+    /// Linking finds the types of all references. Clients find only those of the files that are imported.
+    pub(crate) fn check_imports(&self, references: &[Source<'_>]) -> Result<(), Invalid> {
+        let mut visible = BTreeSet::from([OWN_FILE.to_owned()]);
+        let mut waiting = self.file().imports;
+        while let Some(import) = waiting.pop() {
+            let source = references.iter().find(|source| source.name == import.path);
+            if visible.insert(import.path)
+                && let Some(source) = source
+            {
+                let imports = Document::read(source.text)?.file.imports;
+                waiting.extend(imports.into_iter().filter(|import| import.kind == ImportKind::Public));
+            }
+        }
+        let fields = self.types.messages.iter().flat_map(|message| &message.fields);
+        let mut used = fields.filter_map(|field| self.types.name(field.value_type));
+        match used.find(|name| !visible.contains(&*name.file)) {
+            Some(name) => {
+                Err(Invalid::new(format!("`{}` is not imported: add `import \"{}\";`", name.full, name.file)))
+            }
+            None => Ok(()),
+        }
+    }
+}
