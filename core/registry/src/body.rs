@@ -1,9 +1,10 @@
 //! The JSON in the body of a request. Unknown fields and null ones are passed over: newer clients send both.
 
+use crate::tags::TagEdits;
 use crate::{Code, Problem, contracts};
-use highwater_core::coordinator::schemas::Reference;
+use highwater_core::coordinator::schemas::{Reference, StoredSchema};
 use highwater_schema::json::{self, Json};
-use highwater_schema::{Kind, limits};
+use highwater_schema::{Kind, limits, parse_guid};
 
 /// A body that is a JSON object.
 pub(crate) struct Body(Json);
@@ -22,6 +23,19 @@ impl Body {
 
     pub(crate) fn get(&self, name: &str) -> Option<&Json> {
         field(&self.0, name)
+    }
+
+    /// Whether a field is there and null, which clears a setting.
+    pub(crate) fn is_null(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(Json::is_null)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.as_object().is_some_and(json::Object::is_empty)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Result<Option<i32>, Problem> {
+        number(&self.0, name)
     }
 
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
@@ -63,13 +77,16 @@ pub(crate) struct Submitted {
     pub(crate) metadata: Option<Json>,
     pub(crate) rule_set: Option<Json>,
     pub(crate) id: Option<i32>,
+    /// The GUID that an imported schema has in its source.
+    pub(crate) guid: Option<[u8; 16]>,
+    pub(crate) tags: TagEdits,
     /// 0 if the client does not say; -1 asks for the next one, unless the latest has this schema.
     pub(crate) version: i32,
 }
 
 impl Submitted {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Problem> {
-        let Body(body) = &Body::parse(bytes)?;
+        let whole @ Body(body) = &Body::parse(bytes)?;
         if let Some(schema) = field(body, "schema").filter(|schema| schema.as_str().is_none()) {
             return Err(wrong_type("schema", "a string that holds the schema's text", schema));
         }
@@ -77,13 +94,7 @@ impl Submitted {
             Some(name) => name.parse().map_err(Problem::invalid_schema)?,
             None => Kind::Avro,
         };
-        let has_items =
-            |name: &&str| field(body, name).and_then(Json::as_array).is_some_and(|tags| !tags.is_empty());
-        if let Some(name) = ["schemaTagsToAdd", "schemaTagsToRemove"].into_iter().find(has_items) {
-            return Err(Problem::invalid_schema(format!(
-                "this registry has no {name}: write the tags into the schema"
-            )));
-        }
+        let guid = |text| parse_guid(text).ok_or_else(|| wrong_type("guid", "a UUID", &Json::from(text)));
         Ok(Self {
             kind,
             text: text(body, "schema")?.filter(|text| !text.trim().is_empty()).map(str::to_owned),
@@ -92,8 +103,27 @@ impl Submitted {
             rule_set: field(body, "ruleSet").map(contracts::rule_set).transpose()?,
             // Clients in Go send 0 for "none".
             id: number(body, "id")?.filter(|id| *id > 0),
+            guid: text(body, "guid")?.filter(|text| !text.is_empty()).map(guid).transpose()?,
+            tags: TagEdits::read(whole, "schemaTagsToAdd", "schemaTagsToRemove")?,
             version: number(body, "version")?.unwrap_or(0).max(-1),
         })
+    }
+
+    pub(crate) fn text(&self) -> Result<&str, Problem> {
+        self.text.as_deref().ok_or_else(|| Problem::invalid_schema("the field `schema` is empty"))
+    }
+
+    /// Takes the kind, the text and the references of a stored schema.
+    pub(crate) fn repeat(&mut self, stored: &StoredSchema) -> Result<(), Problem> {
+        self.kind = stored.kind.parse().map_err(Problem::invalid_schema)?;
+        self.text = Some(stored.text.clone());
+        self.references.clone_from(&stored.references);
+        Ok(())
+    }
+
+    /// Whether registering it twice comes to the same. A request for a numbered version would be refused, or add another one.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.id.is_some() || (self.version <= 0 && contracts::version(self.metadata.as_ref()).is_none())
     }
 }
 

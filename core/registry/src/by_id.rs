@@ -3,6 +3,7 @@
 //! Ids are easy to guess. So a client sees a schema only if it may read one of the subjects that have it.
 
 use crate::output::{Object, string};
+use crate::request::Which;
 use crate::task::Asked;
 use crate::{Code, Problem, Response};
 use highwater_core::coordinator::schemas::{SchemaId, StoredSchema, Subject, Use};
@@ -51,10 +52,9 @@ impl Asked {
     }
 
     fn describe(&self, found: &Found<'_>) -> Result<Response, Problem> {
-        let Found { id, schema, through } = found;
-        let object =
-            Object::new().text("subject", &through.subject.to_string()).value("version", through.version);
-        let object = object.schema(schema, &self.formatted(&id.context, schema)?);
+        let Found { id, through, .. } = found;
+        let version = self.find_version(&through.subject, Which::Number(through.version), true)?;
+        let object = self.presented(&through.subject, version)?;
         if self.request.flag("fetchMaxId") {
             return Ok(Response::ok(object.value("maxId", self.catalog.next_id(&id.context) - 1).finish()));
         }

@@ -4,12 +4,11 @@
 
 use crate::body::{field, wrong_type};
 use crate::{Code, Problem};
-use highwater_core::coordinator::schemas::Settings;
+use highwater_core::coordinator::schemas::{Settings, StoredSchema};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_schema::json::{self, Json, Object, Value};
 
-/// The property that holds a version's own number, if the client has asked for one.
-pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
+const VERSION_PROPERTY: &str = StoredSchema::VERSION_PROPERTY;
 
 const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
 
@@ -21,6 +20,22 @@ pub(crate) fn stored(text: Option<&String>) -> Option<Json> {
 /// A setting that is not the level.
 pub(crate) fn setting(settings: &Settings, name: &str) -> Option<Json> {
     stored(settings.others.get(name))
+}
+
+pub(crate) fn flag(settings: &Settings, name: &str) -> Option<bool> {
+    setting(settings, name)?.as_bool()
+}
+
+/// What the metadata say that their version's number is.
+pub(crate) fn version(metadata: Option<&Json>) -> Option<&str> {
+    property(metadata, VERSION_PROPERTY)
+}
+
+/// All rules of a rule set, each with the name of its list.
+pub(crate) fn rules(rule_set: Option<&Json>) -> impl Iterator<Item = (&'static str, &Json)> {
+    let of_list =
+        move |list| items(rule_set.and_then(|set| set.get(list))).iter().map(move |rule| (list, rule));
+    RULE_LISTS.into_iter().flat_map(of_list)
 }
 
 pub(crate) fn property<'a>(metadata: Option<&'a Json>, name: &str) -> Option<&'a str> {
@@ -99,6 +114,26 @@ pub(crate) fn with_version(metadata: Option<&Json>, version: i32) -> Option<Json
     merge_metadata(&[metadata, Some(&number)])
 }
 
+/// The same metadata without [`VERSION_PROPERTY`].
+pub(crate) fn without_version(metadata: &Json) -> Json {
+    let properties = members(metadata.get("properties")).filter(|(name, _)| *name != VERSION_PROPERTY);
+    let properties = object(properties.map(|(name, value)| (name, value.clone())));
+    let others = members(Some(metadata)).filter(|(name, _)| *name != "properties");
+    object(others.map(|(name, value)| (name, value.clone())).chain([("properties", properties)]))
+}
+
+/// The same rule set without the rules of these names.
+pub(crate) fn without_rules(rule_set: &Json, names: &SortedSet<String>) -> Json {
+    let remaining = |value: &Json| match value.as_array() {
+        Some(rules) => {
+            Value::Array(rules.iter().filter(|rule| !names.contains(rule_name(rule))).cloned().collect())
+                .into()
+        }
+        None => value.clone(),
+    };
+    object(members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
+}
+
 /// Checks the rule set of a request, and gives it its stored spelling.
 pub(crate) fn rule_set(json: &Json) -> Result<Json, Problem> {
     let invalid = |why: String| Err(Problem::new(Code::InvalidRuleSet, format!("Invalid rule set: {why}.")));
@@ -123,7 +158,7 @@ pub(crate) fn rule_set(json: &Json) -> Result<Json, Problem> {
     Ok(merge_rule_sets(&[Some(json)]).expect("there is one layer"))
 }
 
-fn rule_name(rule: &Json) -> &str {
+pub(crate) fn rule_name(rule: &Json) -> &str {
     rule.get("name").and_then(Json::as_str).unwrap_or_default()
 }
 

@@ -15,10 +15,13 @@
 
 mod body;
 mod by_id;
+mod candidate;
 mod comparison;
 mod contracts;
 mod listing;
+mod look_up;
 mod output;
+mod presentation;
 mod problem;
 mod proposal;
 mod register;
@@ -26,7 +29,9 @@ mod request;
 mod settings;
 mod sources;
 mod subjects;
+mod tags;
 mod task;
+mod validation;
 
 pub use output::{RESPONSE_BYTES_MAX, Response};
 pub use problem::{Code, Problem};

@@ -1,9 +1,11 @@
 //! `/subjects`, `/schemas` and `/contexts`: walks over many subjects, and leaves out those that the client may not read.
 
-use crate::output::{self, string};
+use crate::output::{Object, array, string};
 use crate::task::{Asked, Stage};
-use crate::{Code, Problem, RESPONSE_BYTES_MAX, Request, Response};
-use highwater_core::coordinator::schemas::{Subject, Versions};
+use crate::{Code, Problem, RESPONSE_BYTES_MAX, Request, Response, contracts};
+use highwater_core::coordinator::schemas::{StoredSchema, Subject, Versions};
+use highwater_schema::json::Json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How many subjects one step looks at.
@@ -18,13 +20,43 @@ enum Rows {
     Contexts(Arc<str>),
 }
 
+/// Subjects that follow each other in the catalog.
+struct Span {
+    /// Where the next step begins.
+    next: Subject,
+    /// The first one behind them.
+    end: Option<Subject>,
+}
+
+impl Span {
+    fn with_prefix(prefix: &Subject) -> Self {
+        let end = Subject::new(&prefix.context, &format!("{}{}", prefix.name, char::MAX));
+        Self { next: prefix.clone(), end: Some(end) }
+    }
+
+    /// All subjects, the last span first. Lists are sorted by the names as clients write them, which puts the other contexts
+    /// among the default one's names.
+    fn all() -> Vec<Self> {
+        let first = Subject::new(Subject::DEFAULT_CONTEXT, "");
+        let qualified = Subject::new(Subject::DEFAULT_CONTEXT, ":.");
+        let other_contexts = Subject::new(&format!("{}\0", Subject::DEFAULT_CONTEXT), "");
+        vec![
+            Self { next: qualified.clone(), end: Some(other_contexts.clone()) },
+            Self { next: other_contexts, end: None },
+            Self { next: first, end: Some(qualified) },
+        ]
+    }
+}
+
 pub(crate) struct Listing {
     rows: Rows,
     /// The context, and what names begin with.
     prefix: Subject,
     is_in_any_context: bool,
-    /// Where the next step begins.
-    next: Subject,
+    /// With `aliases=true`, the aliases that have the prefix, by the subject that they stand for.
+    aliases: BTreeMap<Subject, Vec<String>>,
+    /// What is left to walk over, the last span first.
+    spans: Vec<Span>,
     to_skip: usize,
     to_take: usize,
     json: String,
@@ -32,11 +64,44 @@ pub(crate) struct Listing {
 
 impl Listing {
     pub(crate) fn of_subjects(request: &Request) -> Result<Self, Problem> {
-        Self::new(request, Rows::Subjects, request.parameter("subjectPrefix").unwrap_or(ANY_CONTEXT))
+        let all = if request.context.is_some() { "" } else { ANY_CONTEXT };
+        Self::new(request, Rows::Subjects, request.parameter("subjectPrefix").unwrap_or(all))
     }
 
-    pub(crate) fn of_schemas(request: &Request) -> Result<Self, Problem> {
-        Self::new(request, Rows::Schemas, request.parameter("subjectPrefix").unwrap_or_default())
+    pub(crate) fn of_schemas(asked: &Asked) -> Result<Self, Problem> {
+        let request = &asked.request;
+        let mut listing =
+            Self::new(request, Rows::Schemas, request.parameter("subjectPrefix").unwrap_or_default())?;
+        if request.flag("aliases") {
+            listing.find_aliases(asked);
+        }
+        let filters_by_association = ["resourceType", "associationType", "lifecycle"]
+            .iter()
+            .any(|name| request.parameter(name).is_some());
+        // No subject has an association here.
+        if filters_by_association
+            && !request.parameters("lifecycle").any(|name| name.eq_ignore_ascii_case("NONE"))
+        {
+            listing.spans.clear();
+        }
+        Ok(listing)
+    }
+
+    fn find_aliases(&mut self, asked: &Asked) {
+        for alias in asked.catalog.scopes_with_settings() {
+            let target = asked.without_alias(alias);
+            if target != *alias && self.has_prefix(alias) && asked.shows(alias) {
+                self.aliases.entry(target).or_default().push(string(&alias.to_string()));
+            }
+        }
+        if self.aliases.keys().any(|target| !self.has_prefix(target)) {
+            self.spans = Span::all();
+        }
+    }
+
+    fn has_prefix(&self, subject: &Subject) -> bool {
+        (self.is_in_any_context || subject.context == self.prefix.context)
+            && subject.name.starts_with(&*self.prefix.name)
     }
 
     pub(crate) fn of_contexts(request: &Request) -> Result<Self, Problem> {
@@ -47,12 +112,13 @@ impl Listing {
 
     fn new(request: &Request, rows: Rows, prefix: &str) -> Result<Self, Problem> {
         let in_any = prefix.strip_prefix(ANY_CONTEXT);
-        let is_in_any_context = in_any.is_some() && request.context.is_none();
+        let is_in_any_context = in_any.is_some();
         let prefix = request.subject(in_any.unwrap_or(prefix));
         let (to_skip, to_take) = request.page()?;
         Ok(Self {
             rows,
-            next: prefix.clone(),
+            aliases: BTreeMap::new(),
+            spans: if is_in_any_context { Span::all() } else { vec![Span::with_prefix(&prefix)] },
             prefix,
             is_in_any_context,
             to_skip,
@@ -69,19 +135,18 @@ impl Listing {
     }
 
     pub(crate) fn step(mut self, asked: &Asked) -> Result<Stage, Problem> {
-        for (count, (subject, versions)) in asked.catalog.subjects_from(&self.next).enumerate() {
-            let has_prefix = subject.name.starts_with(&*self.prefix.name);
-            let is_behind_prefix =
-                !self.is_in_any_context && (!has_prefix || subject.context != self.prefix.context);
-            if is_behind_prefix || self.to_take == 0 {
-                break;
-            }
-            if count == SUBJECTS_PER_STEP {
-                self.next = subject.clone();
-                return Ok(Stage::Listing(self));
-            }
-            if has_prefix && asked.shows(subject) {
-                self.visit(asked, subject, versions)?;
+        while let Some(Span { next, end }) = self.spans.pop() {
+            for (count, (subject, versions)) in asked.catalog.subjects_from(&next).enumerate() {
+                if end.as_ref().is_some_and(|end| subject >= end) || self.to_take == 0 {
+                    break;
+                }
+                if count == SUBJECTS_PER_STEP {
+                    self.spans.push(Span { next: subject.clone(), end });
+                    return Ok(Stage::Listing(self));
+                }
+                if (self.has_prefix(subject) || self.aliases.contains_key(subject)) && asked.shows(subject) {
+                    self.visit(asked, subject, versions)?;
+                }
             }
         }
         self.json.push(']');
@@ -108,12 +173,23 @@ impl Listing {
                 } else {
                     versions.list(with_deleted)
                 };
+                let rule_type = request.parameter("ruleType").filter(|name| !name.is_empty());
+                let aliases = self.aliases.get(subject).map(array);
                 for found in wanted {
                     let schema = asked.schema_of(subject, found.1)?;
-                    self.add(|| output::version(subject, found, schema, &schema.text))?;
+                    if rule_type.is_some_and(|name| !has_rule_of_type(schema, name)) {
+                        continue;
+                    }
+                    self.add(|| {
+                        let mut row = Object::version(subject, found).value("id", found.1.id);
+                        if let Some(aliases) = &aliases {
+                            row = row.value("aliases", aliases);
+                        }
+                        row.schema(schema, &schema.text).finish()
+                    })?;
                 }
             }
-            Rows::Contexts(last) if *last == subject.context => {}
+            Rows::Contexts(last) if *last == subject.context || subject.is_in_default_context() => {}
             Rows::Contexts(last) => {
                 *last = subject.context.clone();
                 self.add_context(request, &subject.context)?;
@@ -142,4 +218,9 @@ impl Listing {
         }
         if self.json.len() > RESPONSE_BYTES_MAX { Err(Self::too_long()) } else { Ok(()) }
     }
+}
+
+fn has_rule_of_type(schema: &StoredSchema, name: &str) -> bool {
+    let rule_set = contracts::stored(schema.rule_set.as_ref());
+    contracts::rules(rule_set.as_ref()).any(|(_, rule)| rule.get("type").and_then(Json::as_str) == Some(name))
 }

@@ -41,6 +41,12 @@ impl Object {
         Self("{".to_owned())
     }
 
+    /// Begins with what a version has beside its id and its schema.
+    pub(crate) fn version(subject: &Subject, (number, version): (i32, Version)) -> Self {
+        let named = Self::new().text("subject", &subject.to_string()).value("version", number);
+        named.value("ts", version.registered.0).value("deleted", version.is_deleted)
+    }
+
     fn key(&mut self, key: &str) {
         if self.0.len() > 1 {
             self.0.push(',');
@@ -86,22 +92,6 @@ impl Object {
         self.0.push('}');
         self.0
     }
-}
-
-/// A version with its schema.
-pub(crate) fn version(
-    subject: &Subject,
-    (number, version): (i32, Version),
-    schema: &StoredSchema,
-    text: &str,
-) -> String {
-    let object =
-        Object::new().text("subject", &subject.to_string()).value("version", number).value("id", version.id);
-    object
-        .schema(schema, text)
-        .value("ts", version.registered.0)
-        .value("deleted", version.is_deleted)
-        .finish()
 }
 
 /// An array of numbers, or of what is JSON already.

@@ -8,17 +8,21 @@ use highwater_core::coordinator::schemas::{Change, Changed, Registration, Schema
 #[derive(Debug)]
 pub struct Proposal {
     change: Change,
-    /// What the client gets in the place of a new schema's text.
-    descriptor: Option<String>,
+    /// What the response has from the task: a new schema's text in the client's format, or the JSON of what is cleared.
+    shown: String,
 }
 
 impl Proposal {
     pub(crate) const fn new(change: Change) -> Self {
-        Self { change, descriptor: None }
+        Self { change, shown: String::new() }
     }
 
-    pub(crate) fn register(registration: Registration, descriptor: Option<String>) -> Self {
-        Self { change: Change::Register(Box::new(registration)), descriptor }
+    pub(crate) const fn clear(change: Change, shown: String) -> Self {
+        Self { change, shown }
+    }
+
+    pub(crate) fn register(registration: Registration, shown: String) -> Self {
+        Self { change: Change::Register(Box::new(registration)), shown }
     }
 
     /// The response to a registration, whether the version is new or not.
@@ -38,19 +42,16 @@ impl Proposal {
             Err(refusal) => return self.problem(refusal).into(),
         };
         match (&self.change, changed) {
-            (Change::Register(new), Changed::Registered { id, version }) => Self::registered(
-                id,
-                version,
-                &new.schema,
-                self.descriptor.as_ref().unwrap_or(&new.schema.text),
-            ),
+            (Change::Register(new), Changed::Registered { id, version }) => {
+                Self::registered(id, version, &new.schema, &self.shown)
+            }
             (Change::DeleteVersion { .. }, Changed::Deleted(versions)) => {
                 Response::ok(versions[0].to_string())
             }
             (_, Changed::Deleted(versions)) => Response::ok(array(versions)),
-            (Change::UpdateSettings(..), Changed::Settings(update)) => settings::describe_update(&update),
-            (_, Changed::Settings(before)) => settings::describe(&before),
-            (_, Changed::Mode(mode)) => settings::describe_mode(mode),
+            (_, Changed::Settings(own)) => Response::ok(settings::describe_update(&own)),
+            (_, Changed::Mode(mode)) => Response::ok(settings::describe_mode(Some(mode))),
+            (_, Changed::Cleared) => Response::ok(&self.shown),
             (_, Changed::Registered { .. }) => unreachable!("only a registration adds a version"),
         }
     }
@@ -64,10 +65,10 @@ impl Proposal {
             }
             Change::Register(registration) => &registration.subject,
             Change::DeleteVersion { subject, .. } | Change::DeleteSubject { subject, .. } => subject,
-            Change::UpdateSettings(scope, _)
-            | Change::DeleteSettings(scope)
+            Change::UpdateSettings { scope, .. }
+            | Change::DeleteSettings(scope, _)
             | Change::SetMode { scope, .. }
-            | Change::DeleteMode(scope) => scope,
+            | Change::DeleteMode(scope, _) => scope,
         };
         Problem::of_refusal(refusal, scope)
     }

@@ -1,6 +1,7 @@
 //! From a method and a target to a route with its parameters.
 
-use crate::output::array;
+use crate::body::Submitted;
+use crate::output::{Object, array};
 use crate::{Code, Problem, Response, output};
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::Subject;
@@ -33,6 +34,7 @@ pub(crate) enum Which {
 pub(crate) enum Route {
     /// An answer that no state decides.
     Fixed(String),
+    ClusterId,
     Schema(i32),
     SchemaText(i32),
     SubjectsOfId(i32),
@@ -50,6 +52,7 @@ pub(crate) enum Route {
     ByMetadata(Subject),
     LookUp(Subject),
     Register(Subject),
+    Retag(Subject, Which),
     Check(Subject, Option<Which>),
     DeleteSubject(Subject),
     DeleteVersion(Subject, Which),
@@ -111,20 +114,38 @@ impl Request {
         if let Route::Fixed(body) = &self.route { Some(Response::ok(body)) } else { None }
     }
 
+    /// Whether it asks for the cluster's id, which the registry's state lacks.
+    pub const fn asks_for_cluster(&self) -> bool {
+        matches!(self.route, Route::ClusterId)
+    }
+
+    /// The response to that. The registry has the name that Confluent's has by default.
+    pub fn cluster_response(cluster_id: Option<&str>) -> Response {
+        let clusters = Object::new()
+            .text("kafka-cluster", cluster_id.unwrap_or_default())
+            .text("schema-registry-cluster", "schema-registry");
+        let scope = Object::new().value("path", "[]").value("clusters", clusters.finish());
+        Response::ok(Object::new().text("id", "").value("scope", scope.finish()).finish())
+    }
+
     /// Whether it may change the registry.
-    pub const fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         matches!(self.route, Route::Register(_)) || !self.is_repeatable()
     }
 
     /// Whether it may be sent again when nobody knows what became of it. A second deletion of `latest` would take another version,
     /// and a late copy of a setting would undo a newer one.
-    pub const fn is_repeatable(&self) -> bool {
+    pub fn is_repeatable(&self) -> bool {
+        if let Route::Register(_) = self.route {
+            return Submitted::parse(&self.body).ok().is_none_or(|submitted| submitted.is_repeatable());
+        }
         !matches!(
             self.route,
             Route::DeleteSubject(_)
                 | Route::DeleteVersion(..)
                 | Route::UpdateSettings(_)
                 | Route::DeleteSettings(_)
+                | Route::Retag(..)
                 | Route::SetMode(_)
                 | Route::DeleteMode(_)
         )
@@ -142,11 +163,8 @@ impl Request {
                 self.route,
                 Route::Version(..) | Route::VersionText(..) | Route::Settings(_) | Route::Mode(_)
             );
-        !is_one_look_up || self.wants_descriptor()
-    }
-
-    pub(crate) fn wants_descriptor(&self) -> bool {
-        self.parameter("format").is_some_and(|format| format.eq_ignore_ascii_case("serialized"))
+        let has_format = self.parameter("format").is_some_and(|format| !format.is_empty());
+        !is_one_look_up || has_format || self.parameter("findTags").is_some()
     }
 
     /// Reads a subject that a parameter names.
@@ -200,6 +218,19 @@ fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>
         }
         // Confluent's serializers ask this first. Without associations they name subjects after topics.
         ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed("[]".to_owned()),
+        (_, [feature @ ("associations" | "exporters" | "dek-registry"), ..]) => {
+            let message = format!(
+                "This registry has no /{feature}. For that, run Confluent's registry on this cluster."
+            );
+            return Err(Problem::new(Code::NoSuchRoute, message));
+        }
+        ("GET", ["v1", "metadata", "id"]) => Route::ClusterId,
+        ("GET", ["v1", "metadata", "version"]) => Route::Fixed(
+            Object::new().text("version", env!("CARGO_PKG_VERSION")).text("commitId", "unknown").finish(),
+        ),
+        ("GET", ["v1", "metadata", "deployment"]) => {
+            Route::Fixed(Object::new().value("attributes", "[]").finish())
+        }
         ("GET", ["schemas"]) => Route::Schemas,
         ("GET", ["schemas", "ids", number]) => Route::Schema(id(number)?),
         ("GET", ["schemas", "ids", number, "schema"]) => Route::SchemaText(id(number)?),
@@ -224,6 +255,9 @@ fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>
         }
         ("GET", ["subjects", name, "versions", version, "referencedby"]) => {
             Route::ReferencedBy(subject(name), which(version)?)
+        }
+        ("POST", ["subjects", name, "versions", version, "tags"]) => {
+            Route::Retag(subject(name), which(version)?)
         }
         ("POST", ["compatibility", "subjects", name, "versions"]) => Route::Check(subject(name), None),
         ("POST", ["compatibility", "subjects", name, "versions", version]) => {

@@ -3,9 +3,9 @@
 use crate::body::{Body, wrong_type};
 use crate::output::Object;
 use crate::task::Asked;
-use crate::{Code, Problem, Proposal, Response, contracts};
+use crate::{Code, Problem, Proposal, Response, contracts, validation};
 use highwater_core::coordinator::schemas::{Change, Compatibility, Mode, Settings, Subject};
-use highwater_core::security::Operation;
+use highwater_core::security::{Operation, Resource};
 use highwater_schema::json::{Json, shortened};
 
 /// What a setting holds.
@@ -13,15 +13,17 @@ use highwater_schema::json::{Json, shortened};
 enum Shape {
     Text,
     Flag,
+    Policy,
     Metadata,
     RuleSet,
 }
 
 /// The settings beside the level.
-const OTHERS: [(&str, Shape); 11] = [
+const OTHERS: [(&str, Shape); 12] = [
     ("alias", Shape::Text),
+    ("aliasForDeks", Shape::Text),
     (Settings::GROUP, Shape::Text),
-    ("compatibilityPolicy", Shape::Text),
+    ("compatibilityPolicy", Shape::Policy),
     ("defaultMetadata", Shape::Metadata),
     ("defaultRuleSet", Shape::RuleSet),
     ("normalize", Shape::Flag),
@@ -37,7 +39,7 @@ impl Asked {
         self.demand_to_read(scope)?;
         let in_force = self.catalog.settings(scope);
         if self.takes_inherited(scope) {
-            return Ok(describe(&in_force));
+            return Ok(Response::ok(describe(&in_force)));
         }
         let not_set = || {
             Problem::new(
@@ -46,7 +48,7 @@ impl Asked {
             )
         };
         let own = self.catalog.own_settings(scope).ok_or_else(not_set)?;
-        Ok(describe(&Settings { level: in_force.level, others: own.others.clone() }))
+        Ok(Response::ok(describe(&Settings { level: in_force.level, others: own.others.clone() })))
     }
 
     pub(crate) fn update_settings(&self, scope: &Subject) -> Result<Proposal, Problem> {
@@ -60,26 +62,47 @@ impl Asked {
                 update.others.insert(name.to_owned(), checked(name, shape, value)?.to_string());
             }
         }
-        Ok(Proposal::new(Change::UpdateSettings(scope.clone(), update)))
+        let mut cleared =
+            Vec::from_iter(OTHERS.map(|(name, _)| name).into_iter().filter(|name| body.is_null(name)));
+        if update.level.is_none() && body.is_null(Settings::LEVEL) {
+            cleared.push(Settings::LEVEL);
+        }
+        Ok(Proposal::new(Change::UpdateSettings { scope: scope.clone(), update, cleared }))
     }
 
     pub(crate) fn delete_settings(&self, scope: &Subject) -> Result<Proposal, Problem> {
         self.demand_to_alter(scope)?;
-        Ok(Proposal::new(Change::DeleteSettings(scope.clone())))
+        if !scope.is_context() && self.catalog.own_settings(scope).is_none() {
+            return Err(Problem::subject_not_found(scope));
+        }
+        let subjects = self.cleared_with(scope, self.catalog.scopes_with_settings())?;
+        Ok(Proposal::clear(
+            Change::DeleteSettings(scope.clone(), subjects),
+            describe(&self.catalog.settings(scope)),
+        ))
     }
 
     pub(crate) fn mode(&self, scope: &Subject) -> Result<Response, Problem> {
         self.demand_to_read(scope)?;
-        if self.takes_inherited(scope) {
-            return Ok(describe_mode(self.catalog.mode(scope)));
-        }
         let not_set = || Problem::new(Code::NoMode, format!("Subject '{scope}' has no mode of its own."));
-        self.catalog.own_mode(scope).map(describe_mode).ok_or_else(not_set)
+        Ok(Response::ok(describe_mode(Some(self.shown_mode(scope).ok_or_else(not_set)?))))
+    }
+
+    fn shown_mode(&self, scope: &Subject) -> Option<Mode> {
+        if self.takes_inherited(scope) {
+            Some(self.catalog.mode(scope))
+        } else {
+            self.catalog.own_mode(scope)
+        }
     }
 
     pub(crate) fn set_mode(&self, scope: &Subject) -> Result<Proposal, Problem> {
         self.demand_to_alter(scope)?;
         let body = Body::parse(&self.request.body)?;
+        // A body with other fields only is more likely a typing mistake than an order to clear.
+        if body.is_null("mode") || body.is_empty() {
+            return Ok(Proposal::clear(Change::DeleteMode(scope.clone(), Vec::new()), describe_mode(None)));
+        }
         let name = body.text("mode")?.unwrap_or_default();
         let mode =
             Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
@@ -89,6 +112,10 @@ impl Asked {
                     format!("'{}' is not a mode: use one of {known}.", shortened(name)),
                 )
             })?;
+        if mode == Mode::Forward && !is_global(scope) {
+            // Confluent's tests of its API compare this message.
+            return Err(Problem::new(Code::InvalidMode, "Forward mode only supported on global level"));
+        }
         Ok(Proposal::new(Change::SetMode {
             scope: scope.clone(),
             mode,
@@ -98,7 +125,32 @@ impl Asked {
 
     pub(crate) fn delete_mode(&self, scope: &Subject) -> Result<Proposal, Problem> {
         self.demand_to_alter(scope)?;
-        Ok(Proposal::new(Change::DeleteMode(scope.clone())))
+        let before = self.catalog.own_mode(scope).or_else(|| self.shown_mode(scope));
+        if before.is_none() && !scope.is_context() {
+            return Err(Problem::subject_not_found(scope));
+        }
+        let subjects = self.cleared_with(scope, self.catalog.scopes_with_mode())?;
+        Ok(Proposal::clear(Change::DeleteMode(scope.clone(), subjects), describe_mode(before)))
+    }
+
+    /// Those of `all` that `recursive=true` clears together with their context. The client needs the right on each.
+    fn cleared_with<'a>(
+        &self,
+        scope: &Subject,
+        all: impl Iterator<Item = &'a Subject>,
+    ) -> Result<Vec<Subject>, Problem> {
+        if !scope.is_context() || !self.request.flag("recursive") {
+            return Ok(Vec::new());
+        }
+        let subjects =
+            Vec::from_iter(all.filter(|other| other.context == scope.context && *other != scope).cloned());
+        for subject in &subjects {
+            // The client may not be allowed to learn the name.
+            self.demand_on(Operation::AlterConfigs, Resource::topic(subject.topic()), &|| {
+                "recursive=true needs the alter-configs permission on the topic of each subject that it clears.".to_owned()
+            })?;
+        }
+        Ok(subjects)
     }
 
     /// A context exists while it has subjects, so there is nothing to delete. Its ids stay taken.
@@ -113,7 +165,8 @@ impl Asked {
     }
 
     fn takes_inherited(&self, scope: &Subject) -> bool {
-        scope.is_context() || self.request.flag("defaultToGlobal")
+        let is_default_context = scope.is_context() && scope.is_in_default_context();
+        is_default_context || is_global(scope) || self.request.flag("defaultToGlobal")
     }
 
     fn demand_to_read(&self, scope: &Subject) -> Result<(), Problem> {
@@ -131,6 +184,10 @@ impl Asked {
     }
 }
 
+fn is_global(scope: &Subject) -> bool {
+    scope.is_context() && &*scope.context == Subject::GLOBAL_CONTEXT
+}
+
 fn level(name: &str) -> Result<Compatibility, Problem> {
     Compatibility::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
         let known = Compatibility::ALL.map(Compatibility::name).join(", ");
@@ -142,33 +199,39 @@ fn level(name: &str) -> Result<Compatibility, Problem> {
 }
 
 fn checked(name: &str, shape: Shape, value: &Json) -> Result<Json, Problem> {
+    let is_policy = |text: &str| ["STRICT", "LENIENT"].iter().any(|known| known.eq_ignore_ascii_case(text));
     match shape {
         Shape::Text if value.as_str().is_none() => Err(wrong_type(name, "a string", value)),
         Shape::Flag if value.as_bool().is_none() => Err(wrong_type(name, "true or false", value)),
-        Shape::Text | Shape::Flag => Ok(value.clone()),
+        Shape::Policy if !value.as_str().is_some_and(is_policy) => {
+            Err(wrong_type(name, "STRICT or LENIENT", value))
+        }
+        Shape::Text | Shape::Flag | Shape::Policy => Ok(value.clone()),
         Shape::Metadata => contracts::metadata(value),
-        Shape::RuleSet => contracts::rule_set(value),
+        Shape::RuleSet => {
+            let rule_set = contracts::rule_set(value)?;
+            validation::rules(Some(&rule_set))?;
+            Ok(rule_set)
+        }
     }
 }
 
-fn with_others(object: Object, settings: &Settings) -> Response {
-    Response::ok(
-        settings.others.iter().fold(object, |object, (name, json)| object.value(name, json)).finish(),
-    )
+fn with_others(object: Object, settings: &Settings) -> String {
+    settings.others.iter().fold(object, |object, (name, json)| object.value(name, json)).finish()
 }
 
-pub(crate) fn describe(settings: &Settings) -> Response {
+fn describe(settings: &Settings) -> String {
     with_others(Object::new().text("compatibilityLevel", settings.level.unwrap_or_default().name()), settings)
 }
 
-/// The response to a change repeats the request.
-pub(crate) fn describe_update(update: &Settings) -> Response {
+/// The response to a change names the level as the request does.
+pub(crate) fn describe_update(update: &Settings) -> String {
     match update.level {
         Some(level) => with_others(Object::new().text("compatibility", level.name()), update),
         None => with_others(Object::new(), update),
     }
 }
 
-pub(crate) fn describe_mode(mode: Mode) -> Response {
-    Response::ok(Object::new().text("mode", mode.name()).finish())
+pub(crate) fn describe_mode(mode: Option<Mode>) -> String {
+    mode.map_or_else(Object::new, |mode| Object::new().text("mode", mode.name())).finish()
 }

@@ -6,24 +6,19 @@ use highwater_core::coordinator::schemas::{Catalog, Reference, StoredSchema, Sub
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedSet;
 use highwater_schema::json::shortened;
-use highwater_schema::{Kind, Schema, Source, limits};
-use std::borrow::Cow;
+use highwater_schema::{Schema, Source, limits};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The direct and indirect references of one schema.
 struct Sources<'a> {
     catalog: &'a Catalog,
     /// Each comes behind those that it uses.
-    found: Vec<(Subject, Source<'a>)>,
+    found: Vec<Source<'a>>,
     names: SortedSet<&'a str>,
 }
 
 impl<'a> Sources<'a> {
-    fn of(catalog: &'a Catalog, context: &str, references: &'a [Reference]) -> Result<Self, Problem> {
-        let mut sources = Self { catalog, found: Vec::new(), names: SortedSet::new() };
-        sources.follow(context, references)?;
-        Ok(sources)
-    }
-
     /// The first reference of a name counts. That also ends cycles, and the limit bounds the depth.
     fn follow(&mut self, context: &str, references: &'a [Reference]) -> Result<(), Problem> {
         for reference in references {
@@ -42,18 +37,24 @@ impl<'a> Sources<'a> {
             let schema =
                 self.catalog.schema(&subject.id(version.id)).ok_or_else(|| Problem::lost(version.id))?;
             self.follow(&subject.context, &schema.references)?;
-            self.found.push((subject, Source { name: &reference.name, text: &schema.text }));
+            self.found.push(Source { name: &reference.name, text: &schema.text });
         }
         Ok(())
     }
-
-    fn parse(&self, kind: Kind, text: &str) -> Result<Schema, Problem> {
-        let sources: Vec<Source<'_>> = self.found.iter().map(|(_, source)| *source).collect();
-        Ok(Schema::parse(kind, text, &sources)?)
-    }
 }
 
-fn missing(reference: &Reference) -> Problem {
+/// The texts that these references lead to, directly or not.
+pub(crate) fn sources_of<'a>(
+    catalog: &'a Catalog,
+    context: &str,
+    references: &'a [Reference],
+) -> Result<Vec<Source<'a>>, Problem> {
+    let mut sources = Sources { catalog, found: Vec::new(), names: SortedSet::new() };
+    sources.follow(context, references)?;
+    Ok(sources.found)
+}
+
+pub(crate) fn missing(reference: &Reference) -> Problem {
     let (name, subject, version) =
         (shortened(&reference.name), shortened(&reference.subject), reference.version);
     Problem::invalid_schema(format!(
@@ -68,58 +69,67 @@ pub(crate) fn parse_stored(
     schema: &StoredSchema,
 ) -> Result<Schema, Problem> {
     let kind = schema.kind.parse().map_err(Problem::invalid_schema)?;
-    Sources::of(catalog, context, &schema.references)?.parse(kind, &schema.text)
+    Ok(Schema::parse(kind, &schema.text, &sources_of(catalog, context, &schema.references)?)?)
 }
 
 impl Asked {
     /// Checks that the client may read what it references, and that it exists. Puts numbers in the place of -1, the latest.
-    pub(crate) fn settle_references(
+    pub(crate) fn settled_references(
         &self,
         context: &str,
-        references: &mut [Reference],
-        takes_deleted: bool,
-    ) -> Result<(), Problem> {
-        for reference in references {
+        references: &[Reference],
+    ) -> Result<Vec<Reference>, Problem> {
+        let mut references = references.to_vec();
+        for reference in &mut references {
             let subject = Subject::parse_in(context, &reference.subject);
             self.demand(Operation::Describe, &subject)?;
             let versions = self.catalog.versions(&subject).ok_or_else(|| missing(reference))?;
             if reference.version == -1 {
                 reference.version = versions.latest(false).ok_or_else(|| missing(reference))?.0;
             }
-            if !versions.get(reference.version).is_some_and(|version| takes_deleted || !version.is_deleted) {
-                return Err(missing(reference));
+            versions.get(reference.version).ok_or_else(|| missing(reference))?;
+        }
+        Ok(references)
+    }
+
+    /// The texts that a client's schema uses. Messages quote them, so the client must be allowed to read all of them.
+    pub(crate) fn readable_sources<'a>(
+        &'a self,
+        context: &str,
+        references: &'a [Reference],
+    ) -> Result<Vec<Source<'a>>, Problem> {
+        // The parser skips a second reference of one name. This walk must not: whoever registers may read all that it reaches.
+        let mut seen = BTreeSet::new();
+        let mut waiting = vec![(Arc::<str>::from(context), references)];
+        while let Some((context, references)) = waiting.pop() {
+            for reference in references {
+                let subject = Subject::parse_in(&context, &reference.subject);
+                self.demand(Operation::Describe, &subject)?;
+                if let Some(version) = self.catalog.version(&subject, reference.version)
+                    && seen.insert(subject.id(version.id))
+                {
+                    waiting.push((subject.context.clone(), &self.schema_of(&subject, version)?.references));
+                }
             }
         }
-        Ok(())
+        sources_of(&self.catalog, context, references)
     }
 
-    /// Parses a client's schema. Messages quote the schemas that it uses, so the client must be allowed to read all of them.
-    pub(crate) fn parse_submitted(
-        &self,
-        context: &str,
-        kind: Kind,
-        text: &str,
-        references: &[Reference],
-    ) -> Result<Schema, Problem> {
-        let sources = Sources::of(&self.catalog, context, references)?;
-        for (subject, _) in &sources.found {
-            self.demand(Operation::Describe, subject)?;
+    /// Whether a schema that the client may read references this version, directly or not.
+    ///
+    /// That gives nobody a way to other schemas: to register a reference, one needs the right on its subject.
+    pub(crate) fn is_imported_by_readable(&self, subject: &Subject, number: i32) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut waiting = vec![(subject.clone(), number)];
+        while let Some((subject, number)) = waiting.pop() {
+            let referrers = self.catalog.referrers(&subject, number).filter(|&id| seen.insert(id.clone()));
+            for found in referrers.flat_map(|id| self.catalog.uses(id)) {
+                if self.shows(&found.subject) {
+                    return true;
+                }
+                waiting.push((found.subject, found.version));
+            }
         }
-        sources.parse(kind, text)
-    }
-
-    /// A stored text in the format that the client asks for.
-    pub(crate) fn formatted<'a>(
-        &self,
-        context: &str,
-        schema: &'a StoredSchema,
-    ) -> Result<Cow<'a, str>, Problem> {
-        if self.request.wants_descriptor()
-            && schema.kind == Kind::Protobuf.name()
-            && let Some(descriptor) = parse_stored(&self.catalog, context, schema)?.serialized()
-        {
-            return Ok(descriptor.into());
-        }
-        Ok(schema.text.as_str().into())
+        false
     }
 }

@@ -2,19 +2,18 @@
 
 use crate::request::Which;
 use crate::task::Asked;
-use crate::{Code, Problem, Proposal, Response, contracts, output};
+use crate::{Code, Problem, Proposal, Response, contracts};
 use highwater_core::coordinator::schemas::{Change, StoredSchema, Subject, Version};
 use std::sync::Arc;
 
 impl Asked {
     pub(crate) fn versions(&self, subject: &Subject) -> Result<Response, Problem> {
         let only_deleted = self.request.flag("deletedOnly");
-        let mut versions = self.listed(subject, only_deleted || self.request.flag("deleted"));
-        versions.retain(|(_, version)| version.is_deleted || !only_deleted);
-        if versions.is_empty() {
-            return Err(Problem::subject_not_found(subject));
-        }
+        let with_deleted = only_deleted || self.request.flag("deleted");
         let is_negative = self.request.flag("deletedAsNegative");
+        self.find_version(subject, Which::Latest, with_deleted)?;
+        let mut versions = self.listed(subject, with_deleted || is_negative);
+        versions.retain(|(_, version)| version.is_deleted || !only_deleted);
         let number = |(number, version): &(i32, Version)| {
             if is_negative && version.is_deleted { -number } else { *number }
         };
@@ -33,10 +32,15 @@ impl Asked {
     }
 
     pub(crate) fn referenced_by(&self, subject: &Subject, which: Which) -> Result<Response, Problem> {
+        let subject = &self.in_any_context(subject);
+        let with_deleted = self.request.flag("deleted");
         let (number, _) = self.find_version(subject, which, true)?;
         let referrers = self.catalog.referrers(subject, number);
-        let visible = referrers
-            .filter(|id| self.catalog.uses(id).any(|found| !found.is_deleted && self.shows(&found.subject)));
+        let visible = referrers.filter(|id| {
+            self.catalog
+                .uses(id)
+                .any(|found| (with_deleted || !found.is_deleted) && self.shows(&found.subject))
+        });
         self.request.paged(visible.map(|id| id.number))
     }
 
@@ -113,7 +117,6 @@ impl Asked {
         subject: &Subject,
         found: (i32, Version),
     ) -> Result<Response, Problem> {
-        let schema = self.schema_of(subject, found.1)?;
-        Ok(Response::ok(output::version(subject, found, schema, &self.formatted(&subject.context, schema)?)))
+        Ok(Response::ok(self.presented(subject, found)?.value("id", found.1.id).finish()))
     }
 }

@@ -1,8 +1,9 @@
 //! One request on one state of the registry, in steps between which other work may run.
 
+use crate::body::Submitted;
 use crate::comparison::Comparison;
 use crate::listing::Listing;
-use crate::request::Route;
+use crate::request::{Route, Which};
 use crate::{Code, Problem, Proposal, RESPONSE_BYTES_MAX, Request, Response, contracts};
 use highwater_core::coordinator::schemas::{Catalog, SchemaId, Subject};
 use highwater_core::security::{Operation, Resource};
@@ -115,6 +116,12 @@ impl Task {
                 Vec::from_iter(contexts.into_iter().map(|context| SchemaId { context, number }))
             }
             Route::Guid(guid) => Vec::from_iter(catalog.ids_of_guid(guid).take(QUICK_TRIES_MAX + 1).cloned()),
+            // Without the right on the subject, all that references the version is searched.
+            Route::Version(ref subject, _) | Route::VersionText(ref subject, _)
+                if !self.asked.shows(subject) =>
+            {
+                return false;
+            }
             _ => Vec::new(),
         };
         ids.len() <= QUICK_TRIES_MAX
@@ -137,24 +144,32 @@ impl Asked {
         let readable = |subject| self.open(Describe, subject);
         Ok(match &self.request.route {
             Route::Fixed(body) => Response::ok(body).into(),
+            Route::ClusterId => Request::cluster_response(None).into(),
             Route::Schema(id) => self.schema_by_id(*id)?.into(),
             Route::SchemaText(id) => self.text_by_id(*id)?.into(),
             Route::SubjectsOfId(id) => self.subjects_of_id(*id)?.into(),
             Route::VersionsOfId(id) => self.versions_of_id(*id)?.into(),
             Route::Guid(guid) => self.schema_by_guid(*guid)?.into(),
             Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?.into(),
-            Route::Schemas => Stage::Listing(Listing::of_schemas(&self.request)?),
+            Route::Schemas => Stage::Listing(Listing::of_schemas(self)?),
             Route::Subjects => Stage::Listing(Listing::of_subjects(&self.request)?),
             Route::Contexts => Stage::Listing(Listing::of_contexts(&self.request)?),
             Route::DeleteContext(context) => self.delete_context(context)?.into(),
             Route::Versions(subject) => self.versions(&readable(subject)?)?.into(),
-            Route::Version(subject, which) => self.version(&readable(subject)?, *which)?.into(),
-            Route::VersionText(subject, which) => self.version_text(&readable(subject)?, *which)?.into(),
+            Route::Version(subject, which) => {
+                self.version(&self.open_version(subject, *which)?, *which)?.into()
+            }
+            Route::VersionText(subject, which) => {
+                self.version_text(&self.open_version(subject, *which)?, *which)?.into()
+            }
             Route::ReferencedBy(subject, which) => self.referenced_by(&readable(subject)?, *which)?.into(),
             Route::ByMetadata(subject) => self.by_metadata(&readable(subject)?)?.into(),
             Route::LookUp(subject) => self.look_up(&readable(subject)?)?.into(),
             Route::Check(subject, which) => self.check(readable(subject)?, *which)?,
-            Route::Register(subject) => self.register(self.open(Write, subject)?)?,
+            Route::Register(subject) => {
+                self.register(self.open(Write, subject)?, Submitted::parse(&self.request.body)?)?
+            }
+            Route::Retag(subject, which) => self.retag(self.open(Write, subject)?, *which)?,
             Route::DeleteSubject(subject) => self.delete(self.open(Delete, subject)?, None).into(),
             Route::DeleteVersion(subject, which) => {
                 self.delete(self.open(Delete, subject)?, Some(*which)).into()
@@ -182,6 +197,19 @@ impl Asked {
             self.demand(operation, &target)?;
         }
         Ok(target)
+    }
+
+    /// The same for reading one version. Whoever may read a schema needs the versions that it references to decode records.
+    fn open_version(&self, subject: &Subject, which: Which) -> Result<Subject, Problem> {
+        if let Which::Number(number) = which
+            && !self.shows(subject)
+        {
+            let subject = self.in_any_context(subject);
+            if self.is_imported_by_readable(&subject, number) {
+                return Ok(subject);
+            }
+        }
+        self.open(Operation::Describe, subject)
     }
 
     /// The subject that the setting `alias` leads to. An alias of an alias is not followed.

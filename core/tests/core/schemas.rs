@@ -151,7 +151,12 @@ impl World {
 
     fn set_level(&mut self, scope: &str, level: Compatibility) {
         let settings = Settings { level: Some(level), ..Settings::default() };
-        self.write(Change::UpdateSettings(Subject::parse(scope), settings)).unwrap();
+        self.write(Change::UpdateSettings {
+            scope: Subject::parse(scope),
+            update: settings,
+            cleared: Vec::new(),
+        })
+        .unwrap();
     }
 }
 

@@ -24,7 +24,7 @@ fn metadata_make_a_schema_of_their_own_in_any_spelling_and_are_inherited() {
 #[test]
 fn settings_add_rules_before_and_behind_a_versions_own() {
     let mut registry = Registry::new();
-    let rules = |rules: &[(&str, &str)]| json!({ "domainRules": Vec::from_iter(rules.iter().map(|(name, expr)| json!({ "name": name, "expr": expr }))) });
+    let rules = |rules: &[(&str, &str)]| json!({ "domainRules": Vec::from_iter(rules.iter().map(|(name, expr)| json!({ "name": name, "type": "CEL", "expr": expr }))) });
     let settings = json!({ "defaultRuleSet": rules(&[("a", "1"), ("b", "1")]), "overrideRuleSet": rules(&[("c", "3")]) });
     registry.send("PUT /config", &settings);
     let body = with(step(1), &json!({ "ruleSet": rules(&[("c", "2"), ("b", "2")]) }));
@@ -36,6 +36,9 @@ fn settings_add_rules_before_and_behind_a_versions_own() {
         .iter()
         .map(|rule| format!("{}{}", rule["name"], rule["expr"]).replace('"', ""));
     assert_eq!(Vec::from_iter(shown), ["a1", "b2", "c3"]);
+    let listed =
+        ["CEL", "JSONATA"].map(|kind| registry.get(&format!("/schemas?ruleType={kind}")) != json!([]));
+    assert_eq!(listed, [true, false]);
     let twice = with(step(1), &json!({ "ruleSet": rules(&[("a", "1"), ("a", "2")]) }));
     assert_eq!(registry.refusal("POST /subjects/s/versions", &twice).0, 42210);
 }
@@ -64,4 +67,6 @@ fn a_group_is_compared_only_with_itself() {
     registry.register("s", &of("string", "bob"));
     assert_eq!(registry.refusal("POST /subjects/s/versions", &of("bytes", "ada")).0, 40901);
     assert_eq!(registry.register("s", &of("long", "ada")), (3, 3));
+    let ownerless = json!({ "schema": "\"boolean\"", "metadata": {} });
+    assert_eq!(registry.register("s", &ownerless), (4, 4), "versions without the property are a group, too");
 }

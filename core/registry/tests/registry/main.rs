@@ -1,8 +1,12 @@
 //! The REST API on a coordinator whose appends are committed at once.
 
 mod contracts;
+mod look_up;
 mod rights;
 mod routes;
+mod settings;
+mod texts;
+mod validation;
 
 use highwater_core::coordinator::schemas::{Catalog, SchemaCoordinator, SchemaRefusal, Write};
 use highwater_core::coordinator::{CoordinatorShard, Effect, Input, Question, ShardConfig};
@@ -123,6 +127,19 @@ impl Registry {
 /// A request with an Avro record of these fields.
 fn record(name: &str, fields: &Value) -> Value {
     json!({ "schema": json!({ "type": "record", "name": name, "fields": fields }).to_string() })
+}
+
+fn protobuf(text: &str) -> Value {
+    json!({ "schemaType": "PROTOBUF", "schema": text })
+}
+
+fn json_schema(schema: &Value) -> Value {
+    json!({ "schemaType": "JSON", "schema": schema.to_string() })
+}
+
+/// The same request with one property as its metadata.
+fn with_property(body: Value, name: &str, value: &str) -> Value {
+    with(body, &json!({ "metadata": { "properties": { name: value } } }))
 }
 
 /// A record of so many fields with defaults. Each may follow each other one.

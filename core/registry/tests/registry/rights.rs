@@ -40,6 +40,7 @@ fn each_route_needs_exactly_its_right() {
             &["GET /schemas/ids/1", "GET /schemas/ids/1/schema", "GET /schemas/ids/1/versions"],
         ),
         ("write orders", &["POST /subjects/S/versions", "POST /contexts/c/subjects/orders-key/versions"]),
+        ("write orders", &["POST /subjects/S/versions/1/tags"]),
         ("delete orders", &["DELETE /subjects/S", "DELETE /subjects/S/versions/1"]),
         ("alter-configs orders", &["PUT /config/S", "DELETE /config/S", "PUT /mode/S", "DELETE /mode/S"]),
         ("describe-configs cluster", &["GET /config", "GET /mode", "GET /config/:.c:"]),
@@ -100,4 +101,33 @@ fn references_aliases_and_imports_lead_past_no_right() {
     assert_eq!(registry.refusal("POST /subjects/mine/versions", &last_id).0, FORBIDDEN);
     registry.send("PUT /config/mine", &json!({ "alias": "payroll-value" }));
     assert_eq!(registry.code("GET /subjects/mine/versions/1"), FORBIDDEN);
+}
+
+#[test]
+fn a_reader_gets_the_versions_that_its_schemas_import_and_no_others() {
+    let mut registry = registry();
+    registry.register("place", &record("Place", &json!([{ "name": "code", "type": "int", "default": 0 }])));
+    let references = json!({ "references": [{ "name": "Rider", "subject": "rider", "version": 1 }] });
+    registry.register("trips-value", &with(json!({ "schema": "[\"Rider\"]" }), &references));
+    registry.has_rights(&["describe trips"]);
+    registry.get("/subjects/rider/versions/1?deleted=true");
+    registry.get("/subjects/place/versions/1/schema");
+    for rest in ["", "/2", "/9", "/latest", "/1/referencedby"] {
+        assert_eq!(registry.code(&format!("GET /subjects/place/versions{rest}")), FORBIDDEN, "{rest}");
+    }
+    registry.has_rights(&["describe orders", "write mine", "describe rider"]);
+    let shadowing = json!({ "references": [
+        { "name": "Place", "subject": "orders-value", "version": 1 }, { "name": "Place", "subject": "rider", "version": 1 },
+    ] });
+    assert_eq!(registry.refusal("POST /subjects/mine/versions", &with(step(1), &shadowing)).0, FORBIDDEN);
+    registry.has_rights(&["describe orders"]);
+    assert_eq!(registry.code("GET /subjects/place/versions/1"), FORBIDDEN);
+}
+
+#[test]
+fn clearing_a_context_needs_the_right_on_each_subject() {
+    let mut registry = registry();
+    registry.send("PUT /mode/payroll-value", &json!({ "mode": "READONLY" }));
+    registry.has_rights(&["alter-configs cluster"]);
+    assert_eq!(registry.code("DELETE /mode?recursive=true"), FORBIDDEN);
 }

@@ -42,7 +42,7 @@ fn each_refusal_has_confluents_code() {
         ("GET /config/s", 40408),
         ("DELETE /config/s", 40401),
         ("GET /mode/s", 40409),
-        ("PUT /mode/s", 42204),
+        ("GET /exporters", 404),
         ("POST /subjects/t/versions", 42201),
         ("POST /subjects/a%0Ab/versions", 42208),
         ("POST /subjects//versions", 42208),
@@ -71,10 +71,14 @@ fn listings_have_pages_prefixes_and_contexts() {
     let mut task = registry.task("GET /subjects", b"").unwrap();
     assert!(task.step().is_none() && task.step().is_none(), "other work may run in between");
     assert_eq!(registry.get("/subjects?deleted=true&subjectPrefix="), json!(names));
-    assert_eq!(registry.get("/subjects?offset=598&limit=2"), json!(["s599", ":.c:s001"]));
+    assert_eq!(registry.get("/subjects?offset=2&limit=2"), json!([":.d:u", "s000"]));
     assert_eq!(registry.get("/subjects?deletedOnly=true"), json!(["s002"]));
-    assert_eq!(registry.get("/subjects?subjectPrefix=:*:s001"), json!(["s001", ":.c:s001"]));
+    assert_eq!(registry.get("/subjects?subjectPrefix=:*:s001"), json!([":.c:s001", "s001"]));
     assert_eq!(registry.get("/contexts/c/subjects"), json!([":.c:s001", ":.c:t"]));
+    assert_eq!(registry.get("/contexts/c/contexts"), registry.get("/contexts"));
+    assert_eq!(registry.get("/contexts/c/subjects?subjectPrefix=:*:u"), json!([":.d:u"]));
+    assert_eq!(registry.get("/subjects/s001/versions?deletedOnly=true"), json!([]));
+    assert_eq!(registry.get("/schemas?resourceType=topic"), json!([]));
     assert_eq!(registry.get("/contexts"), json!([".", ".c", ".d"]));
     assert_eq!(registry.get("/schemas?subjectPrefix=s001&offset=1")[0]["version"], 2);
     assert_eq!(registry.get("/schemas?latestOnly=true&limit=-1").as_array().unwrap().len(), 599);
@@ -139,6 +143,9 @@ fn references_lead_to_live_versions_of_the_same_context() {
     assert_eq!(registry.get("/subjects/:.c:place/versions/1/referencedby"), json!([2]));
     assert_eq!(registry.code("DELETE /subjects/:.c:place"), 42206);
     registry.send("DELETE /subjects/:.c:rider", &Value::Null);
+    let referrers = [false, true]
+        .map(|deleted| registry.get(&format!("/subjects/place/versions/1/referencedby?deleted={deleted}")));
+    assert_eq!(referrers, [json!([]), json!([2])]);
     registry.send("DELETE /subjects/:.c:place", &Value::Null);
     assert_eq!(registry.refusal("POST /subjects/:.c:other/versions", &rider("place", 1)).0, 42201);
     registry.send("PUT /mode/:.c:other", &json!({ "mode": "IMPORT" }));
@@ -156,6 +163,8 @@ fn settings_normalize_and_alias() {
     assert_eq!(texts.map(|text| registry.register("s", &schema(text))), [(1, 1); 2]);
     registry.send("PUT /config/other", &json!({ "alias": "s" }));
     assert_eq!(registry.get("/subjects/other/versions/1")["subject"], "s");
+    assert_eq!(registry.get("/schemas?subjectPrefix=ot"), json!([]));
+    assert_eq!(registry.get("/schemas?subjectPrefix=ot&aliases=true")[0]["aliases"], json!(["other"]));
 }
 
 #[test]
@@ -169,7 +178,7 @@ fn mangled_requests_get_answers_in_json() {
         "DELETE /subjects/s/versions/latest",
         "GET /contexts/c/schemas?subjectPrefix=:*:%73&offset=1&limit=1",
     ];
-    let rules = json!({ "domainRules": [{ "name": "r", "tags": ["t"] }] });
+    let rules = json!({ "domainRules": [{ "name": "r", "type": "CEL", "tags": ["t"] }] });
     let more = json!({
         "metadata": { "tags": { "a": ["b"] }, "properties": { "c": 1 } }, "ruleSet": rules, "defaultRuleSet": rules,
         "version": -1, "compatibility": "FULL", "mode": "READWRITE", "references": [],

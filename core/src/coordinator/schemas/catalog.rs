@@ -1,8 +1,9 @@
 //! What the records of `__schemas` add up to, with the indexes that keep every look-up logarithmic.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::{Mode, Reference, SchemaId, Settings, StoredSchema, Subject, Version};
+use super::{Mode, Reference, SchemaId, Settings, StoredSchema, Subject, Version, likeness};
 use crate::metadata::CowMap;
 use crate::planted;
 
@@ -32,6 +33,8 @@ pub struct Catalog {
     referrers: CowMap<(Subject, i32, SchemaId), ()>,
     /// For each id, the subjects and versions that have it, and whether each is soft-deleted.
     uses: CowMap<(SchemaId, Arc<str>, i32), bool>,
+    /// The versions of each subject by their [`likeness`], newest first.
+    alike: CowMap<(Subject, u64, Reverse<i32>), ()>,
     counts: Counts,
 }
 
@@ -189,6 +192,25 @@ impl Catalog {
         let number = uses.max_by_key(|found| (!found.is_deleted, found.version))?.version;
         Some((number, self.version(subject, number)?))
     }
+
+    /// The versions of a subject that may be equivalent to this schema, newest first. The caller has to compare them.
+    pub fn alike<'a>(
+        &'a self,
+        subject: &'a Subject,
+        schema: &StoredSchema,
+    ) -> impl Iterator<Item = i32> + use<'a> {
+        let with_hash = move |hash: u64| {
+            let from = self.alike.iter_from(&(subject.clone(), hash, Reverse(i32::MAX)));
+            from.take_while(move |((of, found, _), ())| of == subject && *found == hash)
+                .map(|((.., number), ())| number.0)
+        };
+        let mut reordered = with_hash(likeness::reordered(schema)).peekable();
+        let written_out = schema.references.is_empty().then(|| likeness::written_out(schema));
+        let mut written_out = written_out.into_iter().flat_map(with_hash).peekable();
+        std::iter::from_fn(move || {
+            if reordered.peek() > written_out.peek() { reordered.next() } else { written_out.next() }
+        })
+    }
 }
 
 /// Subjects.
@@ -223,6 +245,16 @@ impl Catalog {
         self.settings.get(scope).map(|settings| &**settings)
     }
 
+    /// The subjects and contexts that have settings of their own.
+    pub fn scopes_with_settings(&self) -> impl Iterator<Item = &Subject> {
+        self.settings.iter().map(|(scope, _)| scope)
+    }
+
+    /// The subjects and contexts that have a mode of their own.
+    pub fn scopes_with_mode(&self) -> impl Iterator<Item = &Subject> {
+        self.modes.iter().map(|(scope, _)| scope)
+    }
+
     /// The settings that hold: each is the subject's own, or its context's, or that of the global context.
     pub fn settings(&self, scope: &Subject) -> Settings {
         let mut settings = Settings::default();
@@ -255,8 +287,7 @@ impl Catalog {
         let settings = self.settings(subject);
         let mode = self.mode(subject);
         let level_asks_all = settings.level.unwrap_or_default().is_transitive();
-        let asks_all =
-            mode != Mode::Import && (level_asks_all || settings.others.contains_key(Settings::GROUP));
+        let asks_all = !mode.is_import() && (level_asks_all || settings.others.contains_key(Settings::GROUP));
         let versions = self.subjects.get(subject).cloned().unwrap_or_default();
         let earlier = if asks_all { versions.list(false) } else { Vec::from_iter(versions.latest(false)) };
         let target = |reference: &Reference| {
@@ -301,6 +332,16 @@ impl Catalog {
             let target = Subject::parse_in(&id.context, &reference.subject);
             set(&mut self.referrers, (target, reference.version, id.clone()), entry);
         }
+        // After compaction, a version may be replayed before its schema.
+        for found in Vec::from_iter(self.uses(id)) {
+            self.index_likeness(&found.subject, found.version, schema, entry);
+        }
+    }
+
+    fn index_likeness(&mut self, subject: &Subject, number: i32, schema: &StoredSchema, entry: Option<()>) {
+        for hash in likeness::of_stored(schema) {
+            set(&mut self.alike, (subject.clone(), hash, Reverse(number)), entry);
+        }
     }
 
     pub(super) fn set_version(&mut self, mut subject: Subject, number: i32, version: Option<Version>) {
@@ -314,6 +355,14 @@ impl Catalog {
                 None => None,
             };
         });
+        let [old_id, new_id] = [before, version].map(|version| Some(subject.id(version?.id)));
+        if old_id != new_id {
+            for (id, entry) in [(old_id, None), (new_id, Some(()))] {
+                if let Some(schema) = id.and_then(|id| self.schema(&id).cloned()) {
+                    self.index_likeness(&subject, number, &schema, entry);
+                }
+            }
+        }
         if let Some(before) = before {
             self.uses.remove(&(subject.id(before.id), subject.name.clone(), number));
         }

@@ -36,9 +36,14 @@ pub enum Change {
         is_permanent: bool,
     },
     /// Changes some settings of a subject or a context, and keeps the others.
-    UpdateSettings(Subject, Settings),
-    /// Removes all its settings.
-    DeleteSettings(Subject),
+    UpdateSettings {
+        scope: Subject,
+        update: Settings,
+        /// The names of those to remove.
+        cleared: Vec<&'static str>,
+    },
+    /// Removes all its settings, and those of these subjects in it.
+    DeleteSettings(Subject, Vec<Subject>),
     SetMode {
         /// A subject or a context.
         scope: Subject,
@@ -46,8 +51,8 @@ pub enum Change {
         /// Whether an import may begin although there are versions.
         is_forced: bool,
     },
-    /// Removes its mode.
-    DeleteMode(Subject),
+    /// Removes its mode, and those of these subjects in it.
+    DeleteMode(Subject, Vec<Subject>),
 }
 
 /// A new version that the broker has checked.
@@ -75,10 +80,12 @@ pub enum Changed {
     },
     /// These versions are deleted.
     Deleted(Vec<i32>),
-    /// The settings that were set, or those that held before they were removed.
+    /// The scope's own settings, after the change.
     Settings(Settings),
-    /// The mode that was set, or the one that held before it was removed.
+    /// The mode that was set.
     Mode(Mode),
+    /// The settings or modes are removed.
+    Cleared,
 }
 
 /// Why a change was not made.
@@ -92,7 +99,7 @@ pub enum SchemaRefusal {
     Stale,
     /// Nothing can be stored under this name.
     InvalidSubject(InvalidSubject),
-    /// The subject has no versions, or nothing of what is to be removed.
+    /// The subject has no versions.
     SubjectNotFound,
     /// The subject lacks this version.
     VersionNotFound,
@@ -137,18 +144,24 @@ impl Change {
                 delete_version(catalog, &subject, version, is_permanent)
             }
             Self::DeleteSubject { subject, is_permanent } => delete_subject(catalog, &subject, is_permanent),
-            Self::UpdateSettings(scope, update) => {
+            Self::UpdateSettings { scope, update, cleared } => {
                 scope.validate_scope().map_err(SchemaRefusal::InvalidSubject)?;
                 check_writable(catalog, &scope)?;
                 let mut settings = catalog.own_settings(&scope).cloned().unwrap_or_default();
                 settings.update(&update);
-                Ok((vec![records::settings(&scope, Some(&settings))], Changed::Settings(update)))
+                for name in cleared {
+                    settings.clear(name);
+                }
+                let remaining = (settings != Settings::default()).then_some(&settings);
+                Ok((vec![records::settings(&scope, remaining)], Changed::Settings(settings)))
             }
-            Self::DeleteSettings(scope) => {
-                check_writable(catalog, &scope)?;
-                let records =
-                    removal(&scope, catalog.own_settings(&scope).is_some(), records::settings(&scope, None))?;
-                Ok((records, Changed::Settings(catalog.settings(&scope))))
+            Self::DeleteSettings(scope, subjects) => {
+                let mut records = Vec::new();
+                for scope in subjects.iter().chain([&scope]) {
+                    check_writable(catalog, scope)?;
+                    records.extend(catalog.own_settings(scope).map(|_| records::settings(scope, None)));
+                }
+                Ok((records, Changed::Cleared))
             }
             Self::SetMode { scope, mode, is_forced } => {
                 scope.validate_scope().map_err(SchemaRefusal::InvalidSubject)?;
@@ -158,10 +171,9 @@ impl Change {
                 }
                 Ok((vec![records::mode(&scope, Some(mode))], Changed::Mode(mode)))
             }
-            Self::DeleteMode(scope) => {
-                let own = catalog.own_mode(&scope);
-                let records = removal(&scope, own.is_some(), records::mode(&scope, None))?;
-                Ok((records, Changed::Mode(own.unwrap_or_else(|| catalog.mode(&scope)))))
+            Self::DeleteMode(scope, subjects) => {
+                let set = subjects.iter().chain([&scope]).filter(|scope| catalog.own_mode(scope).is_some());
+                Ok((set.map(|scope| records::mode(scope, None)).collect(), Changed::Cleared))
             }
         }
     }
@@ -181,8 +193,8 @@ impl Registration {
         match (mode, has_id) {
             (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => Err(SchemaRefusal::ReadOnly),
             (Mode::ReadWrite, true) => Err(SchemaRefusal::NotImporting),
-            (Mode::Import, false) => Err(SchemaRefusal::Importing),
-            (Mode::ReadWrite, false) | (Mode::Import, true) => Ok(()),
+            (Mode::Import | Mode::Forward, false) => Err(SchemaRefusal::Importing),
+            (Mode::ReadWrite, false) | (Mode::Import | Mode::Forward, true) => Ok(()),
         }
     }
 
@@ -221,7 +233,7 @@ impl Registration {
         let version = Version { id: id.number, is_deleted: false, registered: now };
         records.push(records::version(subject, number, Some(version)));
         // As in Confluent's registry, a schema that comes back replaces its soft-deleted versions. An import copies them all.
-        if basis.mode != Mode::Import {
+        if !basis.mode.is_import() {
             for earlier in catalog.uses_in(&id, &subject.name) {
                 if earlier.is_deleted && catalog.referrers(subject, earlier.version).next().is_none() {
                     records.push(records::version(subject, earlier.version, None));
@@ -255,7 +267,7 @@ impl Registration {
 
     fn choose_version(&self, catalog: &Catalog, basis: &Basis, id: i32) -> Result<i32, SchemaRefusal> {
         if let Some(wanted) = self.version
-            && basis.mode == Mode::Import
+            && basis.mode.is_import()
         {
             return match catalog.version(&self.subject, wanted) {
                 Some(taken) if taken.id != id => Err(SchemaRefusal::VersionTaken(wanted)),
@@ -272,17 +284,6 @@ impl Registration {
 
 fn check_writable(catalog: &Catalog, scope: &Subject) -> Result<(), SchemaRefusal> {
     if catalog.mode(scope).is_read_only() { Err(SchemaRefusal::ReadOnly) } else { Ok(()) }
-}
-
-/// The tombstone for what is set. A context always has settings and a mode, if only the defaults.
-fn removal(scope: &Subject, is_set: bool, tombstone: Record) -> Result<Vec<Record>, SchemaRefusal> {
-    if is_set {
-        Ok(vec![tombstone])
-    } else if scope.is_context() {
-        Ok(Vec::new())
-    } else {
-        Err(SchemaRefusal::SubjectNotFound)
-    }
 }
 
 fn has_live_versions(catalog: &Catalog, scope: &Subject) -> bool {

@@ -12,6 +12,7 @@
 
 mod catalog;
 mod change;
+mod likeness;
 mod losses;
 mod records;
 mod subject;

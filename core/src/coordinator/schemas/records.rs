@@ -35,6 +35,9 @@ pub(super) const TYPES: RangeInclusive<i16> = NEXT_ID..=MODE;
 const PLAIN: u8 = 0;
 const RETIRED: u8 = 1;
 
+/// [`Mode::Forward`] is written as [`Mode::Import`] and one more byte. Older nodes pass over that byte, and take the same changes.
+const FORWARD: &[u8] = &[PLAIN, Mode::Import as u8, 1];
+
 const MALFORMED: ReplayError = ReplayError::Malformed("bytes that are not what their type says");
 
 pub(super) fn next_id(context: &str, next: i64) -> Record {
@@ -64,7 +67,8 @@ pub(super) fn settings(scope: &Subject, settings: Option<&Settings>) -> Record {
 }
 
 pub(super) fn mode(scope: &Subject, mode: Option<Mode>) -> Record {
-    Record { key: key(MODE, &names(scope)), value: mode.as_ref().map(value) }
+    let written = |mode| if mode == Mode::Forward { Bytes::from_static(FORWARD) } else { value(&mode) };
+    Record { key: key(MODE, &names(scope)), value: mode.map(written) }
 }
 
 /// Half of the SHA-256 of all that makes a schema. The GUID would not do: it is an MD5, and leaves the kind out.
@@ -89,6 +93,7 @@ pub(super) fn replay(catalog: &mut Catalog, record: &Record) -> Result<(), Repla
         }
         HIGHEST_VERSION => catalog.set_highest_version(subject(read(key)?), read_value(value)?),
         SETTINGS => catalog.set_settings(subject(read(key)?), read_value(value)?),
+        MODE if value == Some(FORWARD) => catalog.set_mode(subject(read(key)?), Some(Mode::Forward)),
         MODE => catalog.set_mode(subject(read(key)?), read_value(value)?),
         other => return Err(ReplayError::UnknownType(other)),
     }

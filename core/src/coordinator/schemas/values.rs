@@ -22,6 +22,11 @@ pub struct StoredSchema {
     pub guid: [u8; 16],
 }
 
+impl StoredSchema {
+    /// The property of the metadata that holds a version's own number, if the client has asked for one.
+    pub const VERSION_PROPERTY: &'static str = "confluent:version";
+}
+
 /// Names a schema that another one uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
@@ -107,6 +112,17 @@ impl Settings {
     /// The setting with which a new version is compared only with those that share a property of its metadata.
     pub const GROUP: &'static str = "compatibilityGroup";
 
+    /// The name of the level in requests.
+    pub const LEVEL: &'static str = "compatibility";
+
+    /// Removes one setting.
+    pub(super) fn clear(&mut self, name: &str) {
+        if name == Self::LEVEL {
+            self.level = None;
+        }
+        self.others.remove(name);
+    }
+
     /// Takes all that `newer` sets.
     pub fn update(&mut self, newer: &Self) {
         self.level = newer.level.or(self.level);
@@ -128,11 +144,14 @@ pub enum Mode {
     ReadOnlyOverride,
     /// Versions with ids that the client chooses, and without a check of compatibility.
     Import,
+    /// The same, for a whole registry that another one feeds. It may begin while there are versions.
+    Forward,
 }
 
 impl Mode {
     /// All modes.
-    pub const ALL: [Self; 4] = [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import];
+    pub const ALL: [Self; 5] =
+        [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import, Self::Forward];
 
     /// Its name in requests.
     pub const fn name(self) -> &'static str {
@@ -141,7 +160,13 @@ impl Mode {
             Self::ReadOnly => "READONLY",
             Self::ReadOnlyOverride => "READONLY_OVERRIDE",
             Self::Import => "IMPORT",
+            Self::Forward => "FORWARD",
         }
+    }
+
+    /// Whether clients choose the ids.
+    pub const fn is_import(self) -> bool {
+        matches!(self, Self::Import | Self::Forward)
     }
 
     /// Whether it takes no change.

@@ -245,6 +245,9 @@ impl Schemas {
         let cached = if request.is_by_id() { self.cached(call) } else { None };
         let deadline = self.clock.mono() + if cached.is_some() { PATIENCE_WITH_CACHE } else { PATIENCE };
         self.until_informed(deadline).await?;
+        if request.asks_for_cluster() {
+            return Ok(Request::cluster_response(self.view.image().cluster_id()));
+        }
         let mut miss = Miss::Untried;
         loop {
             let attempt = match self.answerer()? {

@@ -1,0 +1,105 @@
+//! What only a new version has to pass. Imports, and versions that are stored already, are never held against it.
+
+use crate::candidate::Candidate;
+use crate::sources::{missing, sources_of};
+use crate::task::Asked;
+use crate::{Code, Problem, contracts};
+use highwater_core::coordinator::schemas::{Settings, Subject};
+use highwater_schema::Schema;
+use highwater_schema::json::{Json, shortened};
+use std::collections::BTreeSet;
+
+/// The property that lists, with commas, the names that no field may have.
+const RESERVED_PROPERTY: &str = "confluent:reserved";
+const RULE_NAME_CHARS_MAX: usize = 256;
+
+impl Asked {
+    pub(crate) fn validate(
+        &self,
+        subject: &Subject,
+        candidate: &Candidate,
+        settings: &Settings,
+    ) -> Result<(), Problem> {
+        for reference in &candidate.references {
+            let target = Subject::parse_in(&subject.context, &reference.subject);
+            if self.catalog.version(&target, reference.version).is_none_or(|version| version.is_deleted) {
+                return Err(missing(reference));
+            }
+        }
+        if contracts::flag(settings, "validateNewSchemas") != Some(false) {
+            candidate.parsed.validate().map_err(|invalid| {
+                Problem::invalid_schema(format!(
+                    "{invalid}. Correct that, or set validateNewSchemas to false with PUT /config/{subject}"
+                ))
+            })?;
+        }
+        if validates_fields(settings) {
+            candidate.parsed.validate_fields(&sources_of(
+                &self.catalog,
+                &subject.context,
+                &candidate.references,
+            )?)?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn validates_fields(settings: &Settings) -> bool {
+    contracts::flag(settings, "validateFields") == Some(true)
+}
+
+/// A reserved name stays reserved, and no top-level field has it. `before` are the metadata of the version before.
+pub(crate) fn reserved_fields(
+    schema: &Schema,
+    metadata: Option<&Json>,
+    before: Option<&Json>,
+) -> Vec<String> {
+    let [reserved, before] = [metadata, before].map(|metadata| {
+        let names = contracts::property(metadata, RESERVED_PROPERTY).unwrap_or_default().split(',');
+        names.map(str::trim).filter(|name| !name.is_empty()).collect::<BTreeSet<_>>()
+    });
+    let freed = before
+        .difference(&reserved)
+        .map(|name| format!("`{name}` is no longer reserved: keep it in {RESERVED_PROPERTY}"));
+    let used = schema.top_level_fields().into_iter().filter(|name| reserved.contains(name.as_str()));
+    freed.chain(used.map(|name| format!("the field `{name}` is in {RESERVED_PROPERTY}: rename it"))).collect()
+}
+
+/// Refuses rules that no client could run.
+pub(crate) fn rules(rule_set: Option<&Json>) -> Result<(), Problem> {
+    let mut names = BTreeSet::new();
+    for (list, rule) in contracts::rules(rule_set) {
+        let name = contracts::rule_name(rule);
+        let text = |key| rule.get(key).and_then(Json::as_str).unwrap_or_default();
+        let modes @ [.., both_ways] = if list == "migrationRules" {
+            ["UPGRADE", "DOWNGRADE", "UPDOWN"]
+        } else {
+            ["WRITE", "READ", "WRITEREAD"]
+        };
+        let has_two_actions = text("onSuccess").contains(',') || text("onFailure").contains(',');
+        let need = if !is_rule_name(name) {
+            format!(
+                "a name of up to {RULE_NAME_CHARS_MAX} letters, digits, `_` and `-` that begins with a letter or `_`"
+            )
+        } else if !names.insert(name) {
+            "a name that no other rule has".to_owned()
+        } else if text("type").is_empty() {
+            "a type, such as CEL".to_owned()
+        } else if !modes.contains(&text("mode")) {
+            format!("one of the modes {}", modes.join(", "))
+        } else if has_two_actions && text("mode") != both_ways {
+            format!("the mode {both_ways} to have two actions")
+        } else {
+            continue;
+        };
+        let message = format!("Invalid rule set: the rule {} of {list} needs {need}.", shortened(name));
+        return Err(Problem::new(Code::InvalidRuleSet, message));
+    }
+    Ok(())
+}
+
+fn is_rule_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+        && name.chars().all(|sign| sign.is_alphanumeric() || matches!(sign, '_' | '-'))
+        && name.chars().count() <= RULE_NAME_CHARS_MAX
+}

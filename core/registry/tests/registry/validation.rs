@@ -1,0 +1,96 @@
+//! What new versions have to pass, and imports do not.
+
+use super::*;
+
+const REGISTER: &str = "POST /subjects/s/versions";
+
+#[test]
+fn a_bad_default_or_name_is_refused_unless_the_subject_has_it() {
+    for bad in [
+        record("R", &json!([{ "name": "tip", "type": "long", "default": "none" }])),
+        record("shop-db.R", &json!([])),
+        record("R", &json!([{ "name": "rider-id", "type": "long" }])),
+    ] {
+        let mut registry = Registry::new();
+        for line in [REGISTER, "POST /compatibility/subjects/s/versions"] {
+            let (code, message) = registry.refusal(line, &bad);
+            assert!(code == 42201 && message.contains("validateNewSchemas"), "{message}");
+        }
+        registry.send("PUT /config/s", &json!({ "validateNewSchemas": false }));
+        registry.register("s", &bad);
+        registry.send("DELETE /config/s", &Value::Null);
+        assert_eq!(registry.register("s", &bad), (1, 1), "its producers go on");
+        assert_eq!(registry.register("s", &step(0)), (2, 2));
+    }
+}
+
+#[test]
+fn an_import_keeps_text_id_and_guid_of_any_schema() {
+    let mut registry = Registry::new();
+    registry.send("PUT /mode", &json!({ "mode": "IMPORT" }));
+    let guid = "00000000-0000-0000-0000-000000000007";
+    let spaced = json!({ "schema": "{ \"type\": \"array\", \"items\": \"int\" }" });
+    let imported = with(spaced.clone(), &json!({ "id": 7, "guid": guid }));
+    assert_eq!([(); 2].map(|()| registry.register("s", &imported)), [(7, 1); 2]);
+    assert_eq!(registry.get(&format!("/schemas/guids/{guid}"))["schema"], spaced["schema"]);
+    assert_eq!(registry.send("POST /subjects/s", &spaced)["id"], 7);
+    assert_eq!(registry.refusal(REGISTER, &with(step(1), &json!({ "id": 8, "guid": guid }))).0, 42205);
+
+    registry.register("s", &json!({ "schema": "no schema at all", "id": 9 }));
+    assert_eq!(registry.get("/schemas/ids/9")["schema"], "no schema at all");
+    registry.send("DELETE /mode", &Value::Null);
+    assert_eq!(registry.register("t", &step(1)), (10, 1));
+}
+
+#[test]
+fn validate_fields_guards_reserved_names() {
+    for body in [
+        step(1),
+        protobuf("message M { optional int32 f0 = 1; }"),
+        json_schema(&json!({ "properties": { "f0": {} } })),
+    ] {
+        let mut registry = Registry::new();
+        let reserving = |names| with_property(body.clone(), "confluent:reserved", names);
+        registry.register("unguarded", &reserving("f0"));
+        registry.send("PUT /config", &json!({ "validateFields": true, "compatibility": "NONE" }));
+        registry.register("s", &reserving("old"));
+        assert_eq!(
+            ["old, f0", "older"].map(|names| registry.refusal(REGISTER, &reserving(names)).0),
+            [40901; 2]
+        );
+        registry.register("s", &reserving("old,older"));
+    }
+}
+
+#[test]
+fn validate_fields_demands_imports_and_plain_property_names() {
+    let mut registry = Registry::new();
+    registry.register("place", &protobuf("message Place {}"));
+    let using = |import: &str| {
+        with(rider("place", 1), &protobuf(&format!("{import} message Rider {{ optional Place home = 1; }}")))
+    };
+    registry.register("unguarded", &using(""));
+    registry.send("PUT /config", &json!({ "validateFields": true }));
+    assert!(registry.refusal(REGISTER, &using("")).1.contains("import \"Place\";"));
+    assert_eq!(registry.refusal(REGISTER, &json_schema(&json!({ "properties": { "$$a": {} } }))).0, 42201);
+    registry.register("s", &using("import \"Place\";"));
+}
+
+#[test]
+fn a_rule_that_no_client_could_run_is_refused() {
+    let mut registry = Registry::new();
+    for fault in [
+        json!({ "type": null }),
+        json!({ "name": "a b" }),
+        json!({ "mode": "UPGRADE" }),
+        json!({ "mode": "READ", "onFailure": "DLQ,NONE" }),
+    ] {
+        let rules = json!({ "domainRules": [with(json!({ "name": "r", "type": "CEL" }), &fault)] });
+        assert_eq!(
+            registry.refusal(REGISTER, &with(step(1), &json!({ "ruleSet": rules }))).0,
+            42210,
+            "{fault}"
+        );
+        assert_eq!(registry.refusal("PUT /config", &json!({ "defaultRuleSet": rules })).0, 42210, "{fault}");
+    }
+}
