@@ -61,7 +61,8 @@ impl Asked {
 impl Search<'_> {
     /// An equal version comes before all that are only equivalent.
     pub(crate) fn newest(mut self, with_deleted: bool) -> Result<Option<(i32, Version)>, Problem> {
-        let (catalog, subject) = (&self.asked.catalog, self.subject);
+        let catalog = &self.asked.catalog;
+        let subject = self.subject;
         let counts = |found: &(i32, Version)| with_deleted || !found.1.is_deleted;
         if let Some(equal) = catalog.find(subject, &self.wanted).filter(counts) {
             return Ok(Some(equal));
@@ -96,7 +97,8 @@ impl Search<'_> {
     /// A client need not know the number in a version's metadata. If it names one, that must be the version's.
     fn has_contract(&self, number: i32, stored: &StoredSchema) -> bool {
         let metadata = contracts::stored(stored.metadata.as_ref());
-        let (wanted, found) = (self.contract.metadata.as_ref(), metadata.as_ref());
+        let wanted = self.contract.metadata.as_ref();
+        let found = metadata.as_ref();
         let has_metadata = match (contracts::version(wanted), contracts::version(found)) {
             (None, Some(_)) => {
                 contracts::with_version(wanted, number) == contracts::with_version(found, number)

@@ -43,7 +43,8 @@ fn without_types(json: &str) -> String {
     if !json.trim_start().starts_with('{') {
         return kept;
     }
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     // How many brackets are open in the value that is being skipped.
     let mut skipping: Option<usize> = None;
     for sign in json.chars() {
