@@ -82,6 +82,24 @@ impl Verdict {
         }
     }
 
+    /// The same with the rules for new schemas. If the last one breaks them too, its registry does not apply them.
+    fn validated(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+        let mut verdict = Self::of(level, new, earlier);
+        let is_validated = earlier.last().is_none_or(|last| last.schema.validate().is_ok());
+        if is_validated && let Err(invalid) = new.validate() {
+            verdict.is_compatible = false;
+            verdict.review.problems.push(Remark {
+                against: "the rules for new schemas".to_owned(),
+                code: "INVALID_SCHEMA",
+                path: String::new(),
+                text: invalid.to_string(),
+                problem: invalid.message,
+                cure: None,
+            });
+        }
+        verdict
+    }
+
     /// The verdict on a file with its imports, at `level` or else at that of each subject.
     pub(super) async fn of_all(
         registry: &Registry,
@@ -106,7 +124,7 @@ impl Verdict {
     }
 
     async fn at_level(registry: &Registry, draft: &Draft, level: Level) -> Result<Self, RegistryError> {
-        Ok(Self::of(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
+        Ok(Self::validated(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
     }
 
     /// As the registry would answer a producer that registers this schema.
@@ -119,7 +137,7 @@ impl Verdict {
         if let Some(known) = registry.look_up(subject, definition, false).await? {
             return Ok(Self { registered_as: Some(known.version), ..Self::of(level, schema, &[]) });
         }
-        let mut verdict = Self::at_level(registry, draft, level).await?;
+        let mut verdict = Self::of(level, schema, &registry.earlier(subject, level).await?);
         // The registry has the last word: it may have other rules, or compare only within a compatibility group.
         let objections = match registry.objections(subject, definition).await {
             // Some registries check nothing for a subject without versions.
@@ -192,7 +210,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     let verdict = if is_old_a_file {
         let old = args.schema.read(old)?;
         let [schema, new] = args.schema.parse_alone([&old, &file])?;
-        Verdict::of(args.level.unwrap_or(Level::Backward), &new, &[Earlier { name: old.name, schema }])
+        Verdict::validated(args.level.unwrap_or(Level::Backward), &new, &[Earlier { name: old.name, schema }])
     } else {
         let file = &file;
         args.target.run(|registry| async move {

@@ -86,6 +86,9 @@ fn check_compares_two_files_however_they_were_saved() {
     let verdict = run(&format!("schema check {old} {spoiling} --json")).json();
     assert_eq!((&verdict["is_compatible"], &verdict["warnings"][0]["path"]), (&json!(true), &json!("price")));
     run(&format!("schema check {old} {spoiling} --strict")).tells(1, &["1 warning"]);
+    let misfit = order(&[&price(2), r#"{"name": "tip", "type": "int", "default": null}"#]);
+    let checked = run(&format!("schema check {old} {}", file("misfit.avsc", misfit.as_bytes())));
+    assert!(checked.code == Some(1) && checked.out.contains("not of type int"), "{}", checked.out);
     let broken = file("broken.avsc", order(&[ITEM, "{"]).as_bytes());
     run(&format!("schema check {old} {broken}")).tells(1, &["broken.avsc", "line 4"]);
 }
