@@ -70,7 +70,7 @@ fn a_record_that_holds_itself_has_no_value() {
     let endless = parse(&record("{'name':'a','type':['R'],'default':{}}"));
     assert!(endless.decode(&[0; 1_000]).unwrap_err().message.contains("levels deep"));
     assert!(endless.encode("{}", None).unwrap_err().message.contains("levels deep"));
-    assert!(endless.normalized().unwrap_err().message.contains("levels deep"));
+    assert!(endless.validate().unwrap_err().message.contains("levels deep"));
 }
 
 #[test]
