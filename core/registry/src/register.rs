@@ -127,6 +127,8 @@ impl Asked {
         submitted: &Submitted,
         completed: &Contract,
     ) -> Result<Option<(i32, Version)>, Problem> {
+        // A search hashes the whole text, which a first version can spare.
+        let Some(latest) = self.latest_schema(subject)? else { return Ok(None) };
         let as_sent = Contract::as_sent(submitted);
         let settings = self.catalog.settings(subject);
         let has_additions = ADDITIONS.iter().any(|name| settings.others.contains_key(*name));
@@ -137,7 +139,7 @@ impl Asked {
             let found = match submitted.version {
                 0 => search.newest(false)?,
                 // What has to be completed first asks for a version with a number.
-                -1 if *contract != as_sent && !self.latest_schema(subject)?.is_some_and(is_numbered) => None,
+                -1 if *contract != as_sent && !is_numbered(latest) => None,
                 -1 => search.version(Which::Latest)?,
                 number if submitted.id.is_some() => search.version(Which::Number(number))?,
                 // A number alone asks for a new version, on the condition that nobody else has added it.
