@@ -14,6 +14,8 @@ struct State {
     running: SortedSet<u64>,
     /// Those that are to be killed. Meanwhile no request of any service passes.
     doomed: SortedSet<u64>,
+    /// Whether one has died by itself, and the cluster has not dealt with that yet.
+    has_crash: bool,
 }
 
 /// The services of one cluster. They share their addresses, so they die together.
@@ -67,6 +69,13 @@ impl Services {
         self.until(|state| !state.doomed.is_empty()).await;
     }
 
+    /// Waits until a service dies by itself. Returns whether others run beside it.
+    pub(crate) async fn next_crash(&self) -> bool {
+        self.until(|state| state.has_crash).await;
+        self.0.send_modify(|state| state.has_crash = false);
+        self.0.borrow().running.len() > 1
+    }
+
     async fn until(&self, holds: impl FnMut(&State) -> bool) {
         self.0.subscribe().wait_for(holds).await.map(drop).expect("we have the sender");
     }
@@ -83,10 +92,11 @@ impl Service {
         self.services.until(|state| state.doomed.contains(&self.id)).await;
     }
 
-    /// Says that the service is dead. Its groups then drop its members at once, and do not wait for their sessions to end.
+    /// Says that the service was killed or has crashed. Its groups then drop its members, and do not wait for their sessions to end.
     pub fn died(&self) {
         self.services.0.send_modify(|state| {
-            state.doomed.remove(&self.id);
+            let was_doomed = state.doomed.remove(&self.id);
+            state.has_crash |= !was_doomed;
         });
     }
 

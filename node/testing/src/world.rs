@@ -75,11 +75,19 @@ impl World {
         world.until_whole().await?;
         let knows_user = || world.shared.reachable().iter().all(|it| setup.access.is_known_to(&it.node));
         until("all nodes know the user", knows_user).await?;
-        tokio::spawn(world.clone().watch_elections());
+        tokio::spawn(world.clone().watch());
         for (topic, partitions) in &setup.topics {
             world.create_topic(topic, *partitions).await?;
         }
         Ok(world)
+    }
+
+    async fn watch(self) {
+        tokio::select! {
+            biased;
+            () = self.shared.watch_crashes() => {}
+            () = self.clone().watch_elections() => {}
+        }
     }
 
     pub(crate) fn stop(&self) {

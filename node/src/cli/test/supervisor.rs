@@ -4,7 +4,9 @@ use super::CliError;
 use super::child::{End, Family};
 use super::variables::{self, Variable};
 use highwater_cli_common::output::note;
+use highwater_report::words::count;
 use highwater_test::Service;
+use std::cell::Cell;
 use std::fmt;
 use std::fs::File;
 use std::io::Write;
@@ -43,6 +45,28 @@ impl fmt::Display for ServiceCommand {
     }
 }
 
+/// How a service has ended by itself during one run.
+#[derive(Clone, Default)]
+pub(super) struct Exits {
+    crashes: Cell<u64>,
+    has_finished: Cell<bool>,
+}
+
+impl Exits {
+    /// A sentence for the verdict, since the brokers cannot see why a service is silent.
+    pub(super) fn describe(&self, command: &ServiceCommand) -> Option<String> {
+        let crashed = format!("crashed {}", count(self.crashes.get(), "time", "times"));
+        let finished = "exited with code 0. It restarts only after another code";
+        let what = match (self.crashes.get(), self.has_finished.get()) {
+            (0, false) => return None,
+            (0, true) => finished.to_owned(),
+            (_, false) => crashed,
+            (_, true) => format!("{crashed}, and then {finished}"),
+        };
+        Some(format!("The service `{command}` {what}."))
+    }
+}
+
 /// Keeps one service running.
 pub(super) struct Supervisor<'a> {
     pub(super) command: &'a ServiceCommand,
@@ -50,6 +74,7 @@ pub(super) struct Supervisor<'a> {
     /// What the command under test has in its environment, too.
     pub(super) environment: &'a [(String, String)],
     pub(super) service: Service,
+    pub(super) exits: &'a Exits,
     /// Without it, the service writes where this process does.
     pub(super) output: Option<&'a File>,
 }
@@ -78,12 +103,16 @@ impl Supervisor<'_> {
             end = family.wait(None) => Some(end?),
         };
         drop(family);
+        if end.is_some_and(|end| end.code() == 0) {
+            self.exits.has_finished.set(true);
+            return Ok(false);
+        }
         self.service.died();
         match end {
             None => self.tell("is killed by a fault, and starts again"),
-            Some(end) if end.code() == 0 => return Ok(false),
             Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
             Some(end) => {
+                self.exits.crashes.set(self.exits.crashes.get() + 1);
                 self.tell(&format!("has failed with {end}, and starts again"));
                 tokio::time::sleep(RESTART_PAUSE).await;
             }

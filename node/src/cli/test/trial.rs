@@ -3,7 +3,7 @@
 use super::child::{End, Family};
 use super::interruption::Interruption;
 use super::page::Page;
-use super::supervisor::Supervisor;
+use super::supervisor::{Exits, Supervisor};
 use super::values::Limit;
 use super::{CliError, TestArgs, control, variables};
 use futures_util::future::select_all;
@@ -36,6 +36,8 @@ pub(super) struct Trial {
     pub(super) end: End,
     pub(super) took: Duration,
     pub(super) output: Option<String>,
+    /// A sentence for each `--service` that has ended by itself.
+    pub(super) service_exits: Vec<String>,
     /// Of our cluster, and of those that the command has started for itself.
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
@@ -81,12 +83,13 @@ impl Trials<'_> {
         let collector = Collector::start(&for_fixtures, older).map_err(CliError::new)?;
         let output = self.keeps_output.then(tempfile::tempfile).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
+        let exits = vec![Exits::default(); self.args.services.len()];
         let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
             let mut environment = Vec::from(addresses);
             environment.extend(self.args.client_variables.clone());
             environment.extend(variables::of_schema_registry(cluster.schema_registry()));
             environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
-            let (end, _family) = self.run_processes(&cluster, &environment, output.as_ref()).await?;
+            let (end, _family) = self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
             // The command's other processes are killed only after their clusters have reported.
             Ok((end, collector.finish()))
         })?;
@@ -94,13 +97,19 @@ impl Trials<'_> {
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
         let output = output.as_ref().map(read_end).transpose()?;
-        Ok(Trial { end, took: began.elapsed(), output, reports, reports_lost, page })
+        let service_exits = exits
+            .iter()
+            .zip(&self.args.services)
+            .filter_map(|(exits, service)| exits.describe(service))
+            .collect();
+        Ok(Trial { end, took: began.elapsed(), output, service_exits, reports, reports_lost, page })
     }
 
     async fn run_processes(
         &self,
         cluster: &Cluster,
         environment: &[(String, String)],
+        exits: &[Exits],
         output: Option<&File>,
     ) -> Result<(End, Family), CliError> {
         let args = self.args;
@@ -110,11 +119,14 @@ impl Trials<'_> {
         if let Some(file) = output {
             command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
         }
-        let supervise = |command| {
+        let supervise = |(command, exits)| {
             let variables = &args.variables;
-            Box::pin(Supervisor { command, variables, environment, service: cluster.service(), output }.run())
+            Box::pin(
+                Supervisor { command, variables, environment, service: cluster.service(), exits, output }
+                    .run(),
+            )
         };
-        let supervisors: Vec<_> = args.services.iter().map(supervise).collect();
+        let supervisors: Vec<_> = args.services.iter().zip(exits).map(supervise).collect();
         let mut family = Family::start(command, output.is_none() && io::stdin().is_terminal())?;
         let interrupted = async {
             match self.interruption {

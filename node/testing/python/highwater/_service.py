@@ -134,6 +134,7 @@ class Service:
                 return False
             how = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
             self._say(f"{how}, and starts again in {_RESTART_PAUSE_SECONDS} s")
+            self._tell("service-died")
             return not self._must_stop.wait(_RESTART_PAUSE_SECONDS)
         return False
 

@@ -80,6 +80,7 @@ impl Proxy {
             _ = &mut relay => {}
         }
         shared.journal.lock().connection_closed(number);
+        shared.readers.lock().connection_closed(number);
     }
 
     async fn relay(self, client: TcpStream, number: u64) -> Option<()> {

@@ -25,6 +25,8 @@ pub(crate) struct Readers {
 struct Member {
     client: String,
     is_service: bool,
+    /// That of its last request to the group, while it is open.
+    connection: Option<u64>,
     places: Vec<Place>,
     heard: Instant,
     fetched: Option<Instant>,
@@ -81,6 +83,18 @@ impl Readers {
         self.members.take_if(|_, member| member.is_service).into_iter().map(|(key, _)| key).collect()
     }
 
+    /// The same for those whose connection has ended.
+    pub(super) fn take_disconnected_services(&mut self) -> Vec<MemberKey> {
+        let taken = self.members.take_if(|_, member| member.is_service && member.connection.is_none());
+        taken.into_iter().map(|(key, _)| key).collect()
+    }
+
+    pub(super) fn connection_closed(&mut self, connection: u64) {
+        for member in self.members.values_mut().filter(|member| member.connection == Some(connection)) {
+            member.connection = None;
+        }
+    }
+
     fn hear(&mut self, key: MemberKey, seen: Sighting<'_>) {
         if seen.facts.iter().any(|fact| matches!(fact, Fact::Left)) {
             self.members.remove(&key);
@@ -89,11 +103,13 @@ impl Readers {
         let member = self.members.entry(key).or_insert_with(|| Member {
             client: seen.client.to_owned(),
             is_service: seen.is_service,
+            connection: None,
             places: Vec::new(),
             heard: Instant::now(),
             fetched: None,
         });
         member.heard = Instant::now();
+        member.connection = Some(seen.connection);
         for fact in seen.facts {
             if let Fact::Assigned(places) = fact {
                 member.places.clone_from(places);

@@ -13,6 +13,10 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Long enough for the proxies to see the connections of a dead process end, and shorter than the pause before its restart.
+const DISCONNECT_TIME: Duration = Duration::from_millis(100);
 
 pub(crate) struct Shared {
     pub(crate) network: Arc<Network>,
@@ -92,6 +96,22 @@ impl Shared {
                     self.note_rebalances(&running, &group).await;
                 }
             }
+        }
+    }
+
+    /// Drops the members of each service that dies by itself, as those of one that a fault kills. It never returns.
+    pub(crate) async fn watch_crashes(&self) {
+        loop {
+            let has_survivors = self.services.next_crash().await;
+            self.journal.lock().service_crashed();
+            let members = if has_survivors {
+                // Services share their addresses, so only the connections tell whose a member is.
+                tokio::time::sleep(DISCONNECT_TIME).await;
+                self.readers.lock().take_disconnected_services()
+            } else {
+                self.readers.lock().take_services()
+            };
+            self.expire(members).await;
         }
     }
 

@@ -377,6 +377,11 @@ impl Journal {
         self.push(Entry { event: Some(Event::NodeDied(node)), ..self.entry(step) });
     }
 
+    pub(crate) fn service_crashed(&mut self) {
+        let step = self.step(Lane::Test, "sees the service crash");
+        self.push(Entry { event: Some(Event::ServiceDied), ..self.entry(step) });
+    }
+
     pub(crate) fn service_died(&mut self) {
         let step = self.step(Lane::Test, "kills the service");
         self.spans.see_trouble();

@@ -162,6 +162,23 @@ fn a_service_dies_between_two_writes_and_starts_again() {
 }
 
 #[test]
+fn a_service_that_crashes_loses_its_members_and_the_verdict_tells_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let crashes_once = "[ -e crashed ] && exec $HW consume orders --group billing --follow >second
+                        $HW consume orders --group billing --follow >first &
+                        until [ -s first ] && [ -s other ]; do sleep 0.05; done; touch crashed; exit 3";
+    let survives = "$HW consume orders --group audit --follow >other";
+    let mut test = command(&["test", "--topic", "orders", "--service", crashes_once, "--service", survives]);
+    let script = "until [ -s second ]; do echo pizza | $HW produce orders; sleep 0.2; done; false";
+    test.args(["--service", "true", "--", "sh", "-c", script]);
+    test.env("HW", env!("CARGO_BIN_EXE_highwater")).current_dir(dir.path());
+    let said = ran(test, b"").out;
+    assert!(said.contains("crashed 1 time.") && said.contains("`true` exited with code 0"), "{said}");
+    let timeline = std::fs::read_to_string(dir.path().join("highwater-test/timeline.html")).unwrap();
+    assert_eq!(timeline.matches("was taken for dead").count(), 1);
+}
+
+#[test]
 fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
     let dir = tempfile::tempdir().unwrap();
     let topics_hit = |flags: &str, more_defaults: &str| {

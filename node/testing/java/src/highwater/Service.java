@@ -154,6 +154,7 @@ public final class Service implements AutoCloseable {
             return false;
         }
         say("exited with code " + code + ", and starts again in " + RESTART_PAUSE_MS + " ms");
+        tell("service-died");
         mustStop.copy().completeOnTimeout(null, RESTART_PAUSE_MS, MILLISECONDS).join();
         return !mustStop.isDone();
     }
