@@ -29,8 +29,6 @@ use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
 use watched::Context;
 
-const CLIENT_IDS_MAX: usize = 10_000;
-
 #[derive(Clone)]
 pub(crate) struct Proxy {
     pub(crate) machine: Arc<Machine>,
@@ -188,15 +186,13 @@ impl Connection {
     fn identify(&mut self, header: Option<&RequestHeader>, request: &[u8]) {
         let libraries = &self.proxy.shared.libraries;
         if let Some((client, library)) = Library::of_request(request) {
-            self.library = Some(library);
-            let mut libraries = libraries.lock();
-            if libraries.len() < CLIENT_IDS_MAX {
-                libraries.insert(client.to_owned(), library);
+            self.library = Some(libraries.lock().learn(client, library));
+        } else if let Some(header) = header {
+            let client = header.client_id.as_deref().unwrap_or_default();
+            let library = self.library.get_or_insert_with(|| libraries.lock().of(client));
+            if library.is_ruled_out_by(header.key, header.version) {
+                *library = libraries.lock().learn(client, Library::Unnamed);
             }
-        } else if self.library.is_none() {
-            let client = header.and_then(|header| header.client_id.as_deref()).unwrap_or_default();
-            self.library =
-                Some(libraries.lock().get(client).copied().unwrap_or(Library::of_client_id(client)));
         }
     }
 

@@ -7,7 +7,7 @@ use crate::nodes::network::Network;
 use crate::nodes::{Machine, Running};
 use crate::service::Services;
 use crate::timeline::{Fact, Journal, Lane, Schemas};
-use crate::trouble::library::Library;
+use crate::trouble::library::Libraries;
 use crate::trouble::plan::Plan;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -29,8 +29,7 @@ pub(crate) struct Shared {
     pub(crate) failed_tests: Mutex<SortedSet<String>>,
     pub(crate) readers: Mutex<Readers>,
     pub(super) listed_ends: Mutex<ListedEnds>,
-    /// By `client.id`. Some libraries send ApiVersions only on their first connection.
-    pub(super) libraries: Mutex<SortedMap<String, Library>>,
+    pub(super) libraries: Mutex<Libraries>,
     schemas: Mutex<Schemas>,
     connections: AtomicU64,
 }

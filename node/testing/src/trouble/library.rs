@@ -1,10 +1,13 @@
 //! The client libraries that do not survive every fault with their default settings.
 
 use bytes::Buf;
+use highwater_core::sorted::SortedMap;
+use highwater_protocol::ApiKey;
 use serde::{Deserialize, Serialize};
 
 /// Sarama's producer retries 3 times, 100 ms apart (`Producer.Retry` in its config.go).
 pub(crate) const SARAMA_RETRY_MS: u32 = 300;
+const CLIENT_IDS_MAX: usize = 10_000;
 const API_VERSIONS_KEY: i16 = 18;
 /// KafkaJS 2 begins with this version of ApiVersions, the last one without the name of the software.
 const KAFKAJS_API_VERSIONS: i16 = 2;
@@ -17,9 +20,32 @@ pub(crate) enum Library {
     Sarama,
     /// After a failed first SyncGroup it restarts without leaving the group, and waits for its former member's session.
     KafkaJs,
+    /// It begins as KafkaJS does, and goes on with other versions. Java clients before 2.4 do so.
+    Unnamed,
     #[default]
     #[serde(other)]
     Other,
+}
+
+/// The library of each `client.id`. Some libraries send ApiVersions only on their first connection.
+#[derive(Default)]
+pub(crate) struct Libraries(SortedMap<String, Library>);
+
+impl Libraries {
+    pub(crate) fn of(&self, client: &str) -> Library {
+        self.0.get(client).copied().unwrap_or(Library::of_client_id(client))
+    }
+
+    /// Takes note of what a connection shows, and returns its library. A guess that was ruled out stays so.
+    pub(crate) fn learn(&mut self, client: &str, library: Library) -> Library {
+        if library == Library::KafkaJs && self.of(client) == Library::Unnamed {
+            return Library::Unnamed;
+        }
+        if self.0.len() < CLIENT_IDS_MAX {
+            self.0.insert(client.to_owned(), library);
+        }
+        library
+    }
 }
 
 impl Library {
@@ -48,15 +74,37 @@ impl Library {
         Some((str::from_utf8(client).ok()?, library))
     }
 
+    /// KafkaJS does not name itself, so the guess holds only while a client sends the newest versions that KafkaJS 2 has.
+    pub(crate) fn is_ruled_out_by(self, key: ApiKey, version: i16) -> bool {
+        let version_of_kafkajs = match key {
+            ApiKey::Metadata => 6,
+            ApiKey::Produce => 7,
+            ApiKey::JoinGroup => 5,
+            _ => return false,
+        };
+        self == Self::KafkaJs && version != version_of_kafkajs
+    }
+
     /// Sarama can be told to send no ApiVersions. Then only its default `client.id` shows it.
-    pub(crate) fn of_client_id(id: &str) -> Self {
+    fn of_client_id(id: &str) -> Self {
         if id.starts_with("sarama") { Self::Sarama } else { Self::Other }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Library;
+    use super::{ApiKey, Libraries, Library};
+
+    #[test]
+    fn a_client_with_other_versions_is_not_kafkajs_on_any_later_connection() {
+        assert!(!Library::KafkaJs.is_ruled_out_by(ApiKey::Metadata, 6));
+        assert!(!Library::Sarama.is_ruled_out_by(ApiKey::Metadata, 8));
+        assert!(Library::KafkaJs.is_ruled_out_by(ApiKey::Metadata, 8));
+        let mut libraries = Libraries::default();
+        libraries.learn("old", Library::Unnamed);
+        assert_eq!(libraries.learn("old", Library::KafkaJs), Library::Unnamed);
+        assert_eq!(libraries.learn("shop", Library::KafkaJs), Library::KafkaJs);
+    }
 
     #[test]
     fn a_library_is_known_by_any_version_of_its_first_request() {
