@@ -13,7 +13,7 @@ use toml::{Table, Value};
 const FILE_NAME: &str = "highwater-test.toml";
 const FILE_BYTES_MAX: usize = 1 << 20;
 const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, timeout, timeline, out, junit, \
-                    spare, only, beyond-client-limits, tls, login and set";
+                    spare, only, beyond-client-limits, tls, credentials and set";
 
 /// Adds what the project's file says. The flags and the replay file win over it.
 pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
@@ -60,7 +60,9 @@ fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Resu
         "no-shrink" => args.no_shrink |= switch(value)?,
         "beyond-client-limits" => args.beyond_client_limits |= switch(value)?,
         "tls" => args.tls |= switch(value)?,
-        "login" => args.login = args.login.take().or(Some(secured::account(&scalar(value)?)?)),
+        "login" | "credentials" => {
+            args.login = args.login.take().or(Some(secured::account(&scalar(value)?)?))
+        }
         "timeline" => args.timeline |= switch(value)?,
         "topic" | "topics" => prepend(&mut args.topics, &list(value, Some(':'))?, values::topic)?,
         "env" => prepend(&mut args.variables, &list(value, Some('='))?, Variable::parse)?,

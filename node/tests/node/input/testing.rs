@@ -126,6 +126,8 @@ fn the_file_of_the_project_gives_defaults_and_flags_win() {
         "{said}"
     );
 
+    std::fs::write(dir.path().join("highwater-test.toml"), "credentials = 'ann:pizza-time'").unwrap();
+    assert!(test(&below, "", "env").ok().contains("pizza-time"));
     std::fs::write(dir.path().join("highwater-test.toml"), "nodse = 3").unwrap();
     assert!(test(&below, "", "true").err.contains("highwater-test.toml: nodse: there is no such key"));
     assert!(test(&below, "--env URL={hots}", "true").err.contains("{hots} is unknown"));
