@@ -197,11 +197,21 @@ class Cluster:
     def __enter__(self) -> Cluster:  # noqa: PYI034
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, *raised: object) -> None:
+        self._report_exception(raised)
         self.close()
 
     def __repr__(self) -> str:
         return f"Cluster({self.bootstrap})"
+
+    def _report_exception(self, raised: tuple[object, ...]) -> None:
+        """A cluster in a test's `with` block is gone before pytest reports the failure."""
+        has_failed = any(isinstance(it, Exception) for it in raised)
+        if has_failed and MARKS.test is not None and not self._errors.closed:
+            try:
+                print(self.report_failure(MARKS.test.name), file=sys.stderr)
+            except HighwaterError as error:
+                print(f"There is no timeline: {error}", file=sys.stderr)
 
     def _end(self) -> str:
         self._process.communicate()

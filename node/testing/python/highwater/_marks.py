@@ -25,6 +25,10 @@ class Marks:
         self._urls: list[str] = []
         self._test: Test | None = None
 
+    @property
+    def test(self) -> Test | None:
+        return self._test
+
     def add(self, url: str) -> None:
         self._urls.append(url)
         self._begin_at(url)

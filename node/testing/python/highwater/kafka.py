@@ -92,7 +92,9 @@ class KafkaContainer:
     def __enter__(self) -> Self:
         return self.start()
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, *raised: object) -> None:
+        if self._cluster is not None:
+            self._cluster._report_exception(raised)
         self.stop()
 
     def get_bootstrap_server(self) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from highwater import Cluster, HighwaterError
+from highwater.kafka import KafkaContainer
 
 
 def send(kafka: Cluster, value: str) -> int:
@@ -62,6 +63,19 @@ def test_a_member_outlives_skipped_time_until_it_is_expired(kafka: Cluster, prot
     assert "rebalances: a was taken for dead" in kafka.timeline_html()
     assert kafka.timeline()["records"][0]["committed"][0]["group"] == "billing"
     consumer.close()
+
+
+def test_a_failure_in_a_with_block_leaves_a_timeline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def check(expected_offset: int) -> None:
+        with KafkaContainer() as container:
+            assert send(container.cluster, "pizza") == expected_offset
+
+    monkeypatch.chdir(tmp_path)
+    check(0)
+    assert not list(tmp_path.iterdir())
+    with pytest.raises(AssertionError):
+        check(1)
+    assert list(tmp_path.glob("highwater-test/*.html"))
 
 
 def test_mistakes_are_named(kafka: Cluster) -> None:
