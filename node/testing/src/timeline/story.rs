@@ -1,6 +1,6 @@
 //! Tells a journal what clients do, without a cluster. All clients are called `rdkafka`.
 
-use super::{Excerpt, Fact, Identity, Journal, Mishap, Place, Rejoin, Stored, Write};
+use super::{Cause, Excerpt, Fact, Identity, Journal, Mishap, Place, Rejoin, Stored, Write};
 use crate::trouble::library::Library;
 use crate::trouble::plan::Sighting;
 use crate::{Fault, FaultEffect, Request};
@@ -39,6 +39,8 @@ pub(super) struct Story {
     pub(super) library: Library,
     pub(super) producer_epoch: i16,
     pub(super) takes_aborted: bool,
+    pub(super) awaits_answers: bool,
+    pub(super) group: &'static str,
     ms: u64,
     log_ends: SortedMap<Place, i64>,
 }
@@ -59,6 +61,8 @@ impl Story {
             library: Library::Other,
             producer_epoch: 0,
             takes_aborted: false,
+            awaits_answers: true,
+            group: "billing",
             ms: 0,
             log_ends: SortedMap::new(),
         }
@@ -117,7 +121,7 @@ impl Story {
             is_first_of_producer: false,
             producer_id: connection as i64,
             producer_epoch: self.producer_epoch,
-            awaits_answer: true,
+            awaits_answer: self.awaits_answers,
         };
         self.request(connection, Request::Produce, vec![Fact::Wrote(write)], fate);
     }
@@ -179,7 +183,7 @@ impl Story {
 
     fn sighting(&self, connection: u64, request: Request) -> Sighting<'static> {
         let group = matches!(request, Request::JoinGroup | Request::SyncGroup | Request::OffsetCommit)
-            .then_some("billing");
+            .then_some(self.group);
         Sighting {
             request,
             client: "rdkafka",
@@ -203,6 +207,10 @@ impl Story {
         let facts = if fate == HELD { Vec::new() } else { facts };
         self.journal.request(seen, 1, facts, Mishap { trouble, places, failure: None });
         self.wait(1);
+    }
+
+    pub(super) fn cause(&self) -> Cause {
+        self.journal.details().diagnosis(&[]).map(|it| it.cause).unwrap_or_default()
     }
 
     /// Each finding must have the words that stand at its place, in its text or its hint.

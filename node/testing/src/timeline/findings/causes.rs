@@ -46,12 +46,11 @@ pub(super) fn diagnose(scope: &Scope<'_>, found: &[(Cause, Finding)]) -> Option<
 }
 
 fn about(cause: Cause, entry: Option<&Entry>) -> Diagnosis {
-    Diagnosis {
-        cause,
-        client: entry.map(|it| pattern(&it.step.lane.to_string())),
-        step: entry.map(|it| it.step.number),
-        ..Diagnosis::default()
-    }
+    let name = |entry: &Entry| match &entry.step.lane {
+        Lane::Client(id) if id.is_empty() && entry.is_service => "the service".to_owned(),
+        lane => pattern(&lane.to_string()),
+    };
+    Diagnosis { cause, client: entry.map(name), step: entry.map(|it| it.step.number), ..Diagnosis::default() }
 }
 
 /// The last request that a finding cites. The writer of a record is not to blame for how it is read.

@@ -1,13 +1,14 @@
-//! Records that never reach their topic, and inputs that are committed without their results.
+//! Records that never reach their topic, because their writes fail.
 
+use super::remedies::{check_writes, commit_later};
 use super::scope::{Attempt, Scope};
+use super::values::differ_in_times;
 use super::{examine, finding, records};
 use crate::Request;
-use crate::timeline::journal::Event;
 use crate::timeline::mishap::Answer;
 use crate::timeline::ways::{Trace, Transaction};
-use crate::timeline::{Finding, Place, Visit};
-use highwater_core::sorted::{SortedMap, SortedSet};
+use crate::timeline::{Finding, Visit};
+use highwater_core::sorted::SortedSet;
 
 /// A producer that tries for longer has waited for its write.
 const BRIEF_MS: u64 = 700;
@@ -16,15 +17,54 @@ const SLACK_MS: u64 = 50;
 const SEEK_BACK: &str =
     "Leaving out a commit does not bring a record again: seek back to it, or restart the consumer.";
 
-/// Records of which every write has failed.
+/// Records that never reach their topic, and that no restart would bring.
 pub(super) fn unstored(scope: &Scope<'_>) -> Vec<Finding> {
+    examine_failed(scope, |attempt, source| {
+        let Some(source) = source else { return without_source(scope, attempt) };
+        match scope.commit_of(source, attempt.step()) {
+            Some(commit) => with_commit(scope, attempt, source, commit),
+            None if stops_at(scope, attempt, source) => None,
+            None => without_source(scope, attempt),
+        }
+    })
+}
+
+/// A service does nothing more after a failed write. Its input is not committed, so nothing is lost yet.
+pub(super) fn stalled(scope: &Scope<'_>) -> Vec<Finding> {
+    examine_failed(scope, |attempt, source| {
+        let source = source.filter(|source| stops_at(scope, attempt, source))?;
+        let text =
+            format!("{}, and nobody commits it or fetches it again.", loss_of_result(scope, attempt, source));
+        let hint = format!(
+            "It seems that {} stops for good at this error, or that the test does not wait for it. Try the write again, or let \
+             the service start again from its committed offset.",
+            scope.name(attempt.step())
+        );
+        Some(finding(text, hint, [attempt.step()]))
+    })
+}
+
+fn stops_at(scope: &Scope<'_>, failed: &Attempt<'_>, source: &Trace<'_>) -> bool {
+    let at = failed.step();
+    let is_taken_up =
+        source.way.delivered.iter().any(|visit| visit.step > at) || !source.way.committed.is_empty();
+    let goes_on =
+        scope.attempts.iter().any(|it| it.step() > at && it.topic() == failed.topic() && !it.has_failed());
+    !is_taken_up && !goes_on && failed.entry.step.mishap.is_some()
+}
+
+/// Examines the records of which every write has failed, each with its input if it has one.
+fn examine_failed<'a>(
+    scope: &Scope<'a>,
+    judge: impl Fn(&Attempt<'a>, Option<&'a Trace<'a>>) -> Option<Finding>,
+) -> Vec<Finding> {
     if !scope.part.is_whole {
         return Vec::new();
     }
     let suspects =
         scope.first_attempts().filter(|first| scope.equal_to(first).iter().all(Attempt::has_failed));
     examine(suspects, |first| {
-        if is_stored_in_later_test(scope, first) {
+        if is_stored_in_later_test(scope, first) || is_stored_with_new_time(scope, first) {
             return None;
         }
         let sources = scope.sources(first);
@@ -39,11 +79,18 @@ pub(super) fn unstored(scope: &Scope<'_>) -> Vec<Finding> {
         // If inputs share a key, the nth result is taken for that of the nth input.
         let earlier = scope.linked_to(first).take_while(|it| !std::ptr::eq(it.record, first.record));
         let rank = earlier.filter(|it| std::ptr::eq(scope.equal_to(it)[0].record, it.record)).count();
-        match sources.get(rank).or(sources.last()) {
-            Some(source) => with_source(scope, first, source),
-            None => without_source(scope, first),
-        }
+        judge(first, sources.get(rank).or(sources.last()).copied())
     })
+}
+
+/// A program that repeats a write by itself often makes the value anew.
+fn is_stored_with_new_time(scope: &Scope<'_>, failed: &Attempt<'_>) -> bool {
+    let mut twins = scope.attempts.iter().filter(|it| {
+        let has_key = it.topic() == failed.topic() && it.record.key_hash == failed.record.key_hash;
+        has_key && !it.has_failed() && differ_in_times(failed.record, it.record)
+    });
+    // More of them are a series, such as heartbeats.
+    twins.next().is_some_and(|it| it.step() > failed.step()) && twins.next().is_none()
 }
 
 /// A producer may outlive the test in which its write has failed.
@@ -75,27 +122,19 @@ fn loss(scope: &Scope<'_>, attempt: &Attempt<'_>) -> String {
     }
 }
 
-fn with_source<'a>(scope: &Scope<'a>, attempt: &Attempt<'a>, source: &'a Trace<'a>) -> Option<Finding> {
-    let at = attempt.step();
+fn loss_of_result(scope: &Scope<'_>, attempt: &Attempt<'_>, source: &Trace<'_>) -> String {
     let part = if attempt.record.link() == source.record.key_hash { "key" } else { "value" };
-    let text = format!("{} {} has the same {part}", loss(scope, attempt), source.way.name);
-    let Some(commit) = scope.commit_of(source, at) else {
-        let is_taken_up =
-            source.way.delivered.iter().any(|visit| visit.step > at) || !source.way.committed.is_empty();
-        let goes_on = scope
-            .attempts
-            .iter()
-            .any(|it| it.step() > at && it.topic() == attempt.topic() && !it.has_failed());
-        if is_taken_up || goes_on || attempt.entry.step.mishap.is_none() {
-            return without_source(scope, attempt);
-        }
-        let hint = format!(
-            "It seems that {} stops for good at this error, or that the test does not wait for it. Try the write again, or let \
-             the service start again from its committed offset.",
-            scope.name(at)
-        );
-        return Some(finding(format!("{text}, and nobody commits it or fetches it again."), hint, [at]));
-    };
+    format!("{} {} has the same {part}", loss(scope, attempt), source.way.name)
+}
+
+fn with_commit<'a>(
+    scope: &Scope<'a>,
+    attempt: &Attempt<'a>,
+    source: &'a Trace<'a>,
+    commit: &Visit,
+) -> Option<Finding> {
+    let at = attempt.step();
+    let text = loss_of_result(scope, attempt, source);
     // A service that hands the input to a dead-letter topic has not lost it.
     if is_set_aside(scope, attempt, source) {
         return None;
@@ -105,29 +144,39 @@ fn with_source<'a>(scope: &Scope<'a>, attempt: &Attempt<'a>, source: &'a Trace<'
     let mut text = format!("{text}, and {who} commits it at step {}, {when} that write.", commit.step);
     let untouched = untouched_after(scope, source, commit);
     let is_in_transaction = scope.entry(commit.step).step.request == Some(Request::EndTxn);
-    let hint = if attempt.write.is_transactional && !is_in_transaction {
+    let last_try = scope.equal_to(attempt).last()?.step();
+    let is_fetched_again = source
+        .way
+        .delivered
+        .iter()
+        .any(|it| it.group == commit.group && last_try < it.step && it.step < commit.step);
+    let check_writes = check_writes(attempt.entry.library);
+    let hint = if !attempt.write.awaits_answer && commit.step > at {
+        without_acks(scope.name(at))
+    } else if attempt.write.is_transactional && !is_in_transaction {
         format!(
             "{who} commits its offsets outside of the transaction, so an abort does not take them back. Send them with \
              sendOffsetsToTransaction, and set enable.auto.commit=false."
         )
     } else if attempt.write.is_transactional {
         format!("It seems that {who} reads on after an abort. Seek back to the committed offsets first.")
+    } else if is_fetched_again {
+        format!(
+            "{who} gets the record again, and writes nothing for it. If it skips records that it has seen, mark one as seen \
+             only after its write has succeeded."
+        )
     } else if untouched > 0 {
         text +=
             &format!(" That commit also covers {} for which no result is ever written.", records(untouched));
-        if commit.step < at { ahead_of_work(who) } else { past_failure(scope, attempt, commit) }
+        if commit.step < at { ahead_of_work(scope, commit) } else { past_failure(scope, attempt, commit) }
     } else if commit.step < at {
         before_work(who)
     } else if source.next.is_some_and(|next| scope.trace(next).way.committed.contains(commit)) {
         format!(
-            "Either {who} does not notice the failed write, or it reads on after it. Check each delivery report, since \
-             flush() also returns after a failure. {SEEK_BACK}"
+            "Either {who} does not notice the failed write, or it reads on after it. {check_writes} {SEEK_BACK}"
         )
     } else {
-        format!(
-            "It seems that {who} commits although its write has failed. flush() also returns after a failure: check the \
-             delivery report of each write before the commit."
-        )
+        format!("It seems that {who} commits although its write has failed. {check_writes}")
     };
     Some(finding(text, hint, [at, commit.step].into_iter().chain(aborted_at(attempt))))
 }
@@ -162,15 +211,20 @@ fn past_failure(scope: &Scope<'_>, failed: &Attempt<'_>, commit: &Visit) -> Stri
     )
 }
 
-fn before_work(who: &str) -> String {
+pub(super) fn before_work(who: &str) -> String {
     format!("It seems that {who} commits before its work is done. Commit after the write has succeeded.")
 }
 
-fn ahead_of_work(who: &str) -> String {
+fn without_acks(who: &str) -> String {
+    format!("With acks=0, {who} cannot learn that a write has failed. Set acks=all (in Go: RequiredAcks).")
+}
+
+pub(super) fn ahead_of_work(scope: &Scope<'_>, commit: &Visit) -> String {
+    let who = scope.name(commit.step);
+    let commit_later = commit_later(scope.entry(commit.step).library);
     format!(
         "It seems that {who} commits before its work is done: it commits what it has received, as an automatic commit does, \
-         while the work is still under way. Commit or store an offset only after its record is done. If its commits \
-         are automatic, set enable.auto.commit=false or enable.auto.offset.store=false."
+         while the work is still under way. Commit or store an offset only after its record is done. {commit_later}"
     )
 }
 
@@ -195,23 +249,23 @@ fn without_source(scope: &Scope<'_>, attempt: &Attempt<'_>) -> Option<Finding> {
     let mut text = loss(scope, attempt);
     let is_final = last.entry.error().is_some_and(|code| !code.is_retriable());
     let tried_ms = last.entry.step.ms - attempt.entry.step.ms;
+    let check_writes = check_writes(attempt.entry.library);
     let hint = if !attempt.write.awaits_answer {
-        format!("With acks=0, {who} cannot learn that a write has failed. Set acks=all.")
-    } else if let Some(death) =
-        scope.death_in(at, usize::MAX).filter(|_| attempt.entry.is_service && !is_final)
+        without_acks(who)
+    } else if attempt.entry.is_service
+        && (!is_final || is_last_write(scope, last))
+        && let Some(death) = scope.death_in(at, usize::MAX)
     {
         text +=
             &format!(" The service dies at step {}, and does not send the record again.", death.step.number);
-        "A record in a producer's buffer dies with the service. Mark work as done only after its write is confirmed.".to_owned()
+        "A record in a producer's buffer dies with the service. Commit or mark work as done only after its write is confirmed.".to_owned()
     } else if is_final {
-        format!(
-            "Client libraries do not retry this error, and flush() does not report it. Does {who} check each delivery report?"
-        )
+        format!("Client libraries do not retry this error. Does {who} notice it? {check_writes}")
     } else if tried_ms < BRIEF_MS && last.entry.step.times <= 2 && is_last_write(scope, last) {
         text += " A retry could succeed, but the producer sends nothing more.";
         left_early(who)
     } else {
-        format!("{who} gives the record up. Does it notice a write that fails? flush() does not report it.")
+        format!("{who} gives the record up. Does it notice a write that fails? {check_writes}")
     };
     Some(finding(text, hint, [at]))
 }
@@ -253,53 +307,4 @@ pub(super) fn abandoned(scope: &Scope<'_>) -> Vec<Finding> {
         );
         Some(finding(text, left_early(who), [at]))
     })
-}
-
-/// An input, with the step at which its result is first sent.
-type Input<'a> = (&'a Trace<'a>, Option<usize>);
-
-/// Inputs that are committed without a result when a service is interrupted, although all others have one.
-pub(super) fn skipped(scope: &Scope<'_>) -> Vec<Finding> {
-    if !scope.part.is_whole || scope.disturbances.is_empty() {
-        return Vec::new();
-    }
-    let mut partitions = SortedMap::<&Place, Vec<Input<'_>>>::new();
-    for (step, trace) in scope.first_deliveries() {
-        partitions
-            .entry(trace.place)
-            .or_default()
-            .push((trace, scope.result(trace, step).map(|it| it.step())));
-    }
-    examine(partitions.into_values(), |inputs| skipped_in(scope, &inputs))
-}
-
-fn skipped_in<'a>(scope: &Scope<'a>, inputs: &[Input<'a>]) -> Option<Finding> {
-    let start = inputs.iter().position(|(_, result)| result.is_none())?;
-    let count = inputs[start..].iter().take_while(|(_, result)| result.is_none()).count();
-    let (before, gap, after) = (&inputs[..start], &inputs[start..start + count], &inputs[start + count..]);
-    // A service that filters leaves gaps everywhere.
-    if after.iter().any(|(_, result)| result.is_none()) {
-        return None;
-    }
-    let result_before = before.last().and_then(|(_, result)| *result);
-    let result_after = after.first().and_then(|(_, result)| *result);
-    let (first, last) = (gap[0].0, gap[count - 1].0);
-    let commit = scope.commit_of(last, result_before.or(result_after)?)?;
-    // The finding about a failed write tells of these inputs, too.
-    let failed_before = before.last().and_then(|(input, _)| scope.result(input, input.way.delivered[0].step));
-    if failed_before.is_some_and(|it| scope.equal_to(&it).iter().all(Attempt::has_failed)) {
-        return None;
-    }
-    let since = result_before.unwrap_or(0).max(commit.step);
-    let interruptions = scope.disturbances_in(since, result_after.unwrap_or(usize::MAX));
-    let death = interruptions.iter().find(|it| it.event == Some(Event::ServiceDied))?.step.number;
-    let who = scope.name(commit.step);
-    let text = format!(
-        "No result is ever written for {}, while each other record of the partition has one. {who} commits up to there at \
-         step {}, and the service dies at step {death}.",
-        first.place.span(&(first.offset..=last.offset)),
-        commit.step
-    );
-    let hint = if count == 1 { before_work(who) } else { ahead_of_work(who) };
-    Some(finding(text, hint, [commit.step, death]))
 }

@@ -6,15 +6,18 @@
 mod causes;
 mod copies;
 mod deaths;
+mod gaps;
 mod limits;
 mod lost;
 mod order;
 mod readers;
+mod remedies;
 mod repeats;
 mod scope;
 mod starts;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use super::clients::Clients;
 use super::details::TestOutcome;
@@ -42,11 +45,12 @@ pub(super) struct Evidence<'a> {
 type Search = fn(&Scope<'_>) -> Vec<Finding>;
 
 /// Harm to records, the gravest first.
-const HARMS: [(Cause, Search); 9] = [
+const HARMS: [(Cause, Search); 10] = [
     (Cause::Skipped, starts::of_members),
     (Cause::Lost, lost::unstored),
-    (Cause::Lost, lost::skipped),
+    (Cause::Lost, gaps::skipped),
     (Cause::Lost, deaths::at_commit),
+    (Cause::Stopped, lost::stalled),
     (Cause::AbortedRead, readers::dirty_reads),
     (Cause::Reordered, order::overtaken),
     (Cause::Doubled, copies::doubled),

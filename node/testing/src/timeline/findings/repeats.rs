@@ -1,6 +1,7 @@
 //! Records that a group gets a second time, and what its service makes of them.
 
 use super::scope::{Attempt, Scope};
+use super::values::differ_in_sums;
 use super::{examine, finding};
 use crate::FaultEffect;
 use crate::Request;
@@ -11,8 +12,6 @@ use highwater_core::sorted::SortedSet;
 
 const AT_LEAST_ONCE: &str =
     "Kafka delivers at least once: the work, and whatever it does outside of Kafka, must be safe to repeat.";
-/// A longer number is rather a time or an id than a sum.
-const SUM_CHARS_MAX: usize = 9;
 
 /// A record that a group got a second time.
 struct Repeat<'s, 'a> {
@@ -52,7 +51,7 @@ impl<'a> Repeat<'_, 'a> {
         let steps = steps.into_iter().chain([before.step(), after.step()]);
         let who = self.scope.name(self.second.step);
         let topic = before.topic();
-        if differ_in_sums(before.record.value.as_deref(), after.record.value.as_deref()) {
+        if differ_in_sums(before.record, after.record) {
             text += &format!(
                 " The result in {topic} differs: {} at step {}, {} at step {}.",
                 before.record,
@@ -172,18 +171,4 @@ impl<'a> Repeat<'_, 'a> {
         };
         linked().or_else(equal)
     }
-}
-
-/// Whether two values differ, and only in numbers that can be counts or sums. Times and random ids differ anyway.
-fn differ_in_sums(one: Option<&str>, two: Option<&str>) -> bool {
-    let (Some(one), Some(two)) = (one, two) else { return false };
-    let words = |text| str::split(text, |char: char| !char.is_alphanumeric() && !".:-".contains(char));
-    // In `"total":7` the colon is not part of the number.
-    let is_sum = |word: &str| {
-        let number = word.trim_start_matches(|char: char| char.is_alphabetic()).trim_start_matches(':');
-        let has_label = word.len() == number.len() || word.contains(':');
-        has_label && number.len() <= SUM_CHARS_MAX && number.parse::<f64>().is_ok()
-    };
-    let mut different = words(one).zip(words(two)).filter(|(a, b)| a != b);
-    one != two && words(one).count() == words(two).count() && different.all(|(a, b)| is_sum(a) && is_sum(b))
 }

@@ -3,7 +3,7 @@
 use crate::FaultEffect;
 use crate::timeline::story::Producer::{Idempotent, Plain, Transactional};
 use crate::timeline::story::{DENIED, DROPPED, HELD, LATE, REFUSED, Story, UNANSWERED, WELL};
-use crate::timeline::{Rejoin, Stored};
+use crate::timeline::{Cause, Rejoin, Stored};
 use crate::trouble::library::Library;
 use highwater_protocol::ErrorCode;
 
@@ -152,6 +152,7 @@ fn a_service_that_makes_its_result_again_has_lost_nothing() {
     let mut story = billing();
     story.write(Plain(1), "invoices", "order-1=due at 12:00:01", DENIED);
     story.shows(&["stops for good"]);
+    assert_eq!(story.cause(), Cause::Stopped);
     story.join_and_fetch(20, 1..=3);
     story.write(Plain(2), "invoices", "order-1=due at 12:00:04", WELL);
     story.commit(20, 2, WELL);
@@ -455,5 +456,65 @@ fn a_client_whose_join_waits_has_not_stopped() {
         story.begin_join(20, rejoin);
         story.wait(12_000);
         story.shows(expected);
+    }
+}
+
+#[test]
+fn a_write_that_comes_again_with_a_new_time_is_not_lost() {
+    for (first, second, expected) in [
+        ("7 at 1700000000.25", "7 at 1700000000.5", Cause::NoFinding),
+        ("7 at 2023-11-14T22:13:20Z", "7 at 2023-11-14T22:13:21Z", Cause::NoFinding),
+        ("7 at 1700000000.25", "8 at 1700000000.5", Cause::Lost),
+        ("4000000001", "4000000002", Cause::Lost),
+    ] {
+        let mut story = Story::new();
+        story.write(Plain(1), "invoices", &format!("ann={first}"), DENIED);
+        story.write(Plain(1), "invoices", &format!("ann={second}"), WELL);
+        assert_eq!(story.cause(), expected, "{second}");
+    }
+}
+
+#[test]
+fn the_hint_for_an_unnoticed_failure_fits_the_producer() {
+    for (library, awaits_answers, expected) in
+        [(Library::KafkaJs, true, "Await each send()"), (Library::Other, false, "Set acks=all")]
+    {
+        let mut story = billing();
+        story.library = library;
+        story.awaits_answers = awaits_answers;
+        story.write(Plain(1), "invoices", "order-1=due", DENIED);
+        story.commit(10, 2, WELL);
+        story.shows(&[expected]);
+    }
+}
+
+#[test]
+fn a_service_that_seeks_back_or_crashes_has_noticed_the_failure() {
+    let mut story = billing();
+    story.write(Plain(1), "invoices", "order-1=due", DENIED);
+    story.fetch(11, "orders", 1..=3, WELL);
+    story.commit(10, 2, WELL);
+    story.shows(&["mark one as seen only after"]);
+
+    let mut story = billing();
+    story.write(Plain(1), "invoices", "=due", DENIED);
+    story.journal.service_crashed();
+    story.shows(&["Commit or mark work as done only after"]);
+}
+
+#[test]
+fn a_buffer_that_dies_is_told_from_a_filter() {
+    for (results, expected) in [([2, 3, 4], Cause::Lost), ([2, 3, 5], Cause::NoFinding)] {
+        let mut story = Story::new();
+        story.feed(6);
+        story.is_service = true;
+        story.join_and_fetch(10, 0..=1);
+        story.commit(10, 2, WELL);
+        story.journal.service_died();
+        story.join_and_fetch(20, 2..=5);
+        for number in results {
+            story.write(Plain(2), "invoices", &format!("order-{number}=due"), WELL);
+        }
+        assert_eq!(story.cause(), expected);
     }
 }
