@@ -21,7 +21,8 @@ pub(super) fn diagnose(scope: &Scope<'_>, found: &[(Cause, Finding)]) -> Option<
     let is_proven = |(cause, finding): &&(Cause, Finding)| {
         unrecovered.is_none() || *cause == Cause::ClientLimit || finding.steps.len() > 1
     };
-    let mut diagnosis = match (found.iter().find(is_proven), unrecovered) {
+    let mut explanations = found.iter().filter(|(cause, _)| *cause != Cause::NoFinding);
+    let mut diagnosis = match (explanations.find(is_proven), unrecovered) {
         (Some((cause, finding)), _) => about(*cause, culprit(scope, *cause, finding)),
         (None, Some(hit)) => Diagnosis {
             waited_ms: Some(scope.part.end_ms.saturating_sub(hit.step.ms)),

@@ -45,7 +45,7 @@ pub(super) struct Evidence<'a> {
 type Search = fn(&Scope<'_>) -> Vec<Finding>;
 
 /// Harm to records, the gravest first.
-const HARMS: [(Cause, Search); 10] = [
+const HARMS: [(Cause, Search); 11] = [
     (Cause::Skipped, starts::of_members),
     (Cause::Lost, lost::unstored),
     (Cause::Lost, gaps::skipped),
@@ -55,6 +55,7 @@ const HARMS: [(Cause, Search); 10] = [
     (Cause::Reordered, order::overtaken),
     (Cause::Doubled, copies::doubled),
     (Cause::Doubled, repeats::redelivered),
+    (Cause::Doubled, repeats::in_new_group),
     (Cause::Stopped, lost::abandoned),
 ];
 /// What correct programs do, too. The first that applies is told, if nothing else explains a failure.
@@ -107,7 +108,10 @@ fn search(scope: &Scope<'_>) -> Vec<(Cause, Finding)> {
     harms.retain(|(_, harm)| found.iter().all(|(_, limit)| limit.steps != harm.steps));
     found.append(&mut harms);
     if found.is_empty() && !has_passed {
-        return CIRCUMSTANCES.into_iter().map(run).find(|found| !found.is_empty()).unwrap_or_default();
+        found = CIRCUMSTANCES.into_iter().map(run).find(|found| !found.is_empty()).unwrap_or_default();
+    }
+    if found.iter().all(|(cause, _)| *cause != Cause::Doubled) {
+        found.extend(run((Cause::NoFinding, repeats::harmless)));
     }
     found
 }

@@ -21,10 +21,50 @@ struct Repeat<'s, 'a> {
     second: &'a Visit,
 }
 
+/// Their results are doubled, or the brokers cannot see their results.
 pub(super) fn redelivered(scope: &Scope<'_>) -> Vec<Finding> {
+    examine(repeats(scope).filter(|it| !it.is_harmless()), |repeat| repeat.finding())
+}
+
+/// They had no result yet. Only work outside of Kafka can have been done twice.
+pub(super) fn harmless(scope: &Scope<'_>) -> Vec<Finding> {
+    examine(repeats(scope).filter(Repeat::is_harmless), |repeat| repeat.finding())
+}
+
+/// A service comes back from its death in another group, which knows nothing of its commits.
+pub(super) fn in_new_group(scope: &Scope<'_>) -> Vec<Finding> {
+    let pairs = scope.first_deliveries().into_iter().filter_map(|(_, trace)| {
+        let mut visits =
+            trace.way.delivered.iter().filter(|it| it.group.is_some() && scope.entry(it.step).is_service);
+        let first = visits.next()?;
+        Some((trace, first, visits.find(|it| it.group != first.group)?))
+    });
+    examine(pairs, |(trace, first, second)| {
+        let death = scope.death_in(first.step, second.step)?.step.number;
+        let have_coexisted = scope.entries.iter().any(|entry| {
+            let of_other_life = if entry.step.number < death { second } else { first };
+            entry.group == of_other_life.group
+        });
+        if have_coexisted {
+            return None;
+        }
+        let text = format!(
+            "{} is delivered to group {} at step {}. The service dies at step {death}, and gets it again in group {} at step {}.",
+            trace.way.name,
+            first.group.as_ref()?,
+            first.step,
+            second.group.as_ref()?,
+            second.step
+        );
+        let hint = "A new group has no committed offsets. Unless the service means to read all again, keep its group.id at a restart.";
+        Some(finding(text, hint, [first.step, second.step]))
+    })
+}
+
+fn repeats<'s, 'a>(scope: &'s Scope<'a>) -> impl Iterator<Item = Repeat<'s, 'a>> {
     // The first record of a fetch stands for the others.
     let mut fetches = SortedSet::new();
-    let repeats = scope.deliveries.iter().filter_map(|delivery| {
+    scope.deliveries.iter().filter_map(move |delivery| {
         let trace = scope.trace(delivery.trace);
         let index = trace.way.delivered.iter().position(|visit| visit.step == delivery.step)?;
         let second = &trace.way.delivered[index];
@@ -32,11 +72,53 @@ pub(super) fn redelivered(scope: &Scope<'_>) -> Vec<Finding> {
             trace.way.delivered[..index].iter().rfind(|it| it.group.is_some() && it.group == second.group)?;
         let is_new = scope.contains(first.step) && fetches.insert((trace.place, second.step));
         is_new.then_some(Repeat { scope, trace, first, second })
-    });
-    examine(repeats, |repeat| repeat.finding())
+    })
 }
 
 impl<'a> Repeat<'_, 'a> {
+    fn is_harmless(&self) -> bool {
+        let again = self.second.step;
+        self.scope.result(self.trace, self.first.step).is_some_and(|result| {
+            let mut of_first_round = self.scope.linked_to(&result).take_while(|it| it.step() < again);
+            let is_undone = of_first_round.all(Attempt::has_failed);
+            let has_other_sum = self
+                .scope
+                .result(self.trace, again)
+                .is_some_and(|it| differ_in_sums(result.record, it.record));
+            is_undone && !has_other_sum
+        })
+    }
+
+    /// The first commit after each of two fetches names the first record of that fetch, so it covers nothing.
+    fn commits_one_short(&self) -> Option<Finding> {
+        let commit_after = |step| {
+            let (entry, (next, _)) =
+                self.scope.after(step).iter().find_map(|it| Some((it, self.commit_in(it)?)))?;
+            // Java commits the positions of all its partitions, also of those that it has only fetched ahead.
+            (entry.facts.len() == 1).then_some((entry.step.number, next))
+        };
+        let mut delivered = self.scope.deliveries.iter().map(|it| (it.step, self.scope.trace(it.trace)));
+        let (start, oldest) = delivered.find(|(_, it)| it.place == self.trace.place)?;
+        let again = self.second.step;
+        let (first_step, first_offset) = commit_after(start)?;
+        let (second_step, second_offset) = commit_after(again)?;
+        let is_short_twice =
+            first_step < again && first_offset == oldest.offset && second_offset == self.trace.offset;
+        if !is_short_twice || self.is_harmless() {
+            return None;
+        }
+        let text = format!(
+            "{} is delivered again at step {again}. The commits at steps {first_step} and {second_step} have the offset of the \
+             record just fetched, so they do not cover it.",
+            self.trace.way.name
+        );
+        let hint = format!(
+            "It seems that {} commits one too little. Commit the record's offset plus 1.",
+            self.scope.name(again)
+        );
+        Some(finding(text, hint, [first_step, again, second_step]))
+    }
+
     fn finding(&self) -> Option<Finding> {
         let is_between = |visit: &Visit| self.first.step < visit.step && visit.step < self.second.step;
         // A consumer that goes back behind its commit means to read again.
@@ -44,6 +126,12 @@ impl<'a> Repeat<'_, 'a> {
             return None;
         }
         let (mut text, cause) = self.cause()?;
+        if let Some(found) = self.commits_one_short() {
+            return Some(found);
+        }
+        if self.scope.part.is_whole && self.scope.entries.iter().all(|it| self.commit_in(it).is_none()) {
+            text += &format!(" The group never commits {} in this test.", self.trace.place);
+        }
         let steps = [cause, self.second.step];
         let Some((before, after)) = self.results(cause) else {
             return Some(finding(text, AT_LEAST_ONCE, steps));

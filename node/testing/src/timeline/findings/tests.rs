@@ -518,3 +518,40 @@ fn a_buffer_that_dies_is_told_from_a_filter() {
         assert_eq!(story.cause(), expected);
     }
 }
+
+#[test]
+fn a_redelivery_doubles_only_what_had_a_result() {
+    for (has_result, expected) in [(true, Cause::Doubled), (false, Cause::NoFinding)] {
+        let mut story = billing();
+        if has_result {
+            story.write(Plain(1), "invoices", "order-1=due", WELL);
+        }
+        story.journal.service_died();
+        story.join_and_fetch(20, 1..=3);
+        story.write(Plain(2), "invoices", "order-1=due", WELL);
+        assert_eq!(story.cause(), expected);
+    }
+}
+
+#[test]
+fn commits_that_do_not_outlive_a_restart_are_named() {
+    for (commit, second_group, expected) in [
+        (Some(0), "billing", "offset plus 1"),
+        (None, "billing", "never commits orders-0"),
+        (Some(1), "billing-2", "keep its group.id"),
+    ] {
+        let mut story = Story::new();
+        story.feed(1);
+        story.is_service = true;
+        for life in [1, 2] {
+            story.join_and_fetch(10 * life, 0..=0);
+            story.write(Plain(life), "invoices", "order-0=due", WELL);
+            if let Some(next) = commit {
+                story.commit(10 * life, next, WELL);
+            }
+            story.journal.service_died();
+            story.group = second_group;
+        }
+        story.shows(&[expected]);
+    }
+}
