@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+const OTHER_CLUSTER: &str = "A test has its own cluster, which --service does not reach. Start the service there with kafka.service(...).";
 
 /// How the command is run.
 #[derive(Clone, Copy)]
@@ -36,8 +37,8 @@ pub(super) struct Trial {
     pub(super) end: End,
     pub(super) took: Duration,
     pub(super) output: Option<String>,
-    /// A sentence for each `--service` that has ended by itself.
-    pub(super) service_exits: Vec<String>,
+    /// What may explain a silent `--service`, in sentences.
+    pub(super) service_notes: Vec<String>,
     /// Of our cluster, and of those that the command has started for itself.
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
@@ -97,12 +98,16 @@ impl Trials<'_> {
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
         let output = output.as_ref().map(read_end).transpose()?;
-        let service_exits = exits
+        let mut service_notes: Vec<_> = exits
             .iter()
             .zip(&self.args.services)
             .filter_map(|(exits, service)| exits.describe(service))
             .collect();
-        Ok(Trial { end, took: began.elapsed(), output, service_exits, reports, reports_lost, page })
+        let has_own_clusters = reports[1..].iter().any(Report::has_requests);
+        if has_own_clusters && !self.args.services.is_empty() {
+            service_notes.push(OTHER_CLUSTER.to_owned());
+        }
+        Ok(Trial { end, took: began.elapsed(), output, service_notes, reports, reports_lost, page })
     }
 
     async fn run_processes(

@@ -31,7 +31,7 @@ pub(super) struct Verdict {
     pub(super) failed_tests: Vec<String>,
     pub(super) last_lines: Vec<String>,
     #[serde(skip)]
-    pub(super) service_exits: Vec<String>,
+    pub(super) service_notes: Vec<String>,
     pub(super) troubles: Vec<Fault>,
     /// The troubles of the replay file or of tests that met no request.
     pub(super) unmet: Vec<Fault>,
@@ -98,7 +98,7 @@ impl Verdict {
             end: Some(trial.end.to_string()),
             failed_tests: trial.failed_tests(),
             last_lines: last_lines.iter().map(|line| (*line).to_owned()).collect(),
-            service_exits: trial.service_exits.clone(),
+            service_notes: trial.service_notes.clone(),
             troubles: trial.troubles(),
             diagnosis: (!trial.has_passed()).then(|| trial.diagnosis()),
             findings_of_failure: trial.findings_of_failure(),
@@ -199,7 +199,7 @@ impl fmt::Display for Failure<'_> {
                 writeln!(f, "{}", advice::how_to_spare(&diagnosis.spare))?;
             }
         }
-        write_some(f, "", &verdict.service_exits)?;
+        write_some(f, "", &verdict.service_notes)?;
         // A hint about the service's mistake must not stand beside an excuse for it.
         let has_hint = verdict.findings_of_failure.iter().any(|finding| !finding.hint.is_empty());
         if !has_hint && near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {

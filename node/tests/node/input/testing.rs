@@ -181,6 +181,14 @@ fn a_service_that_crashes_loses_its_members_and_the_verdict_tells_of_it() {
 }
 
 #[test]
+fn a_verdict_says_that_the_service_is_not_on_the_cluster_of_a_fixture() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "$0 test --topic orders -- sh -c 'echo pizza | $0 produce orders' $0; false";
+    let said = test(dir.path(), "--service true", script).out;
+    assert!(said.contains("which --service does not reach"), "{said}");
+}
+
+#[test]
 fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
     let dir = tempfile::tempdir().unwrap();
     let topics_hit = |flags: &str, more_defaults: &str| {
