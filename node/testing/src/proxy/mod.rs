@@ -189,7 +189,8 @@ impl Connection {
             self.library = Some(libraries.lock().learn(client, library));
         } else if let Some(header) = header {
             let client = header.client_id.as_deref().unwrap_or_default();
-            let library = self.library.get_or_insert_with(|| libraries.lock().of(client));
+            let library =
+                self.library.get_or_insert_with(|| libraries.lock().of(client, header.correlation_id));
             if library.is_ruled_out_by(header.key, header.version) {
                 *library = libraries.lock().learn(client, Library::Unnamed);
             }

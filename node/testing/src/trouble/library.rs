@@ -32,13 +32,18 @@ pub(crate) enum Library {
 pub(crate) struct Libraries(SortedMap<String, Library>);
 
 impl Libraries {
-    pub(crate) fn of(&self, client: &str) -> Library {
-        self.0.get(client).copied().unwrap_or(Library::of_client_id(client))
+    /// For a connection that begins without ApiVersions.
+    ///
+    /// Sarama may never send one, depending on its `Config.Version`. It numbers requests from 0, while librdkafka and
+    /// kafka-python, which can also do without, begin at 1.
+    pub(crate) fn of(&self, client: &str, first_correlation_id: i32) -> Library {
+        let guess = if first_correlation_id == 0 { Library::Sarama } else { Library::Other };
+        self.0.get(client).copied().unwrap_or(guess)
     }
 
     /// Takes note of what a connection shows, and returns its library. A guess that was ruled out stays so.
     pub(crate) fn learn(&mut self, client: &str, library: Library) -> Library {
-        if library == Library::KafkaJs && self.of(client) == Library::Unnamed {
+        if library == Library::KafkaJs && self.0.get(client) == Some(&Library::Unnamed) {
             return Library::Unnamed;
         }
         if self.0.len() < CLIENT_IDS_MAX {
@@ -84,11 +89,6 @@ impl Library {
         };
         self == Self::KafkaJs && version != version_of_kafkajs
     }
-
-    /// Sarama can be told to send no ApiVersions. Then only its default `client.id` shows it.
-    fn of_client_id(id: &str) -> Self {
-        if id.starts_with("sarama") { Self::Sarama } else { Self::Other }
-    }
 }
 
 #[cfg(test)]
@@ -104,6 +104,14 @@ mod tests {
         libraries.learn("old", Library::Unnamed);
         assert_eq!(libraries.learn("old", Library::KafkaJs), Library::Unnamed);
         assert_eq!(libraries.learn("shop", Library::KafkaJs), Library::KafkaJs);
+    }
+
+    #[test]
+    fn sarama_is_known_without_api_versions() {
+        let mut libraries = Libraries::default();
+        assert_eq!([0, 1].map(|id| libraries.of("shop", id)), [Library::Sarama, Library::Other]);
+        libraries.learn("shop", Library::FranzGo);
+        assert_eq!(libraries.of("shop", 0), Library::FranzGo);
     }
 
     #[test]
