@@ -16,12 +16,19 @@ const HITS_MAX: usize = 256;
 pub(super) fn diagnose(scope: &Scope<'_>, found: &[(Cause, Finding)]) -> Option<Diagnosis> {
     let is_hit = |entry: &&Entry| entry.trouble().is_some() && !adds_partitions(entry);
     let hits: Vec<_> = scope.disturbances.iter().copied().filter(is_hit).take(HITS_MAX).collect();
-    let unrecovered = hits.iter().copied().find(|hit| is_recovering_at_end(scope, hit));
+    let mut recovering = hits.iter().copied().filter(|hit| is_recovering_at_end(scope, hit));
+    let starved = recovering.clone().rfind(|hit| withholds_records(hit));
+    let unrecovered = starved.or_else(|| recovering.next());
+    // Many tests forgive copies and another order. One that reads on after them rather fails for the records that it lacks.
+    let is_forgiven = |cause: Cause, finding: &Finding| {
+        let reads_on = starved.is_some_and(|hit| finding.steps.iter().all(|step| *step < hit.step.number));
+        cause == Cause::NoFinding || reads_on && matches!(cause, Cause::Doubled | Cause::Reordered)
+    };
     // A finding with one step says only that nothing came after it, which an early end explains, too.
     let is_proven = |(cause, finding): &&(Cause, Finding)| {
         unrecovered.is_none() || *cause == Cause::ClientLimit || finding.steps.len() > 1
     };
-    let mut explanations = found.iter().filter(|(cause, _)| *cause != Cause::NoFinding);
+    let mut explanations = found.iter().filter(|(cause, finding)| !is_forgiven(*cause, finding));
     let mut diagnosis = match (explanations.find(is_proven), unrecovered) {
         (Some((cause, finding)), _) => about(*cause, culprit(scope, *cause, finding)),
         (None, Some(hit)) => Diagnosis {
@@ -59,6 +66,10 @@ fn culprit<'a>(scope: &Scope<'a>, cause: Cause, finding: &Finding) -> Option<&'a
     let is_of_reader = matches!(cause, Cause::Skipped | Cause::AbortedRead);
     let mut cited = finding.steps.iter().map(|step| scope.entry(*step));
     cited.rfind(|entry| entry.step.request.is_some_and(|request| !is_of_reader || request == Request::Fetch))
+}
+
+fn withholds_records(hit: &Entry) -> bool {
+    hit.step.request == Some(Request::Fetch) && !hit.met(FaultEffect::Rebalance)
 }
 
 fn is_recovering_at_end(scope: &Scope<'_>, hit: &Entry) -> bool {
@@ -136,7 +147,7 @@ fn selector(scope: &Scope<'_>, hit: &Entry) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::timeline::story::Producer::Plain;
-    use crate::timeline::story::{DENIED, HELD, LATE, REFUSED, Story, WELL};
+    use crate::timeline::story::{DENIED, HELD, LATE, REFUSED, Story, UNANSWERED, WELL};
 
     #[track_caller]
     fn check(story: &Story, verdict: &str, spare: &[&str]) {
@@ -161,6 +172,17 @@ mod tests {
             story.wait(60_000);
             check(&story, later, &["client=rdkafka"]);
         }
+    }
+
+    #[test]
+    fn a_copy_is_not_blamed_while_the_reader_still_waits() {
+        let mut story = Story::new();
+        let record = story.write(Plain(1), "orders", "a=paid", UNANSWERED);
+        story.send(Plain(2), "orders", &record, WELL);
+        story.fetch(3, "orders", 0..=1, HELD);
+        check(&story, "the test gave up", &["request=Fetch,topic=orders"]);
+        story.fetch(3, "orders", 0..=1, WELL);
+        check(&story, "records stored or handled twice", &[]);
     }
 
     #[test]
