@@ -41,7 +41,7 @@ impl Report {
             met,
             unmet: plan.unmet(Origin::is_test),
             failed_tests,
-            usage: plan.usage.clone(),
+            usage: plan.usage.with_nodes(world.shared.machines.len()),
         }
     }
 

@@ -18,7 +18,8 @@ pub(crate) enum Library {
     FranzGo,
     /// It gives up a write after [`SARAMA_RETRY_MS`].
     Sarama,
-    /// After a failed first SyncGroup it restarts without leaving the group, and waits for its former member's session.
+    /// After a failed first SyncGroup, or with no node to reach, it restarts without leaving the group,
+    /// and waits for its former member's session.
     KafkaJs,
     /// It begins as KafkaJS does, and goes on with other versions. Java clients before 2.4 do so.
     Unnamed,

@@ -25,6 +25,9 @@ pub(crate) struct Usage {
     /// Whether some client does not survive the death of a node, whichever request causes it.
     #[serde(default)]
     pub(crate) needs_all_nodes: bool,
+    /// Whether some client does not survive a moment without any node.
+    #[serde(skip)]
+    needs_some_node: bool,
     /// The tests that have begun and not ended, the oldest first.
     #[serde(skip)]
     running: Vec<String>,
@@ -102,6 +105,12 @@ impl Usage {
         &self.running
     }
 
+    /// What a cluster of this size reports.
+    #[cfg(not(madsim))]
+    pub(crate) fn with_nodes(&self, nodes: usize) -> Self {
+        Self { needs_all_nodes: self.needs_all_nodes || self.needs_some_node && nodes == 1, ..self.clone() }
+    }
+
     pub(crate) fn current_scope(&self) -> Option<&Scope> {
         self.tests.get(self.current_test())
     }
@@ -128,6 +137,7 @@ impl Usage {
             (seen.library, seen.request),
             (Library::FranzGo, _) | (Library::Sarama, Request::Produce)
         );
+        self.needs_some_node |= seen.library == Library::KafkaJs && seen.request == Request::JoinGroup;
         let mut has_room = true;
         for scope in self.scopes() {
             if let Some(group) = seen.group {
@@ -200,5 +210,26 @@ impl Counts {
                 self.results.entry(seen.client.to_owned()).or_insert(sender.writes_result.then_some(0));
             *results = results.map(|count| count.saturating_add(u32::from(sender.writes_result)));
         }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::{Library, Request, Sighting, Usage};
+
+    #[test]
+    fn a_member_with_kafkajs_needs_one_node_that_lives() {
+        let mut usage = Usage::default();
+        usage.see(Sighting {
+            request: Request::JoinGroup,
+            client: "billing",
+            group: Some("billing"),
+            facts: &[],
+            connection: 1,
+            is_service: true,
+            library: Library::KafkaJs,
+            is_established: true,
+        });
+        assert_eq!([1, 3].map(|nodes| usage.with_nodes(nodes).needs_all_nodes), [true, false]);
     }
 }

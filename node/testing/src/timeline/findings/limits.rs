@@ -10,10 +10,15 @@ use crate::timeline::mishap::Answer;
 use crate::timeline::{Finding, Rejoin};
 use crate::trouble::library::{Library, SARAMA_RETRY_MS};
 
+const FORMER_MEMBER: &str = "KafkaJS is known to do so, and then waits for its sessionTimeout, 30 s by default. Lower the \
+                             session timeout, or let the test wait longer.";
+
 pub(super) fn reached(scope: &Scope<'_>) -> Vec<Finding> {
     let is_suspect = |entry: &&&Entry| scope.part.is_whole && entry.answer() == Answer::Missing;
     examine(scope.disturbances.iter().filter(is_suspect), |failed| {
-        waits_for_former_member(scope, failed).or_else(|| gives_up(scope, failed))
+        waits_for_former_member(scope, failed)
+            .or_else(|| restarts_after_outage(scope, failed))
+            .or_else(|| gives_up(scope, failed))
     })
 }
 
@@ -31,9 +36,27 @@ fn waits_for_former_member(scope: &Scope<'_>, failed: &Entry) -> Option<Finding>
         scope.name(at),
         failed.mishap()
     );
-    let hint = "KafkaJS is known to do so, and then waits for its sessionTimeout, 30 s by default. Lower the session timeout, \
-                or let the test wait longer.";
-    Some(finding(text, hint, [at]))
+    Some(finding(text, FORMER_MEMBER, [at]))
+}
+
+fn restarts_after_outage(scope: &Scope<'_>, failed: &Entry) -> Option<Finding> {
+    if !failed.met(KillNode) {
+        return None;
+    }
+    let last = scope
+        .entries
+        .iter()
+        .rfind(|it| it.library == Library::KafkaJs && it.rejoin == Some(Rejoin::NewMember))?;
+    let has_joined = scope.after(last.step.number).iter().any(|it| it.group == last.group);
+    if has_joined {
+        return None;
+    }
+    let at = failed.step.number;
+    let text = format!(
+        "A node dies at step {at}. {} joins again as a new member, and the group waits for its former one.",
+        scope.name(last.step.number)
+    );
+    Some(finding(text, FORMER_MEMBER, [at]))
 }
 
 fn gives_up(scope: &Scope<'_>, failed: &Entry) -> Option<Finding> {

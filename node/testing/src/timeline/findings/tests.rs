@@ -555,3 +555,14 @@ fn commits_that_do_not_outlive_a_restart_are_named() {
         story.shows(&[expected]);
     }
 }
+
+#[test]
+fn kafkajs_waits_for_its_former_member_after_an_outage() {
+    let mut story = billing();
+    story.library = Library::KafkaJs;
+    story.commit(10, 4, Some((FaultEffect::KillNode, None)));
+    story.begin_join(20, Rejoin::NewMember);
+    story.shows(&["sessionTimeout"]);
+    story.sync(20, WELL);
+    story.shows(&[]);
+}
