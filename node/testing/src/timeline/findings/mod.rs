@@ -14,6 +14,7 @@ mod readers;
 mod remedies;
 mod repeats;
 mod scope;
+mod stalls;
 mod starts;
 #[cfg(test)]
 mod tests;
@@ -107,6 +108,10 @@ fn search(scope: &Scope<'_>) -> Vec<(Cause, Finding)> {
     // These would blame the program for what its library does.
     harms.retain(|(_, harm)| found.iter().all(|(_, limit)| limit.steps != harm.steps));
     found.append(&mut harms);
+    // Many tests forgive copies, and none forgives work that is never done.
+    if !has_passed && found.iter().all(|(cause, _)| *cause == Cause::Doubled) {
+        found.splice(..0, run((Cause::Stopped, stalls::of_groups)));
+    }
     if found.is_empty() && !has_passed {
         found = CIRCUMSTANCES.into_iter().map(run).find(|found| !found.is_empty()).unwrap_or_default();
     }

@@ -566,3 +566,17 @@ fn kafkajs_waits_for_its_former_member_after_an_outage() {
     story.sync(20, WELL);
     story.shows(&[]);
 }
+
+#[test]
+fn a_group_that_stands_still_outranks_a_copy() {
+    let mut story = billing();
+    let record = story.write(Plain(1), "invoices", "order-1=due", UNANSWERED);
+    story.send(Plain(2), "invoices", &record, WELL);
+    story.commit(10, 2, UNANSWERED);
+    story.wait(15_000);
+    story.shows(&["neither fetches nor commits for 15 s", "stored twice"]);
+    assert_eq!(story.cause(), Cause::Stopped);
+    story.commit(10, 4, WELL);
+    story.wait(15_000);
+    assert_eq!(story.cause(), Cause::Doubled);
+}
