@@ -55,7 +55,7 @@ fn next_step(cause: Cause, example: &Verdict) -> String {
     let output = example.output.as_deref().unwrap_or("the command's output");
     match cause {
         Cause::GaveUp => {
-            "Let the test wait longer, and let its clients retry and flush: a fault lasts up to 3 s."
+            "Let the test wait longer, and let its clients retry and flush: a fault lasts up to 3 s, and a client may need 10 s more."
                 .to_owned()
         }
         Cause::ClientLimit => format!("Change the client's setting that {timeline} names."),

@@ -1,5 +1,6 @@
 //! Records that never reach their topic, because their writes fail.
 
+use super::readers::RETRY_MS_MAX;
 use super::remedies::{check_writes, commit_later};
 use super::scope::{Attempt, Scope};
 use super::values::differ_in_times;
@@ -178,6 +179,9 @@ fn with_commit<'a>(
     } else {
         format!("It seems that {who} commits although its write has failed. {check_writes}")
     };
+    if scope.is_same_client(source.way.written.step, at) {
+        text += " One producer has sent both records, so they may be unrelated. Then only the failed write counts.";
+    }
     Some(finding(text, hint, [at, commit.step].into_iter().chain(aborted_at(attempt))))
 }
 
@@ -263,7 +267,7 @@ fn without_source(scope: &Scope<'_>, attempt: &Attempt<'_>) -> Option<Finding> {
         format!("Client libraries do not retry this error. Does {who} notice it? {check_writes}")
     } else if tried_ms < BRIEF_MS && last.entry.step.times <= 2 && is_last_write(scope, last) {
         text += " A retry could succeed, but the producer sends nothing more.";
-        left_early(who)
+        left_early(scope, attempt)
     } else {
         format!("{who} gives the record up. Does it notice a write that fails? {check_writes}")
     };
@@ -275,7 +279,14 @@ fn is_last_write(scope: &Scope<'_>, attempt: &Attempt<'_>) -> bool {
     !later.any(|it| !it.has_failed() && scope.is_same_client(it.step(), attempt.step()))
 }
 
-fn left_early(who: &str) -> String {
+fn left_early(scope: &Scope<'_>, attempt: &Attempt<'_>) -> String {
+    let who = scope.name(attempt.step());
+    // A service is stopped at the end of its test, whatever it waits for.
+    if attempt.entry.is_service && scope.part.end_ms < attempt.entry.step.ms + RETRY_MS_MAX {
+        return format!(
+            "Let the test wait longer for {who}. If the service exits by itself, it must first wait for its writes."
+        );
+    }
     format!(
         "It seems that {who} leaves without waiting for its writes, or gives up on them too early. Leave retries \
          on, call flush() before the end, and check that no record is left."
@@ -305,6 +316,6 @@ pub(super) fn abandoned(scope: &Scope<'_>) -> Vec<Finding> {
             attempt.record,
             attempt.entry.mishap()
         );
-        Some(finding(text, left_early(who), [at]))
+        Some(finding(text, left_early(scope, attempt), [at]))
     })
 }

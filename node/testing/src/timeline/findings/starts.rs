@@ -40,10 +40,11 @@ fn skipped_at(scope: &Scope<'_>, start: &Entry, place: &Place, offset: i64) -> O
         is_assignment && entry.step.number < at && scope.is_same_client(entry.step.number, at)
     });
     let assigned_at = assigned.map_or(0, |entry| entry.step.number);
+    let done_before = tried_to_commit(scope, place, at).unwrap_or(0);
     let stored = scope.attempts.iter().filter_map(|attempt| attempt.trace);
     let passed_over = stored.filter(|it| it.place == place && it.offset < offset && !it.way.is_uncommitted);
     let skipped: SortedMap<_, _> = passed_over
-        .filter(|it| !is_handled(scope, it, start, assigned_at))
+        .filter(|it| it.offset >= done_before && !is_handled(scope, it, start, assigned_at))
         .map(|it| (it.offset, it))
         .collect();
     let first = skipped.values().next()?;
@@ -59,6 +60,16 @@ fn skipped_at(scope: &Scope<'_>, start: &Entry, place: &Place, offset: i64) -> O
          auto.offset.reset=earliest (KafkaJS: fromBeginning; Sarama: Consumer.Offsets.Initial)."
     );
     Some(finding(text, hint, [first.way.written.step, at]))
+}
+
+/// The offset of the group's last commit before a step. Even one that fails shows how far the member has come.
+fn tried_to_commit(scope: &Scope<'_>, partition: &Place, step: usize) -> Option<i64> {
+    let group = scope.evidence.clients.group_at(step);
+    let earlier = scope.entries.iter().filter(|it| it.step.number < step && it.group.as_ref() == group);
+    earlier.rev().flat_map(|it| &it.facts).find_map(|fact| match fact {
+        Fact::Committed { place, next, .. } if place == partition => Some(*next),
+        _ => None,
+    })
 }
 
 fn is_handled(scope: &Scope<'_>, trace: &Trace<'_>, start: &Entry, assigned_at: usize) -> bool {

@@ -580,3 +580,22 @@ fn a_group_that_stands_still_outranks_a_copy() {
     story.wait(15_000);
     assert_eq!(story.cause(), Cause::Doubled);
 }
+
+#[test]
+fn records_of_a_failed_commit_are_not_skipped() {
+    let mut story = billing();
+    story.commit(10, 3, DROPPED);
+    story.sync(20, WELL);
+    story.start_at_end(21);
+    story.shows(&["skips 1 record, beginning with orders-0@3"]);
+}
+
+#[test]
+fn an_early_end_excuses_a_waiting_service_but_no_final_refusal() {
+    let mut story = billing();
+    story.write(Plain(1), "invoices", "order-1=due", LATE);
+    story.shows(&["Let the test wait longer"]);
+    assert_eq!(story.cause(), Cause::GaveUp);
+    story.write(Idempotent(2), "audit", "a=seen", DENIED);
+    assert_eq!(story.cause(), Cause::Lost);
+}
