@@ -9,7 +9,7 @@ use highwater_cli_common::output::note;
 use highwater_report::words::{count, plain};
 use highwater_test::sweep::REFUSE_FOR_GOOD;
 use highwater_test::timeline::{self, Diagnosis, Finding, Heading};
-use highwater_test::{Fault, Setup};
+use highwater_test::{Fault, FaultEffect, Setup};
 use serde::Serialize;
 use std::{fmt, fs};
 
@@ -207,6 +207,9 @@ impl fmt::Display for Failure<'_> {
                 f,
                 "Clients do not retry such a refusal. If your test is right to fail then, add --without {REFUSE_FOR_GOOD}."
             )?;
+        }
+        if near.iter().any(|it| it.effect == FaultEffect::MorePartitions) {
+            writeln!(f, "If only your test counts on one partition, add --without more-partitions.")?;
         }
         for finding in verdict.findings_of_failure.iter().take(FINDINGS_SHOWN) {
             writeln!(f, "\n{}", format!("{}\n{}", finding.text, finding.hint).trim_end())?;

@@ -189,6 +189,20 @@ fn a_verdict_says_that_the_service_is_not_on_the_cluster_of_a_fixture() {
 }
 
 #[test]
+fn a_failure_with_more_partitions_names_the_flag_against_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let replay = "trouble = [{request = 'Produce', effect = 'more-partitions'}]";
+    std::fs::write(dir.path().join("more.toml"), replay).unwrap();
+    let said = test(
+        dir.path(),
+        "--replay more.toml",
+        "$0 topic create orders; echo pizza | $0 produce orders; false",
+    )
+    .out;
+    assert!(said.contains("--without more-partitions"), "{said}");
+}
+
+#[test]
 fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
     let dir = tempfile::tempdir().unwrap();
     let topics_hit = |flags: &str, more_defaults: &str| {
