@@ -8,6 +8,7 @@ use highwater_protocol::messages::ApiVersionsRequest;
 use highwater_test::sweep::{Report, Survey};
 use highwater_test::{Cluster, Fault, FaultEffect, Options, Request, Setup};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 fn setup(text: &str) -> Setup {
     let setup: Setup = toml::from_str(text).unwrap();
@@ -144,6 +145,26 @@ async fn only_a_service_is_killed_and_its_group_does_not_wait_for_it() {
     service.died();
     assert_eq!(kafka.faults_met().len(), 1);
     assert_eq!(next_partitions(&mut member(client(), "orders")).await, [0]);
+}
+
+#[tokio::test]
+async fn a_service_that_crashes_while_its_coordinator_is_down_loses_its_member() {
+    let kafka = start("");
+    let service = kafka.service();
+    let client = || Client::new(TcpDial::default(), service.bootstrap(), ClusterOptions::default()).unwrap();
+    write(&writer(kafka.client("shop")).await, "orders", 0).await;
+    let mut billing = member(client(), "orders");
+    next_partitions(&mut billing).await;
+    kafka.kill(1).unwrap();
+    service.died();
+    kafka.restart(1).unwrap();
+    let is_dropped = || kafka.timeline().steps.iter().any(|step| step.text.contains("taken for dead"));
+    // The member's own tasks share this thread, so it stays as silent as a dead one.
+    let began = Instant::now();
+    while !is_dropped() {
+        assert!(began.elapsed() < Duration::from_secs(30), "the group keeps its member");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 #[test]

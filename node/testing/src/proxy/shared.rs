@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Long enough for the proxies to see the connections of a dead process end, and shorter than the pause before its restart.
 const DISCONNECT_TIME: Duration = Duration::from_millis(100);
+const EXPIRY_PAUSE: Duration = Duration::from_millis(200);
+const EXPIRY_TRIES_MAX: u32 = 50;
 
 pub(crate) struct Shared {
     pub(crate) network: Arc<Network>,
@@ -87,19 +89,37 @@ impl Shared {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Ends the sessions of these members, wherever their coordinators are.
-    pub(super) async fn expire(&self, members: Vec<MemberKey>) {
+    /// Ends the sessions of these members, wherever their coordinators are. Returns those that no coordinator knows.
+    pub(super) async fn expire(&self, members: Vec<MemberKey>) -> Vec<MemberKey> {
+        let mut unknown = Vec::new();
         for (group, member) in members {
+            let mut is_known = false;
             for running in self.reachable() {
                 if running.expire(&group, &member).await {
+                    is_known = true;
                     self.note_rebalances(&running, &group).await;
                 }
             }
+            if !is_known {
+                unknown.push((group, member));
+            }
+        }
+        unknown
+    }
+
+    /// A service often dies while the coordinator of its group is down. The next coordinator would wait for its members.
+    async fn expire_dead(self: Arc<Self>, mut members: Vec<MemberKey>) {
+        for _ in 0..EXPIRY_TRIES_MAX {
+            members = self.expire(members).await;
+            if members.is_empty() {
+                return;
+            }
+            tokio::time::sleep(EXPIRY_PAUSE).await;
         }
     }
 
     /// Drops the members of each service that dies by itself, as those of one that a fault kills. It never returns.
-    pub(crate) async fn watch_crashes(&self) {
+    pub(crate) async fn watch_crashes(self: &Arc<Self>) {
         loop {
             let has_survivors = self.services.next_crash().await;
             self.journal.lock().service_crashed();
@@ -110,7 +130,7 @@ impl Shared {
             } else {
                 self.readers.lock().take_services()
             };
-            self.expire(members).await;
+            tokio::spawn(self.clone().expire_dead(members));
         }
     }
 
@@ -125,7 +145,7 @@ impl Shared {
                 shared.note(Lane::Test, "has not killed its service, which loses only its connections");
             }
             // A real group would wait for their sessions to end, 45 seconds by default. No test is that patient.
-            shared.expire(members).await;
+            shared.expire_dead(members).await;
         });
     }
 }
