@@ -50,6 +50,12 @@ impl Shrinker<'_> {
             replays_failed += u32::from(!again.has_passed());
         }
         failure.replays_failed = Some(replays_failed);
+        // Something else may have broken since the sweep began, such as a database.
+        if replays_failed == REPLAYS {
+            let plain = self.trials.run(&self.setup(Vec::new()))?;
+            tell("a control run", &plain);
+            failure.fails_without_faults = !plain.has_passed();
+        }
         Ok(())
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Verdict {
     #[serde(rename = "verdict")]
     pub(super) diagnosis: Option<Diagnosis>,
     pub(super) replays_failed: Option<u32>,
+    /// Whether a run after the replays has failed without any fault.
+    pub(super) fails_without_faults: bool,
     pub(super) timeline: Option<String>,
     pub(super) output: Option<String>,
     pub(super) replay: Option<String>,
@@ -192,6 +194,12 @@ impl fmt::Display for Failure<'_> {
         if let Some(failed) = verdict.replays_failed {
             let doubt = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
             writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
+        }
+        if verdict.fails_without_faults {
+            writeln!(
+                f,
+                "The command now fails without faults, too: it is flaky, or an earlier run has left something behind."
+            )?;
         }
         if let Some(diagnosis) = &verdict.diagnosis {
             writeln!(f, "Verdict: {}.", plain(&diagnosis.to_string()))?;

@@ -39,6 +39,7 @@ fn a_failing_seed_shrinks_to_a_replay() {
     let verdict: Value = serde_json::from_str(&found.out).expect(&found.err);
     assert_eq!((found.code, verdict["troubles"].as_array().map(Vec::len)), (Some(1), Some(1)), "{verdict}");
     assert_eq!(verdict["verdict"]["cause"], "doubled");
+    assert_eq!(verdict["fails_without_faults"], false);
     let replay = format!("--replay {}", verdict["replay"].as_str().unwrap());
     assert!(test(dir.path(), &replay, script).out.contains("is stored twice"));
     test(dir.path(), &replay, &script.replace("--acks 1", "")).ok();
@@ -236,4 +237,13 @@ fn an_interrupted_sweep_groups_the_seeds_that_it_has_finished() {
     {
         assert!(swept.out.contains(words), "{}", swept.out);
     }
+}
+
+#[test]
+fn a_sweep_notices_a_failure_that_needs_no_fault() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--topic orders --seeds 0 --without delay,refuse,kill-node";
+    let swept =
+        test(dir.path(), flags, "echo >>runs; echo pizza | $0 produce orders; [ $(wc -l <runs) -le 2 ]");
+    assert!(swept.out.contains("now fails without faults"), "{}", swept.out);
 }
