@@ -31,6 +31,15 @@ impl Case {
         Self { name: name.to_owned(), took, outcome }
     }
 
+    /// Without it, the report of a sweep that was cut short would be green.
+    pub(super) fn interrupted() -> Self {
+        let outcome = Outcome::Failed {
+            message: "interrupted".to_owned(),
+            text: "Only finished seeds count.".to_owned(),
+        };
+        Self { name: "the sweep".to_owned(), took: Duration::ZERO, outcome }
+    }
+
     pub(super) fn skipped(name: &str, why: &'static str, took: Duration) -> Self {
         Self { name: name.to_owned(), took, outcome: Outcome::Skipped(why) }
     }

@@ -217,9 +217,12 @@ pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError
     };
     let (verdict, code, page) = match args.seeds.clone() {
         Some(seeds) => {
-            let verdict = trials.unless_interrupted(search::run(trials, &setup, seeds))?;
+            let mut verdict = trials.unless_interrupted(search::run(trials, &setup, seeds))?;
             match trials.interruption.and_then(Interruption::exit_code) {
-                Some(code) => (Verdict { passed: false, interrupted: true, ..verdict }, code, None),
+                Some(code) => {
+                    verdict.cases.push(junit::Case::interrupted());
+                    (Verdict { passed: false, interrupted: true, ..verdict }, code, None)
+                }
                 None => (verdict, 1, None),
             }
         }

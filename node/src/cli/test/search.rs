@@ -98,6 +98,11 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
              a run with --timeline shows the names of the clients, topics and groups",
         ));
     }
+    for selector in trials.args.spare.iter().chain(&trials.args.only) {
+        if !plain.reports.iter().any(|report| report.has_match(selector)) {
+            note(format!("{selector} matches no request; a run with --timeline shows the names"));
+        }
+    }
     for trouble in plain.unmet_of_tests() {
         note(trouble.as_unmet());
     }
@@ -196,6 +201,12 @@ impl Sweep<'_> {
         let mut outcomes = std::mem::take(&mut *outcomes.lock());
         outcomes.sort_by_key(|outcome| outcome.seed);
         if let Some(first) = outcomes.iter().position(|it| !it.verdict.passed).filter(|_| !args.keep_going) {
+            if outcomes.len() > first + 1 {
+                note(format!(
+                    "the results end at seed {}; --keep-going counts later seeds, too",
+                    outcomes[first].seed
+                ));
+            }
             outcomes.truncate(first + 1);
         }
         Ok(outcomes)

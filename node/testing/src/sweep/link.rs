@@ -5,7 +5,7 @@ use crate::runner::{Hub, Line};
 use crate::timeline::Details;
 use crate::trouble::plan::Origin;
 use crate::trouble::usage::Usage;
-use crate::{Error, Fault, Options, Runner, Setup, Timeline, World};
+use crate::{Error, Fault, Options, Runner, Selector, Setup, Timeline, World};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -53,6 +53,11 @@ impl Report {
     /// Whether a client has sent a request that can meet a trouble.
     pub fn has_requests(&self) -> bool {
         self.timeline.steps.iter().any(|step| step.request.is_some())
+    }
+
+    /// Whether a request has matched this selector of the run.
+    pub fn has_match(&self, selector: &Selector) -> bool {
+        self.usage.matched.contains(selector)
     }
 
     /// Of a cluster of release 547a25a.

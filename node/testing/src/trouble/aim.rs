@@ -32,8 +32,17 @@ pub(crate) struct Aim {
 }
 
 impl Aim {
+    /// Adds the selectors that match this request.
+    pub(super) fn note_matches(&self, seen: Sighting<'_>, matched: &mut Vec<Selector>) {
+        for selector in self.spare.iter().chain(&self.only) {
+            if selector.selects(seen) && !matched.contains(selector) {
+                matched.push(selector.clone());
+            }
+        }
+    }
+
     pub(super) fn allows(&self, seen: Sighting<'_>) -> bool {
-        let selects = |selector: &Selector| selector.0.iter().all(|condition| condition.holds(seen));
+        let selects = |selector: &Selector| selector.selects(seen);
         let is_chosen = self.only.is_empty() || self.only.iter().any(selects);
         is_chosen && !self.spare.iter().any(selects)
     }
@@ -43,6 +52,10 @@ impl Selector {
     /// The requests of all [services](crate::Service).
     pub fn service() -> Self {
         Self(vec![Condition::Service])
+    }
+
+    fn selects(&self, seen: Sighting<'_>) -> bool {
+        self.0.iter().all(|condition| condition.holds(seen))
     }
 }
 

@@ -132,6 +132,7 @@ impl Plan {
     pub(crate) fn succeeded(&mut self, seen: Sighting<'_>, sender: Sender) {
         self.see(seen);
         let is_allowed = self.aim.allows(seen);
+        self.aim.note_matches(seen, &mut self.usage.matched);
         if is_allowed {
             self.usage.count(seen, sender);
         }

@@ -4,6 +4,7 @@ use super::Request;
 use super::fault::BETWEEN_TESTS;
 use super::library::Library;
 use super::plan::Sighting;
+use crate::Selector;
 use crate::timeline::Fact;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,9 @@ pub(crate) struct Usage {
     /// Whether some client does not survive the death of a node, whichever request causes it.
     #[serde(default)]
     pub(crate) needs_all_nodes: bool,
+    /// The selectors that have matched a request. Others may be misspelt.
+    #[serde(default)]
+    pub(crate) matched: Vec<Selector>,
     /// Whether some client does not survive a moment without any node.
     #[serde(skip)]
     needs_some_node: bool,

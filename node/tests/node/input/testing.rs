@@ -220,6 +220,10 @@ fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
     assert_eq!(topics_hit("", ""), 1);
     assert_eq!(topics_hit("--only client=*", ""), 2);
     assert_eq!(topics_hit("", "only = 'request=Produce'\nspare = 'service'"), 1);
+    let flags = "--seeds 0 --spare topic=odrers";
+    let typo =
+        test(dir.path(), flags, "echo pizza | $0 produce orders; until rm done; do sleep 0.05; done").err;
+    assert!(typo.contains("topic=odrers matches no") && !typo.contains("service matches no"), "{typo}");
     let none = test(dir.path(), "--seeds 0 --only topic=odrers", "echo pizza | $0 produce orders");
     assert!(none.err.contains("leave no request"), "{}", none.err);
 }
@@ -227,11 +231,14 @@ fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
 #[test]
 fn an_interrupted_sweep_groups_the_seeds_that_it_has_finished() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = "--topic orders --seeds 0..9 --keep-going --without delay,refuse,kill-node";
+    let flags =
+        "--topic orders --seeds 0..9 --keep-going --junit report.xml --without delay,refuse,kill-node";
     let script = "echo >>runs; runs=$(wc -l <runs); [ $runs = 5 ] && kill $PPID && sleep 600
                   echo pizza | $0 produce orders; [ $runs -le 2 ]";
     let swept = test(dir.path(), flags, script);
     assert_eq!(swept.code, Some(143), "{}", swept.err);
+    let report = std::fs::read_to_string(dir.path().join("report.xml")).unwrap();
+    assert!(report.contains(r#"<failure message="interrupted">"#), "{report}");
     for words in
         ["was interrupted", "2 seeds fail", "Seeds 0, 1: no finding.", "Read highwater-test/seed-0.log"]
     {
