@@ -1,4 +1,4 @@
-//! Groups that stand still after a fault, although they have work left.
+//! Groups that stand still after a fault or an assignment, although they have work left.
 
 use super::scope::Scope;
 use super::{examine, finding};
@@ -32,7 +32,8 @@ fn stall(scope: &Scope<'_>, group: &str, entries: &[&Entry]) -> Option<Finding> 
     let is_disturbed = has_died || entries.iter().any(|it| it.answer() == Answer::Missing);
     // A test's consumer may leave once it has seen enough.
     let is_done = !last.is_service && last.facts.contains(&Fact::Left);
-    if !is_disturbed || is_done {
+    let never_begins = last.facts.iter().any(|fact| matches!(fact, Fact::Assigned(_)));
+    if !(is_disturbed || never_begins) || is_done {
         return None;
     }
     let left = first_left(scope, entries)?;

@@ -599,3 +599,13 @@ fn an_early_end_excuses_a_waiting_service_but_no_final_refusal() {
     story.write(Idempotent(2), "audit", "a=seen", DENIED);
     assert_eq!(story.cause(), Cause::Lost);
 }
+
+#[test]
+fn a_member_that_never_fetches_its_partition_has_stopped() {
+    let mut story = Story::new();
+    story.feed(1);
+    story.sync(10, WELL);
+    story.shows(&[]);
+    story.wait(25_000);
+    assert_eq!(story.cause(), Cause::Stopped);
+}
