@@ -167,6 +167,19 @@ async fn a_service_that_crashes_while_its_coordinator_is_down_loses_its_member()
     }
 }
 
+#[tokio::test]
+async fn a_survey_notices_that_no_group_commits() {
+    let kafka = start("");
+    let lacks_commits = || Survey::of(&[Report::of(&kafka)], &[]).lacks_commits();
+    write(&writer(kafka.client("shop")).await, "orders", 0).await;
+    assert!(!lacks_commits());
+    let mut billing = member(kafka.client("billing"), "orders");
+    next_partitions(&mut billing).await;
+    assert!(lacks_commits());
+    billing.commit().await.unwrap();
+    assert!(!lacks_commits());
+}
+
 #[test]
 fn options_refuse_a_file_that_they_cannot_hold() {
     let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("troubles-replay.toml");

@@ -111,6 +111,11 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
             "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no fault can kill one",
         );
     }
+    if survey.lacks_commits() {
+        note(
+            "seeds find no commit to hit, so early commits may go unnoticed; if commits are automatic, lower auto.commit.interval.ms",
+        );
+    }
     if survey.has_client_limits() {
         note(
             "seeds leave out faults that a client library of this run does not survive; --beyond-client-limits adds them",

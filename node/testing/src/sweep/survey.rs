@@ -103,6 +103,14 @@ impl Survey {
         self.tests.values_mut().flatten().for_each(|target| target.counts.libraries.clear());
     }
 
+    /// Whether members fetch records, and no commit follows that a fault could hit.
+    pub fn lacks_commits(&self) -> bool {
+        let is_commit =
+            |it: &Target| matches!(it.request(), Request::OffsetCommit | Request::TxnOffsetCommit);
+        self.targets().any(|it| it.request() == Request::Fetch && it.counts.has_member)
+            && !self.targets().any(is_commit)
+    }
+
     /// Whether no seed can draw anything.
     pub fn is_empty(&self) -> bool {
         self.tests.is_empty()
