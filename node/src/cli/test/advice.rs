@@ -59,7 +59,7 @@ fn next_step(cause: Cause, example: &Verdict) -> String {
                 .to_owned()
         }
         Cause::ClientLimit => format!("Change the client's setting that {timeline} names."),
-        Cause::NoFinding => format!("The brokers saw nothing wrong. Read {output}."),
+        Cause::NoFinding => format!("The brokers saw nothing wrong. Read {output}. If the test has timed out, let it wait longer."),
         _ if example.replay.is_none() => format!("Follow the hint in {timeline}."),
         _ => format!("Follow the hint in {timeline}, and check your fix with the seed's \"Again\" command."),
     }

@@ -26,9 +26,11 @@ pub(super) fn diagnose(scope: &Scope<'_>, found: &[(Cause, Finding)]) -> Option<
     };
     // A finding with one step says only that nothing came after it, which an early end explains, too.
     let is_proven = |(cause, finding): &&(Cause, Finding)| {
-        let is_final = |step: &usize| scope.entry(*step).error().is_some_and(|code| !code.is_retriable());
-        let is_lost_for_good = *cause == Cause::Lost && finding.steps.iter().any(is_final);
-        unrecovered.is_none() || is_lost_for_good || *cause == Cause::ClientLimit || finding.steps.len() > 1
+        let is_final = finding.steps.iter().map(|step| scope.entry(*step)).any(|entry| {
+            let may_restart = *cause == Cause::Stopped && entry.is_service;
+            !may_restart && entry.error().is_some_and(|code| !code.is_retriable())
+        });
+        unrecovered.is_none() || is_final || *cause == Cause::ClientLimit || finding.steps.len() > 1
     };
     let mut explanations = found.iter().filter(|(cause, finding)| !is_forgiven(*cause, finding));
     let mut diagnosis = match (explanations.find(is_proven), unrecovered) {

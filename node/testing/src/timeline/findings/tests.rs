@@ -596,6 +596,9 @@ fn an_early_end_excuses_a_waiting_service_but_no_final_refusal() {
     story.write(Plain(1), "invoices", "order-1=due", LATE);
     story.shows(&["Let the test wait longer"]);
     assert_eq!(story.cause(), Cause::GaveUp);
+    story.is_service = false;
+    story.write(Idempotent(2), "receipts", "order-2=sent", DENIED);
+    assert_eq!(story.cause(), Cause::Stopped);
     story.write(Idempotent(2), "audit", "a=seen", DENIED);
     assert_eq!(story.cause(), Cause::Lost);
 }
