@@ -3,6 +3,7 @@
 use super::order::adds_partitions;
 use super::readers::RETRY_MS_MAX;
 use super::scope::Scope;
+use crate::timeline::details::TestOutcome;
 use crate::timeline::journal::Entry;
 use crate::timeline::mishap::Answer;
 use crate::timeline::{Cause, Diagnosis, Fact, Finding, Lane};
@@ -20,9 +21,12 @@ pub(super) fn diagnose(scope: &Scope<'_>, found: &[(Cause, Finding)]) -> Option<
     let starved = recovering.clone().rfind(|hit| withholds_records(hit));
     let unrecovered = starved.or_else(|| recovering.next());
     // Many tests forgive copies and another order. One that reads on after them rather fails for the records that it lacks.
+    // That is likeliest in a run without marks, where the finding may be of a test that has passed.
+    let may_have_passed = scope.part.outcome != TestOutcome::Failed;
     let is_forgiven = |cause: Cause, finding: &Finding| {
         let reads_on = starved.is_some_and(|hit| finding.steps.iter().all(|step| *step < hit.step.number));
-        cause == Cause::NoFinding || reads_on && matches!(cause, Cause::Doubled | Cause::Reordered)
+        cause == Cause::NoFinding
+            || may_have_passed && reads_on && matches!(cause, Cause::Doubled | Cause::Reordered)
     };
     // A finding with one step says only that nothing came after it, which an early end explains, too.
     let is_proven = |(cause, finding): &&(Cause, Finding)| {
@@ -150,6 +154,7 @@ fn selector(scope: &Scope<'_>, hit: &Entry) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use crate::timeline::Cause;
     use crate::timeline::story::Producer::Plain;
     use crate::timeline::story::{DENIED, HELD, LATE, REFUSED, Story, UNANSWERED, WELL};
 
@@ -187,6 +192,17 @@ mod tests {
         check(&story, "the test gave up", &["request=Fetch,topic=orders"]);
         story.fetch(3, "orders", 0..=1, WELL);
         check(&story, "records stored or handled twice", &[]);
+    }
+
+    #[test]
+    fn a_copy_in_the_failed_test_itself_is_blamed() {
+        let mut story = Story::new();
+        story.journal.begin_test("reads");
+        let record = story.write(Plain(1), "orders", "a=paid", UNANSWERED);
+        story.send(Plain(2), "orders", &record, WELL);
+        story.fetch(3, "orders", 0..=1, HELD);
+        story.journal.end_test("reads", true);
+        assert_eq!(story.cause(), Cause::Doubled);
     }
 
     #[test]
