@@ -14,7 +14,7 @@ use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +97,12 @@ struct Reader {
     options: ConsumerOptions,
     /// The partitions read, with the position once it is known.
     positions: BTreeMap<Lane, Option<Position>>,
+    /// Those of them that are not fetched.
+    paused: BTreeSet<Lane>,
+    /// Those whose position was outside of the log. The group's committed offset is no better.
+    out_of_range: BTreeSet<Lane>,
+    /// Where those go on.
+    out_of_range_reset: Reset,
     group: Option<Group>,
     /// When it last asked who leads a partition that nobody led.
     looked_at: Option<Instant>,
@@ -146,6 +152,13 @@ impl<D: Dial> Consumer<D> {
         self
     }
 
+    /// Where to go on when a position is outside of the log, if that differs from where a new group begins.
+    #[must_use]
+    pub fn when_out_of_range(mut self, reset: Reset) -> Self {
+        self.reader.out_of_range_reset = reset;
+        self
+    }
+
     /// What [`Consumer::commit`] would commit, for a transaction to commit it instead; `None` without a group.
     ///
     /// Set `auto_commit` to `None`, and end the transaction before the next poll: that may hand the partitions to another member.
@@ -156,6 +169,7 @@ impl<D: Dial> Consumer<D> {
     /// Goes back to the committed offsets, or to where [`Reset`] says: the transaction that had the records was not committed.
     pub fn rewind(&mut self) {
         self.reader.positions.values_mut().for_each(|position| *position = None);
+        self.reader.out_of_range.clear();
     }
 
     /// The partitions read now, with the next offset of each once it is known.
@@ -188,6 +202,16 @@ impl<D: Dial> Consumer<D> {
         }
     }
 
+    /// Fetches nothing from a partition until [`Consumer::resume`] or the group's next rebalance. Its position stays.
+    pub fn pause(&mut self, lane: &Lane) {
+        self.reader.paused.insert(lane.clone());
+    }
+
+    /// Undoes [`Consumer::pause`].
+    pub fn resume(&mut self, lane: &Lane) {
+        self.reader.paused.remove(lane);
+    }
+
     /// The next records, perhaps none. Errors that may pass are waited out here; the caller polls again.
     ///
     /// In a group: joins first, and again when the group rebalances. Not cancel-safe: positions may have advanced past
@@ -216,9 +240,12 @@ impl Reader {
     ) -> Self {
         Self {
             cluster,
+            out_of_range_reset: options.reset,
             options,
             positions,
             group,
+            paused: BTreeSet::new(),
+            out_of_range: BTreeSet::new(),
             looked_at: None,
             lost: Vec::new(),
             unreadable: BTreeMap::new(),
@@ -269,7 +296,7 @@ impl Reader {
     async fn try_poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         self.keep_membership().await?;
         self.find_positions().await?;
-        if self.positions.is_empty() {
+        if self.positions.keys().all(|lane| self.paused.contains(lane)) {
             sleep(self.options.fetch_wait_max).await;
             return Ok(Vec::new());
         }
@@ -290,6 +317,8 @@ impl Reader {
         let Some(group) = &mut self.group else { return Ok(()) };
         if must_join {
             self.positions.clear();
+            self.paused.clear();
+            self.out_of_range.clear();
             let lanes = group.membership.join().await?;
             self.positions = lanes.into_iter().map(|lane| (lane, None)).collect();
         }
@@ -307,20 +336,31 @@ impl Reader {
         }
         if let Some(group) = &mut self.group {
             for (lane, position) in group.membership.committed(&lanes).await? {
-                self.positions.insert(lane, Some(position));
+                if !self.out_of_range.contains(&lane) {
+                    self.positions.insert(lane, Some(position));
+                }
             }
         }
-        let timestamp = match self.options.reset {
+        let (gone, new): (Vec<_>, Vec<_>) =
+            unknown(&self.positions).into_iter().partition(|lane| self.out_of_range.contains(lane));
+        self.reset(&gone, self.out_of_range_reset).await?;
+        self.reset(&new, self.options.reset).await
+    }
+
+    async fn reset(&mut self, lanes: &[Lane], reset: Reset) -> Result<(), ClientError> {
+        if lanes.is_empty() {
+            return Ok(());
+        }
+        let timestamp = match reset {
             Reset::Earliest => offsets::EARLIEST,
             Reset::Latest => offsets::LATEST,
-            Reset::Refuse if unknown(&self.positions).is_empty() => return Ok(()),
             Reset::Refuse => return Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
         };
-        let lanes = unknown(&self.positions);
         let found =
             offsets::list_boxed(&self.cluster, lanes.iter().collect(), timestamp, self.isolation).await?;
         for (lane, found) in found.offsets {
             let position = Position { offset: found.offset, leader_epoch: LeaderEpoch::NONE };
+            self.out_of_range.remove(&lane);
             self.positions.insert(lane, Some(position));
         }
         match found.failed {
@@ -360,7 +400,7 @@ impl Reader {
         let mut requests = BTreeMap::new();
         let mut topic: Option<Arc<Topic>> = None;
         let mut leaderless = None;
-        for (lane, position) in &self.positions {
+        for (lane, position) in self.positions.iter().filter(|(lane, _)| !self.paused.contains(lane)) {
             let Some(position) = position else { continue };
             let known = match topic.take_if(|topic| *topic.name == *lane.topic) {
                 Some(known) => known,
@@ -436,7 +476,8 @@ impl Reader {
             ErrorCode::OffsetOutOfRange => {
                 // The log begins later now, or was truncated: start over where `Reset` says.
                 *at = None;
-                return match self.options.reset {
+                self.out_of_range.insert(lane);
+                return match self.out_of_range_reset {
                     Reset::Refuse => Err(ClientError::kafka(ErrorCode::OffsetOutOfRange)),
                     _ => Ok(()),
                 };
