@@ -33,7 +33,8 @@ impl Process {
 
     /// How many files and sockets are open.
     pub(crate) fn open_fds(&self) -> Option<u64> {
-        let count = std::fs::read_dir("/proc/self/fd").ok()?.count();
+        let count =
+            std::fs::read_dir("/dev/fd").or_else(|_| std::fs::read_dir("/proc/self/fd")).ok()?.count();
         // The listing itself holds one.
         u64::try_from(count).ok().map(|n| n.saturating_sub(1))
     }

@@ -244,10 +244,24 @@ pub fn bury_child() -> bool {
 
 /// Whether a pipe or socket that this process writes to has lost its reader.
 pub fn has_lost_reader(fd: BorrowedFd<'_>) -> bool {
-    let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events: 0, revents: 0 };
+    // macOS reports nothing unless an event is asked for. It says POLLHUP, as Linux does of a socket; of a pipe Linux says POLLERR.
+    let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
     // SAFETY: `asked` is one live `pollfd`.
     check_size(|| unsafe { libc::poll(&mut asked, 1, 0) as isize }).is_ok()
-        && asked.revents & libc::POLLERR != 0
+        && asked.revents & (libc::POLLERR | libc::POLLHUP) != 0
+}
+
+/// Whether a pipe holds bytes that its reader has not taken. False where the system does not tell that to the writer.
+pub fn has_unread_bytes(pipe: BorrowedFd<'_>) -> bool {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: FIONREAD writes one `c_int`.
+    check(|| unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut bytes) }).is_ok() && bytes > 0
+}
+
+/// The user as whom this process acts.
+pub fn user_id() -> u32 {
+    // SAFETY: takes nothing and cannot fail.
+    unsafe { libc::geteuid() }
 }
 
 /// What another process is told.

@@ -31,6 +31,6 @@ fn look_up() -> String {
 }
 
 fn short() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = dns_lookup::get_hostname().unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }

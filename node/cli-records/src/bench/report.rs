@@ -87,7 +87,8 @@ fn cpu_ms_of_all(pids: &[u32]) -> Option<u64> {
 
 /// The CPU time of a process, in ms.
 pub(super) fn cpu_ms(pid: u32) -> Result<u64, String> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(|error| error.to_string())?;
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))
+        .map_err(|error| format!("{error}; the flag needs a running process, and Linux"))?;
     // The name in brackets may hold blanks; user and system time are the 12th and 13th field behind it.
     let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());

@@ -14,7 +14,7 @@ impl fmt::Display for NoPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = match self.0.kind() {
             io::ErrorKind::AddrInUse => {
-                "\n  another process has the port: `ss -ltnp` shows which; port 0 takes a free one"
+                "\n  another process has the port: `ss -ltnp` or `lsof -i` shows which; port 0 takes a free one"
             }
             io::ErrorKind::AddrNotAvailable => {
                 "\n  this machine has no such address: an empty host (:9092) means all that it has, and --advertise \
@@ -61,9 +61,9 @@ fn ownership(path: &Path) -> String {
         let place = if place.as_os_str().is_empty() { Path::new(".") } else { place };
         Some((place.display().to_string(), std::fs::metadata(place).ok()?.uid()))
     });
-    let own = std::fs::metadata("/proc/self").map(|own| own.uid());
-    match (owner, own) {
-        (Some((place, owner)), Ok(own)) if owner != own => format!(
+    let own = highwater_broker::runtime::os::user_id();
+    match owner {
+        Some((place, owner)) if owner != own => format!(
             "{place} belongs to user {owner}, and this process is user {own}: start the broker as user {owner}, \
              give the data directory to user {own}, or choose another with --data-dir"
         ),
