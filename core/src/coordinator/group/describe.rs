@@ -15,6 +15,7 @@ use super::{Group, GroupEvent, GroupPlanner, GroupReply, Groups, records};
 use crate::ids::Token;
 use crate::metadata::MetadataImage;
 use crate::sorted::SortedSet;
+use crate::time::Timestamp;
 
 /// From this version a group that is not there is an error; before, it is dead (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
@@ -38,9 +39,7 @@ impl GroupPlanner<'_> {
         let with_rebalances = request.include_rebalances;
         let described = request.groups.into_iter().map(|group_id| {
             let mut described = match groups.get::<ClassicGroup>(&group_id) {
-                Some(group) if with_rebalances => {
-                    DescribedGroup { rebalances: group.rebalances.described(), ..described(group) }
-                }
+                Some(group) if with_rebalances => explained(group, self.now.wall),
                 Some(group) => described(group),
                 None if with_rebalances => match groups.get::<AssignedGroup>(&group_id) {
                     Some(group) => group.described(image, self.now.mono),
@@ -163,6 +162,17 @@ fn described(group: &ClassicGroup) -> DescribedGroup {
         members: group.members.values().map(|member| described_member(member, protocol)).collect(),
         ..DescribedGroup::default()
     }
+}
+
+/// The same with what only our own commands ask for: the last rebalances, and who holds up the present one.
+fn explained(group: &ClassicGroup, now: Timestamp) -> DescribedGroup {
+    let mut explained = DescribedGroup { rebalances: group.rebalances.described(), ..described(group) };
+    for (told, member) in explained.members.iter_mut().zip(group.members.values()) {
+        if group.waits_for(member) {
+            told.awaited_ms = now.0.saturating_sub(group.state_timestamp.0).max(0);
+        }
+    }
+    explained
 }
 
 /// A member with its assignment; its metadata only where the protocol they are meant for is settled.

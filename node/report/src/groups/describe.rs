@@ -223,7 +223,12 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
         if member.is_away {
             return Some(format!("Static member {who} has stopped. Its partitions wait for it."));
         }
-        let what = if member.member_assignment == member.target_assignment {
+        let is_classic = group.group_type.is_empty();
+        let what = if is_classic && group.group_state == "CompletingRebalance" {
+            "assign the partitions. If it is dead, the group goes on after its session.timeout.ms"
+        } else if is_classic {
+            "join again. The group goes on after its session.timeout.ms if it is dead, or its max.poll.interval.ms if it is busy"
+        } else if member.member_assignment == member.target_assignment {
             "join again"
         } else {
             "let go of partitions"

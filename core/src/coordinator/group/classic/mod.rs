@@ -165,6 +165,17 @@ impl ClassicGroup {
         }
     }
 
+    /// Whether the rebalance lacks this member's join, or the assignment that it makes as the leader.
+    pub(super) fn waits_for(&self, member: &Member) -> bool {
+        match self.state {
+            ClassicGroupState::PreparingRebalance { .. } => member.join.is_none(),
+            ClassicGroupState::CompletingRebalance => {
+                self.is_leader(&member.member_id) && member.sync.is_none()
+            }
+            ClassicGroupState::Empty | ClassicGroupState::Stable => false,
+        }
+    }
+
     /// The group as the log left it.
     pub(super) fn from_record(group_id: &str, value: &GroupMetadataValue) -> Self {
         let mut group = Self::new(group_id);
