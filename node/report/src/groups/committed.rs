@@ -10,6 +10,7 @@ use highwater_protocol::messages::{
     OffsetFetchRequestGroup, OffsetFetchResponse,
 };
 use highwater_protocol::{ErrorCode, Request, Uuid};
+use tokio::sync::OnceCell;
 
 /// The state of a group that is not there.
 pub const DEAD: &str = "Dead";
@@ -57,14 +58,43 @@ pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, C
     }
 }
 
+/// Lets all who share it list the topics once, for the names behind their ids. The list of a large cluster has megabytes.
+#[derive(Debug, Default)]
+pub(super) struct TopicNames(OnceCell<()>);
+
 /// All offsets that the group has committed.
 pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
-    let positions = positions(cluster, group).await?;
+    offsets_with(cluster, group, &TopicNames::default()).await
+}
+
+/// The same without listing the topics. Those that the client does not know yet may stand under their ids.
+pub async fn offsets_in_known_topics(
+    cluster: &Client,
+    group: &str,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    offsets_with(cluster, group, &TopicNames(OnceCell::from(()))).await
+}
+
+/// As [`offsets`], for one of many groups.
+pub(super) async fn offsets_with(
+    cluster: &Client,
+    group: &str,
+    names: &TopicNames,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    let positions = fetch(cluster, group, names).await?;
     Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
 }
 
-/// The same with the metadata that stand beside them.
+/// As [`offsets`], with the metadata that stand beside them.
 pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place, (i64, String)>, CliError> {
+    fetch(cluster, group, &TopicNames::default()).await
+}
+
+async fn fetch(
+    cluster: &Client,
+    group: &str,
+    names: &TopicNames,
+) -> Result<SortedMap<Place, (i64, String)>, CliError> {
     let what = format!("the offsets of group {group} cannot be read");
     let of_group = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest {
@@ -95,7 +125,7 @@ pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place,
     }
     for topic in answer.groups.iter().flat_map(|group| &group.topics) {
         let name = match topic.name.is_empty() {
-            true => topic_name(cluster, topic.topic_id).await?,
+            true => topic_name(cluster, topic.topic_id, names).await?,
             false => topic.name.clone(),
         };
         for p in &topic.partitions {
@@ -108,10 +138,10 @@ pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place,
 }
 
 /// From version 10 on topics have ids instead of names (KIP-848).
-async fn topic_name(cluster: &Client, id: Uuid) -> Result<String, CliError> {
+async fn topic_name(cluster: &Client, id: Uuid, names: &TopicNames) -> Result<String, CliError> {
     if cluster.topic_name(id).is_none() {
         let failed = |error| CliError::call("topics cannot be listed", &error);
-        cluster.refresh(None).await.map_err(failed)?;
+        names.0.get_or_try_init(|| async { cluster.refresh(None).await.map(drop) }).await.map_err(failed)?;
     }
     Ok(cluster.topic_name(id).unwrap_or_else(|| id.to_string()))
 }

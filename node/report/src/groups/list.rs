@@ -1,8 +1,8 @@
 //! The groups of all brokers, each with its lag.
 
-use super::committed;
+use super::committed::{self, TopicNames};
 use super::lag::{self, Committed, Lag};
-use super::share::{self, SHARE};
+use super::share::{self, Progress, SHARE};
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::Place;
@@ -11,6 +11,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::ListGroupsRequest;
 use serde::Serialize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use tokio::task::JoinSet;
 
@@ -114,27 +115,34 @@ async fn add_lag(
     tell: impl Fn(CliError),
 ) -> Result<(), CliError> {
     let mut asked = JoinSet::new();
+    let names = Arc::new(TopicNames::default());
     for group in groups.iter() {
         let (cluster, name) = (cluster.clone(), group.group.clone());
+        let names = names.clone();
         let is_share = group.group_type.eq_ignore_ascii_case(SHARE);
         asked.spawn(async move {
             let read = match is_share {
-                true => share::lags(&cluster, &name).await.map(Read::Shared),
-                false => committed::offsets(&cluster, &name).await.map(Read::Committed),
+                true => share::progress(&cluster, &name).await.map(Read::Shared),
+                false => committed::offsets_with(&cluster, &name, &names).await.map(Read::Committed),
             };
             (read, name)
         });
     }
-    let (mut committed, mut lags) = (SortedMap::new(), SortedMap::new());
+    let mut committed = SortedMap::new();
+    let mut shared = SortedMap::new();
     while let Some(answer) = asked.join_next().await {
         match answer.map_err(CliError::new)? {
             (Ok(Read::Committed(offsets)), name) => drop(committed.insert(name, offsets)),
-            (Ok(Read::Shared(of_group)), name) => drop(lags.insert(name, of_group)),
+            (Ok(Read::Shared(of_group)), name) => drop(shared.insert(name, of_group)),
             // The other groups are worth showing.
             (Err(error), _) => tell(error),
         }
     }
-    lags.extend(lag::lags(cluster, &committed).await?);
+    let mut lags = lag::lags(cluster, &committed).await?;
+    match share::lags(cluster, shared).await {
+        Ok(of_shared) => lags.extend(of_shared),
+        Err(error) => tell(error),
+    }
     for group in groups {
         let mut topics: SortedMap<&str, Lag> = SortedMap::new();
         for (place, lag) in lags.get(&group.group).into_iter().flatten() {
@@ -153,5 +161,5 @@ async fn add_lag(
 /// What groups have read: offsets where one member reads a partition, and what is left where many do.
 enum Read {
     Committed(Committed),
-    Shared(SortedMap<Place, Lag>),
+    Shared(SortedMap<Place, Progress>),
 }

@@ -15,6 +15,8 @@ use highwater_protocol::messages::{
     DescribeShareGroupOffsetsResponse, ListOffsetsPartitionResponse, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, ShareGroupDescribeResponseDescribedGroup,
 };
+use std::sync::Arc;
+use tokio::task::JoinSet;
 
 /// The type and protocol of share groups. Their committed offset is the first that is not done, and more may be done behind it.
 pub(crate) const SHARE: &str = "share";
@@ -105,10 +107,22 @@ pub async fn looks(
     Ok(answers.into_iter().map(look).chain(unknown).collect())
 }
 
-/// How far the group is behind in the partitions that it has read.
-pub async fn lags(cluster: &Client, group: &str) -> Result<SortedMap<Place, Lag>, CliError> {
-    let progress = progress(cluster, group).await?;
-    let ends = offsets::ends(cluster, &progress.keys().collect()).await?;
-    let looks = looks(cluster, group, &progress, &ends).await?;
-    Ok(looks.into_iter().map(|(place, (lag, _))| (place, lag)).collect())
+/// How far each group is behind in the partitions that it has read. Ends are asked for once for all groups.
+pub(super) async fn lags(
+    cluster: &Client,
+    groups: SortedMap<String, SortedMap<Place, Progress>>,
+) -> Result<Vec<(String, SortedMap<Place, Lag>)>, CliError> {
+    let places = groups.values().flat_map(SortedMap::keys).collect();
+    let ends = Arc::new(offsets::ends(cluster, &places).await?);
+    drop(places);
+    let mut asked = JoinSet::new();
+    for (group, progress) in groups {
+        let (cluster, ends) = (cluster.clone(), ends.clone());
+        asked.spawn(async move {
+            let looks = looks(&cluster, &group, &progress, &ends).await?;
+            let lags: SortedMap<_, _> = looks.into_iter().map(|(place, (lag, _))| (place, lag)).collect();
+            Ok::<_, CliError>((group, lags))
+        });
+    }
+    asked.join_all().await.into_iter().collect()
 }

@@ -1,7 +1,8 @@
 //! What operators see of groups.
 
 use super::harness::{Broker, command};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 #[test]
@@ -37,4 +38,47 @@ fn a_group_is_watched_until_ctrl_c() {
     assert_eq!(headers.take(2).count(), 2);
     Command::new("kill").args(["-INT", &watching.id().to_string()]).status().expect("kill runs");
     assert!(watching.wait().expect("it ends").success());
+}
+
+#[test]
+fn a_classic_group_names_the_member_that_it_waits_for() {
+    let broker =
+        Broker::with(&["--listen", "127.0.0.1:0", "--set", "group.initial.rebalance.delay.ms=0"], &[]);
+    broker.run("topic create t").ok();
+    let join_and_die_at = |state: &str| {
+        let mut member = command(&["consume", "t", "-g", "g", "-f", "-b", &broker.address]).spawn().unwrap();
+        let mut looks = (0..2000).map(|_| broker.run("group describe g --json"));
+        let look = looks.find(|look| look.out.contains(&format!(r#""state":"{state}""#)));
+        member.kill().unwrap();
+        member.wait().unwrap();
+        look.expect("the group gets there").json()["groups"][0].clone()
+    };
+    let stable = join_and_die_at("Stable");
+    assert_eq!(stable["waits_for"], serde_json::json!([]));
+    let dead = stable["members"][0]["member"].as_str().unwrap();
+    let waiting = join_and_die_at("PreparingRebalance");
+    let [sentence] = waiting["waits_for"].as_array().unwrap().as_slice() else { panic!("{waiting}") };
+    assert!(sentence.as_str().unwrap().contains(&format!("{dead} at 127.0.0.1 to join again")), "{sentence}");
+}
+
+#[test]
+fn more_groups_cost_a_listing_no_more_metadata() {
+    let broker = Broker::with(&["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], &[]);
+    let page = broker.ready.split_whitespace().find_map(|word| word.strip_prefix("page=http://")).unwrap();
+    let page = page.trim_end_matches('/');
+    let requests = || -> u32 {
+        let (mut stream, mut metrics) = (TcpStream::connect(page).unwrap(), String::new());
+        write!(stream, "GET /metrics HTTP/1.0\r\nHost: {page}\r\n\r\n").unwrap();
+        stream.read_to_string(&mut metrics).unwrap();
+        let count = metrics.lines().find_map(|line| line.split_once(r#"requests_total{api="Metadata"} "#));
+        count.expect("requests are counted").1.parse().unwrap()
+    };
+    broker.run("topic create t").ok();
+    for group in 0..20 {
+        broker.run(&format!("group reset-offsets g{group} --topic t --to-latest --execute")).ok();
+    }
+    let before = requests();
+    assert_eq!(broker.run("group list --json").json()["groups"][19]["topics"][0]["topic"], "t");
+    let asked = requests() - before;
+    assert!(asked <= 8, "{asked} requests for metadata");
 }
