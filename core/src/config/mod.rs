@@ -18,7 +18,7 @@ mod layers;
 pub mod properties;
 mod schema;
 mod share;
-mod suggest;
+pub mod suggest;
 mod synonyms;
 mod tables;
 mod throttled;

@@ -1,7 +1,7 @@
 //! "Did you mean": the known name that is nearest to a misspelt one.
 
 /// The candidate with the smallest edit distance to `name`, if it is near enough to be meant.
-pub(super) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let is_end_of = |candidate: &str| {
         name.contains('.') && candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'))
     };
@@ -31,19 +31,26 @@ fn normal(c: char) -> char {
     }
 }
 
-/// Levenshtein distance, or something above `limit` if it is above.
+/// Edit distance, in which two swapped neighbours are one edit; or something above `limit` if it is above.
 fn distance(name: &[char], candidate: &str, limit: usize) -> usize {
     if candidate.chars().count().abs_diff(name.len()) > limit {
         return limit + 1;
     }
     let mut row: Vec<usize> = (0..=name.len()).collect();
+    let (mut above, mut two_above) = (row.clone(), row.clone());
+    let mut previous = None;
     for (i, c) in candidate.chars().map(normal).enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        (row, above, two_above) = (two_above, row, above);
+        row[0] = i + 1;
         for (j, n) in name.iter().enumerate() {
-            let replaced = diagonal + usize::from(*n != c);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
+            let replaced = above[j] + usize::from(*n != c);
+            row[j + 1] = replaced.min(row[j] + 1).min(above[j + 1] + 1);
+            let is_swapped = j > 0 && name[j - 1] == c && previous == Some(*n);
+            if is_swapped {
+                row[j + 1] = row[j + 1].min(two_above[j - 1] + 1);
+            }
         }
+        previous = Some(c);
     }
     row[name.len()]
 }

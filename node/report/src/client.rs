@@ -1,13 +1,34 @@
 //! The client with which commands and the page ask the cluster.
 
-use highwater_client::{Cluster, Dial, Login};
+use highwater_client::{ClientError, Cluster, Dial, Login, Topic};
+use highwater_protocol::ErrorCode;
 use highwater_security::{SecureDial, Socket};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 /// The cluster that a command talks to, or a node.
 pub type Client = Cluster<Route>;
+
+/// How long a topic may be unknown: one that was just made is known to the broker that said so, and to the others in a
+/// moment.
+const UNKNOWN_MAX: Duration = Duration::from_secs(1);
+const UNKNOWN_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A topic that somebody has typed. [`Cluster::topic`] would wait long for a misspelt one.
+pub async fn named_topic(cluster: &Client, name: &str) -> Result<Arc<Topic>, ClientError> {
+    let begun = Instant::now();
+    while let Err(unknown @ ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) =
+        cluster.refresh(Some(&[name])).await
+    {
+        if begun.elapsed() >= UNKNOWN_MAX {
+            return Err(unknown);
+        }
+        tokio::time::sleep(UNKNOWN_BACKOFF).await;
+    }
+    cluster.topic(name).await
+}
 
 /// How a broker is reached.
 #[derive(Clone, Debug)]

@@ -1,11 +1,17 @@
 //! What a command tells when it fails.
 
+use crate::client::Client;
 use highwater_client::{ClientError, SendError};
 use highwater_core::client::producer::FailureCause;
+use highwater_core::config::suggest::nearest;
 use highwater_protocol::ErrorCode;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// How long an error waits for the names of the topics.
+const NAMES_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A failure in words, with the exit code that it ends with.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +20,8 @@ pub struct CliError {
     message: String,
     kind: Kind,
     is_told: bool,
+    /// The topic that was not found, if that is the failure.
+    missing_topic: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +37,12 @@ enum Kind {
 impl CliError {
     /// Something was tried and failed: exit code 1.
     pub fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), kind: Kind::Failure, is_told: false }
+        Self { message: message.to_string(), kind: Kind::Failure, is_told: false, missing_topic: None }
     }
 
     /// Flags or settings are wrong: exit code 2, as clap's.
     pub fn usage(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), kind: Kind::Usage, is_told: false }
+        Self { message: message.to_string(), kind: Kind::Usage, is_told: false, missing_topic: None }
     }
 
     /// A call of the client failed; `what` says what was tried.
@@ -52,6 +60,46 @@ impl CliError {
         if code.is_error() { Err(Self::refused(what, code, message)) } else { Ok(()) }
     }
 
+    /// The cluster has no topic of this name.
+    pub fn no_topic(name: &str) -> Self {
+        let code = ErrorCode::UnknownTopicOrPartition;
+        let advice = advice(&ClientError::kafka(code));
+        Self::new(format!("there is no topic {name} ({}){advice}", code.name())).missing_topic(name)
+    }
+
+    /// A call about one topic failed.
+    pub fn of_topic(name: &str, error: &ClientError) -> Self {
+        match error {
+            ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => Self::no_topic(name),
+            error => Self::call(format!("topic {name}"), error),
+        }
+    }
+
+    /// Marks an error that says in its own words that the cluster lacks this topic.
+    #[must_use]
+    pub fn missing_topic(self, name: &str) -> Self {
+        Self { missing_topic: Some(name.to_owned()), ..self }
+    }
+
+    /// If a topic is missing, suggests the nearest of those that this client may see.
+    pub async fn with_nearest_topic(mut self, cluster: &Client) -> Self {
+        let Some(name) = self.missing_topic.take() else { return self };
+        let Ok(Ok(all)) = tokio::time::timeout(NAMES_WAIT_MAX, cluster.refresh(None)).await else {
+            return self;
+        };
+        self.suggesting(&name, all.topics.iter().filter_map(|topic| topic.name.as_deref()))
+    }
+
+    /// Suggests in the second line the known name that is nearest to a misspelt one, if any is near.
+    #[must_use]
+    pub fn suggesting<'a>(mut self, name: &str, known: impl Iterator<Item = &'a str>) -> Self {
+        if let Some(meant) = nearest(name, known.filter(|known| *known != name)) {
+            let at = self.message.find('\n').unwrap_or(self.message.len());
+            self.message.insert_str(at, &format!("\n  did you mean {meant}?"));
+        }
+        self
+    }
+
     /// What was tried, in front of the message.
     #[must_use]
     pub fn context(mut self, what: impl fmt::Display) -> Self {
@@ -65,9 +113,14 @@ impl CliError {
         Self { is_told: true, ..self }
     }
 
+    /// Whether nobody reads standard output any more.
+    pub fn is_unread(&self) -> bool {
+        self.kind == Kind::Unread
+    }
+
     /// Whether there is nothing to tell.
     pub fn is_quiet(&self) -> bool {
-        self.is_told || self.kind == Kind::Unread
+        self.is_told || self.is_unread()
     }
 
     /// How the process ends.
@@ -84,7 +137,7 @@ impl From<io::Error> for CliError {
     /// Of standard output; files are told of by name.
     fn from(error: io::Error) -> Self {
         let kind = if error.kind() == io::ErrorKind::BrokenPipe { Kind::Unread } else { Kind::Failure };
-        Self { message: format!("standard output: {error}"), kind, is_told: false }
+        Self { message: format!("standard output: {error}"), kind, is_told: false, missing_topic: None }
     }
 }
 

@@ -193,10 +193,10 @@ pub(crate) async fn places_of(cluster: &Client, topic: &str) -> Result<Vec<Place
 
 /// A topic of dead letters.
 pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>, CliError> {
-    cluster.topic(topic).await.map_err(|error| match error {
+    crate::client::named_topic(cluster, topic).await.map_err(|error| match error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(
             "there is no topic {topic}: the first dead-letter record creates it\n  `highwater dlq list` shows which groups have a dead-letter queue"
-        )),
+        )).missing_topic(topic),
         error => CliError::call(format!("topic {topic}"), &error),
     })
 }

@@ -92,9 +92,7 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
         return Err(unreadable());
     };
     if let Some(name) = names.iter().find(|name| status.topics.iter().all(|topic| topic.name != **name)) {
-        return Err(CliError::new(format!(
-            "there is no topic {name}\n  `highwater topic list` shows the topics"
-        )));
+        return Err(CliError::no_topic(name));
     }
     status.retain_topics(|topic| names.is_empty() || names.iter().any(|name| name == topic));
     Ok(status)

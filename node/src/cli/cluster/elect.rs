@@ -157,9 +157,7 @@ async fn wanted(client: &Client, scopes: &[Scope]) -> Result<Vec<Partition>, Cli
             partitions.iter().any(|p| p.topic == *topic && index.is_none_or(|index| p.index == *index))
         };
         if !has(None) {
-            return Err(CliError::new(format!(
-                "there is no topic {topic}\n  `highwater topic list` shows what there is"
-            )));
+            return Err(CliError::no_topic(topic));
         }
         if let Some(index) = indexes.iter().find(|index| !has(Some(index))) {
             return Err(CliError::usage(format!("topic {topic} has no partition {index}")));

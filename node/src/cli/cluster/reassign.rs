@@ -11,7 +11,6 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_core::sorted::SortedSet;
-use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;
@@ -265,7 +264,7 @@ async fn plan_moves(
     placement: &mut Placement,
 ) -> Result<(Vec<Move>, Vec<Place>), CliError> {
     if let Some(name) = args.topics.iter().find(|name| placement.target(name, 0).is_none()) {
-        return Err(CliError::refused(format!("topic {name}"), ErrorCode::UnknownTopicOrPartition, None));
+        return Err(CliError::no_topic(name));
     }
     let mut to = usable(client, &[]).await?;
     if !args.to.is_empty() {

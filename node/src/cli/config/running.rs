@@ -124,6 +124,14 @@ impl From<&WhoseArgs> for Whose {
 }
 
 impl Whose {
+    /// Fails if the code says that there is no such topic.
+    fn check_known(&self, code: ErrorCode) -> Result<(), CliError> {
+        match (self, code) {
+            (Self::Topic(name), ErrorCode::UnknownTopicOrPartition) => Err(CliError::no_topic(name)),
+            _ => Ok(()),
+        }
+    }
+
     fn resource(&self) -> (i8, String) {
         match self {
             Self::AllBrokers => (BROKER, String::new()),
@@ -196,6 +204,7 @@ fn change(
         let resources = vec![alter::resource(kind, name, changes.clone())];
         let answers = alter::alter(&client, &what, resources, dry_run).await?;
         if let Some(refused) = answers.into_iter().find(|answer| answer.error_code.is_error()) {
+            whose.check_known(refused.error_code)?;
             let error = CliError::refused(what, refused.error_code, refused.error_message);
             return Err(CliError::new(format!("{error}{}", advice(whose, &changes, refused.error_code))));
         }
@@ -354,6 +363,7 @@ async fn describe_one(
     let what = format!("the settings of {whose} cannot be read");
     let answer = client.send_to(at, &request).await.map_err(|error| CliError::call(&what, &error))?;
     let result = answer.results.into_iter().next().unwrap_or_default();
+    whose.check_known(result.error_code)?;
     match result.error_code.is_error() {
         true => Err(CliError::refused(what, result.error_code, result.error_message)),
         false => Ok(result.configs),

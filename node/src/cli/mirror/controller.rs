@@ -154,7 +154,8 @@ fn of_scope(answer: Answer, scope: &Scope) -> Result<MirrorStatus, CliError> {
         return Err(CliError::new(format!(
             "the mirror {0} has no topic '{name}'\n  `highwater mirror status {0}` shows its topics",
             scope.mirror
-        )));
+        ))
+        .suggesting(name, status.topics.iter().map(|topic| topic.name.as_str())));
     }
     if !scope.topics.is_empty() {
         status.topics.retain(|topic| scope.topics.contains(&topic.name));

@@ -148,7 +148,10 @@ impl Source {
                 deleted.len()
             )));
         }
-        let (id, _) = deleted.first().copied().or(all.first()).ok_or_else(lacks)?;
+        let Some((id, _)) = deleted.first().copied().or(all.first()) else {
+            let newest = self.backup(at).await.map_err(|_| lacks())?;
+            return Err(lacks().suggesting(name, newest.backup.image.topics().map(|topic| &*topic.name)));
+        };
         let is_wanted = |found: TopicId| found == *id;
         let found =
             self.ask(&what, restore::deleted_topic(&*self.store, &names, at, name, &is_wanted)).await?;

@@ -33,10 +33,10 @@ pub(super) fn run(command: &TxnCommand, output: Output) -> Result<(), CliError> 
 
 /// The partitions of some topics, or of all.
 async fn places(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<Place>, CliError> {
-    let metadata = cluster
-        .refresh(topics)
-        .await
-        .map_err(|error| CliError::call("partitions cannot be listed", &error))?;
+    let metadata = cluster.refresh(topics).await.map_err(|error| match topics {
+        Some([name]) => CliError::of_topic(name, &error),
+        _ => CliError::call("partitions cannot be listed", &error),
+    })?;
     let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)));
     Ok(named
         .flat_map(|(name, partitions)| partitions.iter().map(|at| Place::new(name, at.partition_index)))
