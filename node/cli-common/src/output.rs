@@ -25,8 +25,19 @@ impl Output {
         self.is_json
     }
 
-    /// Prints one document, or the text that `human` makes of it.
+    /// Prints one document, or the text that `human` makes of it. If the reader has left, as after `| head`, the command goes on:
+    /// the rest of its work and its exit code must not depend on that.
     pub fn print<T: Serialize>(self, document: &T, human: impl FnOnce(&T) -> String) -> Result<(), CliError> {
+        self.print_or_end(document, human)
+            .or_else(|error| if error.is_unread() { Ok(()) } else { Err(error) })
+    }
+
+    /// The same for a command that would run for ever. It ends quietly if the reader has left.
+    pub fn print_or_end<T: Serialize>(
+        self,
+        document: &T,
+        human: impl FnOnce(&T) -> String,
+    ) -> Result<(), CliError> {
         let mut out = io::stdout().lock();
         if self.is_json {
             json_line(&mut out, document)?;

@@ -111,7 +111,7 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     let demo = Arc::new(Demo { city, nodes, traffic, orders, leaders: Mutex::default() });
     let _end = Ending(demo.clone());
     let page = format!("http://{}/", web::serve(demo.clone(), wish).await?);
-    output.print(&Ready { page, bootstrap }, |ready| {
+    output.print_or_end(&Ready { page, bootstrap }, |ready| {
         format!("ready page={} bootstrap={}\n", ready.page, ready.bootstrap)
     })?;
     note("open that address in a browser; Ctrl-C ends the demo and leaves nothing");

@@ -70,7 +70,7 @@ async fn show(args: &DescribeArgs, cluster: &Client, output: Output) -> Result<(
     for group in &args.groups {
         groups.push(describe(cluster, group).await?);
     }
-    output.print(&Description { groups }, |description| {
+    output.print_or_end(&Description { groups }, |description| {
         let texts: Vec<_> = description.groups.iter().map(human).collect();
         texts.join("\n")
     })
