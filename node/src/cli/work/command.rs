@@ -16,6 +16,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 /// The exit code with which a command asks for a later try: `EX_TEMPFAIL` of sysexits.
 const COMES_AGAIN: i32 = 75;
+/// How the C libraries of Linux and macOS word ENOSPC.
+const DISK_FULL: &str = "No space left on device";
 /// The exit codes of a shell that does not find a program, or may not run it.
 const LACKS_PROGRAM: [i32; 2] = [127, 126];
 /// The exit code of a shell whose program was killed: 128 and the signal's number.
@@ -66,7 +68,7 @@ impl std::fmt::Display for Failure {
 pub(super) enum Hindrance {
     /// It was not started.
     Unstarted(String),
-    /// It was, and then lacked a program, or was ended from outside.
+    /// It was, and then lacked a program or disk space, or was ended from outside.
     Interrupted(String),
 }
 
@@ -122,6 +124,13 @@ impl Job {
             Some(why) => {
                 let last = last_words.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
                 CommandResult::Hindered(Hindrance::Interrupted(format!("{} {why}{last}", self.program)))
+            }
+            // No exit code tells of a full disk, at which one record after the other would be given up.
+            None if last_words.lines().last().is_some_and(|line| line.contains(DISK_FULL)) => {
+                CommandResult::Hindered(Hindrance::Interrupted(format!(
+                    "{} cannot write: {DISK_FULL}",
+                    self.program
+                )))
             }
             None => CommandResult::Failed(Failure { ended, last_words }),
         }

@@ -17,8 +17,10 @@ use crew::Crew;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
-use highwater_client::AcknowledgeType;
+use highwater_client::{AcknowledgeType, ClientError};
+use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
+use highwater_report::client::{Client, named_topic};
 use serde::Serialize;
 use shift::Shift;
 use std::fmt;
@@ -37,7 +39,7 @@ Its exit code says what becomes of the record:
   126, 127  the command lacks a program, as shells say it
   other     it comes again later, or is given up with --reject
 
-A command that cannot start, lacks a program, or is killed from outside or for lack of memory has not failed at its \
+A command that cannot start, lacks a program or disk space, or is killed from outside or for lack of memory has not failed at its \
 record. It is tried again for a minute. If no other command works in that time, `highwater work` ends with an error and \
 gives the records back.
 
@@ -108,8 +110,7 @@ impl fmt::Display for Worked {
 pub(super) fn run(args: &WorkArgs, output: Output) -> Result<(), CliError> {
     let job = Job::new(&args.command)?;
     args.connect.run(|cluster| async move {
-        let topic = cluster.topic(&args.topic).await;
-        topic.map_err(|error| CliError::call(format!("topic {}", args.topic), &error))?;
+        wait_for_topic(&cluster, &args.topic).await?;
         if args.from_beginning {
             // Counts until the group has read something.
             set_group_settings(&cluster, &args.group, &[("share.auto.offset.reset", "earliest")]).await?;
@@ -119,11 +120,21 @@ pub(super) fn run(args: &WorkArgs, output: Output) -> Result<(), CliError> {
         let crew = Crew::new(job, args.workers as usize)?;
         let mut worked = Worked::default();
         let outcome = Shift::begin(args, cluster, crew, attempts, &mut worked)?.work().await;
-        match output.is_json() {
-            true => output.print(&worked, |_| String::new())?,
-            // What the commands print is the result.
-            false => note(&worked),
+        if output.is_json() {
+            return outcome.and(output.print(&worked, |_| String::new()));
         }
+        // What the commands print is the result.
+        note(&worked);
         outcome
     })
+}
+
+/// A service may start before its topic is created.
+async fn wait_for_topic(cluster: &Client, name: &str) -> Result<(), CliError> {
+    let mut topic = named_topic(cluster, name).await;
+    if matches!(topic, Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _))) {
+        note(CliError::no_topic(name).with_nearest_topic(cluster).await.context("waiting"));
+        topic = cluster.topic(name).await;
+    }
+    topic.map(drop).map_err(|error| CliError::of_topic(name, &error))
 }
