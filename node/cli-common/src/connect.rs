@@ -1,6 +1,7 @@
 //! How commands reach a broker.
 
 use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
+use crate::dev_cluster;
 use crate::output::note;
 use crate::waiting::{Rarely, tell_waits};
 use clap::Args;
@@ -29,6 +30,8 @@ pub struct ConnectArgs {
     /// Read once, because the file may be a pipe.
     #[arg(skip)]
     settings: OnceCell<ConfigMap>,
+    #[arg(skip)]
+    dev_nodes: OnceCell<Option<String>>,
 }
 
 impl ConnectArgs {
@@ -44,9 +47,13 @@ impl ConnectArgs {
         Ok(self.settings.get_or_init(|| settings))
     }
 
-    /// The brokers that are asked first.
+    /// The brokers that are asked first. Without the flag, the first node of `highwater dev` stands for all its nodes.
     pub fn bootstrap(&self) -> Result<&str, CliError> {
-        Ok(&self.settings()?[BOOTSTRAP])
+        let named = &self.settings()?[BOOTSTRAP];
+        if self.has_bootstrap_flag() {
+            return Ok(named);
+        }
+        Ok(self.dev_nodes.get_or_init(|| dev_cluster::addresses_behind(named)).as_ref().unwrap_or(named))
     }
 
     /// Whether the command line itself names the brokers.
@@ -87,7 +94,10 @@ impl ConnectArgs {
             let cluster = reach_within(patience, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
             tokio::select! {
                 biased;
-                done = work(cluster.clone()) => done,
+                done = work(cluster.clone()) => match done {
+                    Ok(()) => Ok(()),
+                    Err(error) => Err(error.with_nearest_topic(&cluster).await),
+                },
                 () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
             }
         })

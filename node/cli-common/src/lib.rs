@@ -8,11 +8,12 @@
 pub mod alter;
 pub mod client_settings;
 pub mod connect;
+pub mod dev_cluster;
 pub mod escapes;
 pub mod hangup;
 pub mod output;
 pub mod registry;
-pub mod topic_configs;
 pub mod waiting;
 
+pub use highwater_report::topics::settings as topic_configs;
 pub use output::Output;

@@ -3,7 +3,7 @@
 //! ```text
 //! DIR/dev.json      how the cluster was started, for `dev-node start`
 //! DIR/1/data        a node's data directory
-//! DIR/1/pid, start  its process, and when that began: a process id alone may be somebody else's by now
+//! DIR/1/pid         its process, which holds a lock on this file while it lives
 //! DIR/1/out, log    what it prints, and its log
 //! ```
 
@@ -166,7 +166,8 @@ impl Layout {
         Ok(words)
     }
 
-    /// Three replicas of which two must have a record, as far as there are nodes, and a schema registry, where nothing else is said.
+    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry and a web UI that acts,
+    /// where nothing else is said.
     fn defaults(&self) -> Result<Vec<String>, CliError> {
         let mut loader = Loader::new();
         if let Some(config) = &self.config {
@@ -191,6 +192,10 @@ impl Layout {
         let mut settings: Vec<String> = unsaid.map(|(name, value)| format!("{name}={value}")).collect();
         if !said.contains_key("highwater.schemas.listener") {
             settings.push(format!("highwater.schemas.listener={HOST}:0"));
+        }
+        if !said.contains_key("highwater.admin.write") && std::env::var_os("HIGHWATER_ADMIN_WRITE").is_none()
+        {
+            settings.push("highwater.admin.write=true".to_owned());
         }
         Ok(settings)
     }

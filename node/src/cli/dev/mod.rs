@@ -16,6 +16,7 @@ use clap::Args;
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::block_on;
+use highwater_cli_common::dev_cluster::DATA_DIR;
 use highwater_cli_common::hangup::Hangup;
 use highwater_cli_common::output::note;
 use highwater_report::CliError;
@@ -47,7 +48,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set \
 say otherwise. Nodes talk to each other a hundred ports above those for clients. Each node serves the schema \
-registry; the ready line says where. Ctrl-C stops all in good order, \
+registry; the ready line says where. The web UI may change things, unless highwater.admin.write=false. \
+Ctrl-C stops all in good order, \
 a second one at once. A node that dies stays dead: `highwater dev-node start` starts it again.")]
 pub(super) struct DevArgs {
     /// How many nodes
@@ -57,7 +59,7 @@ pub(super) struct DevArgs {
     #[arg(long, default_value_t = 9092, value_parser = clap::value_parser!(u16).range(1..=65_400))]
     port: u16,
     /// Where all nodes have their data
-    #[arg(long, value_name = "DIR", default_value = verbs::DATA_DIR)]
+    #[arg(long, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
     /// Settings of all nodes under Kafka's names: `.properties`, or `.toml`
     #[arg(long, value_name = "FILE")]
@@ -178,7 +180,7 @@ impl Dev {
         let schemas = self.nodes.iter().find_map(NodeProcess::schemas);
         let ready =
             Ready { bootstrap: self.layout.bootstrap(), nodes: *nodes, data_dir: dir.clone(), page, schemas };
-        output.print(&ready, |ready| {
+        output.print_or_end(&ready, |ready| {
             let Ready { bootstrap, nodes, data_dir, page, schemas } = ready;
             let page = page.as_ref().map(|page| format!(" page={page}")).unwrap_or_default();
             // The directory stays last: it may hold spaces.

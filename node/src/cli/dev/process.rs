@@ -2,12 +2,13 @@
 
 use super::layout::Layout;
 use highwater_broker::runtime::os::{self, ProcessSignal};
+use highwater_cli_common::dev_cluster;
 use highwater_report::CliError;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 /// How often a process is looked at while somebody waits for it.
@@ -34,6 +35,11 @@ impl NodeProcess {
 
     /// The node's process, if it runs (or is paused).
     pub(in crate::cli) fn running(&self) -> Option<Pid> {
+        dev_cluster::process(&self.place).map(Pid).or_else(|| self.of_earlier_release())
+    }
+
+    /// Earlier releases took no lock. They noted when the process began, which only Linux tells.
+    fn of_earlier_release(&self) -> Option<Pid> {
         let pid: u32 = read(&self.place.join("pid"))?.parse().ok()?;
         let began: u64 = read(&self.place.join("start"))?.parse().ok()?;
         (began_at(pid)? == began).then_some(Pid(pid))
@@ -44,25 +50,33 @@ impl NodeProcess {
         let failed = |error: io::Error| CliError::new(format!("node {} cannot be started: {error}", self.id));
         let binary = std::env::current_exe().map_err(failed)?;
         // From here on nobody takes what the process before has said for this one's.
-        match std::fs::remove_file(self.place.join("pid")) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
+        for name in ["pid", "start"] {
+            match std::fs::remove_file(self.place.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+                _ => {}
+            }
         }
         let out = File::create(self.place.join("out")).map_err(failed)?;
         let log = File::options().append(true).create(true).open(self.place.join("log")).map_err(failed)?;
-        let child = Command::new(binary)
-            .args(layout.serve_arguments(self.id)?)
-            .stdin(Stdio::null())
-            .stdout(out)
-            .stderr(log)
-            // Ctrl-C is for the command that started it, which stops the nodes in good order.
-            .process_group(0)
-            .spawn()
-            .map_err(failed)?;
-        let began = began_at(child.id()).unwrap_or(0);
-        write(&self.place.join("start"), &began.to_string()).map_err(failed)?;
-        write(&self.place.join("pid"), &child.id().to_string()).map_err(failed)?;
-        Ok(child)
+        let mut command = Command::new(binary);
+        // Ctrl-C is for the command that started it, which stops the nodes in good order.
+        command.args(layout.serve_arguments(self.id)?).stdout(out).stderr(log).process_group(0);
+        self.spawn_with_lock(command).map_err(failed)
+    }
+
+    /// The process inherits the locked file with its id as standard input, which a node never reads or closes.
+    fn spawn_with_lock(&self, mut command: Command) -> io::Result<Child> {
+        let unfinished = self.place.join("pid.new");
+        let mut file = File::create(&unfinished)?;
+        file.try_lock()?;
+        let mut child = command.stdin(file.try_clone()?).spawn()?;
+        let noted = writeln!(file, "{}", child.id())
+            .and_then(|()| std::fs::rename(unfinished, self.place.join("pid")));
+        if noted.is_err() {
+            // Nobody could find it to stop it.
+            child.kill()?;
+        }
+        noted.map(|()| child)
     }
 
     /// Whether this process was the last that was started here.
@@ -72,7 +86,7 @@ impl NodeProcess {
 
     /// Whether the node has said that it is ready since it was started.
     pub(in crate::cli) fn is_ready(&self) -> bool {
-        read(&self.place.join("out")).is_some_and(|text| text.starts_with("ready"))
+        dev_cluster::is_ready(&self.place)
     }
 
     /// Where its page is, as it said when it was ready.
@@ -125,10 +139,6 @@ fn read(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
 
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    std::fs::write(path, format!("{text}\n"))
-}
-
 /// When a live process began, in the system's own count; `None` for one that is gone, or waits to be buried.
 fn began_at(pid: u32) -> Option<u64> {
     life(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
@@ -155,29 +165,30 @@ mod tests {
         (dir, NodeProcess { id: 1, place })
     }
 
+    #[cfg(target_os = "linux")]
     #[test]
-    fn a_process_is_the_nodes_only_if_it_began_when_the_node_did() {
+    fn a_process_of_an_earlier_release_is_the_nodes_only_if_it_began_when_the_node_did() {
         let (_dir, node) = place();
         assert_eq!(node.running(), None);
         let me = std::process::id();
-        write(&node.place.join("pid"), &me.to_string()).unwrap();
-        write(&node.place.join("start"), &began_at(me).unwrap().to_string()).unwrap();
+        std::fs::write(node.place.join("pid"), me.to_string()).unwrap();
+        std::fs::write(node.place.join("start"), began_at(me).unwrap().to_string()).unwrap();
         assert_eq!(node.running(), Some(Pid(me)));
         assert!(node.is_newest(me) && !node.is_newest(me + 1));
-        write(&node.place.join("start"), "1").unwrap();
+        std::fs::write(node.place.join("start"), "1").unwrap();
         assert_eq!(node.running(), None, "somebody else's by now");
     }
 
     #[test]
     fn a_dead_child_is_gone_before_it_is_buried() {
-        let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
-        assert!(began_at(child.id()).is_some());
+        let (_dir, node) = place();
+        let mut command = Command::new("sleep");
+        command.arg("1000");
+        let mut child = node.spawn_with_lock(command).unwrap();
+        let pid = Pid(child.id());
+        assert_eq!(node.running(), Some(pid));
         child.kill().unwrap();
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while began_at(child.id()).is_some() {
-            assert!(Instant::now() < deadline);
-            std::thread::sleep(LOOK_INTERVAL);
-        }
+        assert!(node.wait_gone(pid, Duration::from_secs(60)));
         child.wait().unwrap();
     }
 

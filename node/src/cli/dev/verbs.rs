@@ -1,5 +1,5 @@
 //! `highwater dev-node`: what can be done to one node of a local cluster. Each verb succeeds where nothing is left
-//! to do, and acts only on processes that the directory names and that began when it says.
+//! to do, and acts only on processes that hold the lock on their file in the directory.
 
 use super::layout::Layout;
 use super::process::{NodeProcess, Pid};
@@ -8,15 +8,14 @@ use clap::{Args, Subcommand};
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::block_on;
+use highwater_cli_common::dev_cluster::DATA_DIR;
 use highwater_cli_common::output::note;
+use highwater_core::sorted::SortedSet;
 use highwater_report::CliError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-/// Where a local cluster is if nothing is said.
-pub(super) const DATA_DIR: &str = "highwater-dev";
 
 /// How long a killed process may take to be gone.
 const KILL_MAX: Duration = Duration::from_secs(10);
@@ -28,6 +27,8 @@ const START_MAX: Duration = Duration::from_secs(90);
 const BEGIN_MAX: Duration = Duration::from_secs(2);
 /// How long a leader is looked for.
 const LEADER_MAX: Duration = Duration::from_secs(30);
+/// How long all nodes may lack a topic that was just created.
+const UNKNOWN_MAX: Duration = Duration::from_secs(2);
 /// How long a restarted node may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
@@ -218,17 +219,24 @@ fn tell_running(node: &NodeProcess, signal: ProcessSignal) -> Result<(), CliErro
 
 /// Asks the nodes in turn until one of them knows a leader.
 async fn leader(layout: &Layout, topic: &str, partition: i32) -> Result<i32, CliError> {
-    let deadline = Instant::now() + LEADER_MAX;
+    let begun = Instant::now();
+    let mut names: SortedSet<String> = SortedSet::new();
     loop {
         for id in layout.ids().filter(|id| NodeProcess::of(layout, *id).running().is_some()) {
-            let Ok(answer) = view::metadata(layout, id, Some(&[topic])).await else { continue };
-            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let Ok(answer) = view::metadata(layout, id, None).await else { continue };
+            names.extend(answer.topics.iter().filter_map(|known| known.name.clone()));
+            let named = answer.topics.iter().filter(|known| known.name.as_deref() == Some(topic));
+            let partitions = named.flat_map(|topic| &topic.partitions);
             let mut led = partitions.filter(|p| p.partition_index == partition && p.leader_id >= 0);
             if let Some(found) = led.next() {
                 return Ok(found.leader_id);
             }
         }
-        if Instant::now() >= deadline {
+        let is_unknown = !names.is_empty() && !names.contains(topic);
+        if is_unknown && begun.elapsed() >= UNKNOWN_MAX {
+            return Err(CliError::no_topic(topic).suggesting(topic, names.iter().map(String::as_str)));
+        }
+        if begun.elapsed() >= LEADER_MAX {
             return Err(CliError::new(format!("no node knows a leader of {topic}-{partition}")));
         }
         sleep(LOOK_INTERVAL).await;

@@ -41,8 +41,7 @@ fn paste(page: &str) -> String {
     let commands = commands
         .replace("highwater serve", &format!("highwater serve --listen 127.0.0.1:{port}"))
         .replace("highwater dev ", &format!("highwater dev --port {port} "))
-        .replace("--schemas 127.0.0.1:8081", "--schemas 127.0.0.1:0")
-        .replace("127.0.0.1:9093", &format!("127.0.0.1:{}", port + 1));
+        .replace("--schemas 127.0.0.1:8081", "--schemas 127.0.0.1:0");
     let programs = Path::new(BINARY).parent().expect("a program lies in a directory");
     let path = std::env::var("PATH").unwrap_or_default();
     let ran = Command::new("bash")
