@@ -8,6 +8,7 @@ mod config;
 mod demo;
 mod dev;
 mod dlq;
+mod early_flags;
 mod first_users;
 mod format;
 mod group;
@@ -31,7 +32,7 @@ mod work;
 pub use highwater_cli_common::Output;
 pub use highwater_report::CliError;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use highwater_cli_common::output;
 use highwater_cli_records::{bench, consume, produce};
 use std::process::ExitCode;
@@ -53,7 +54,8 @@ use std::process::ExitCode;
   highwater cluster nodes
   highwater log verify highwater-data
 
-Commands ask the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092.
+Commands ask the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092. The flag may also stand before the command.
+Without it, if that broker is node 1 of ./highwater-dev, they ask the other nodes, too.
 For TLS and SASL they take Kafka's client.properties by --config, or HIGHWATER_SECURITY_PROTOCOL and its kin.
 Exit codes: 0 success, 1 failure, 2 wrong flags or settings.")]
 pub struct Cli {
@@ -142,8 +144,11 @@ impl Cli {
     /// Reads the command line of this process, or ends it with what is wrong.
     pub fn of_process() -> Self {
         let words: Vec<_> = std::env::args_os().collect();
-        Self::try_parse_from(habits::translate(words.clone()))
-            .unwrap_or_else(|error| habits::explain(error, &words).exit())
+        Self::try_parse_from(habits::translate(words.clone())).unwrap_or_else(|_| {
+            let words = early_flags::behind_subcommand(&Self::command(), words);
+            Self::try_parse_from(habits::translate(words.clone()))
+                .unwrap_or_else(|error| habits::explain(error, &words).exit())
+        })
     }
 }
 
@@ -197,7 +202,6 @@ pub fn run(cli: &Cli) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_flags_contradict_each_other_nowhere() {
