@@ -7,7 +7,6 @@ use highwater_core::batch::Header;
 use highwater_registry_client::{DecodedRecord, Part};
 use highwater_report::datetime;
 use highwater_report::record::RecordJson;
-use serde::Serialize;
 use std::io::{self, Write};
 use std::str::FromStr;
 
@@ -154,18 +153,10 @@ pub(super) fn write_json(
     record: &ConsumedRecord,
     decoded: &DecodedRecord,
 ) -> io::Result<()> {
-    #[derive(Serialize)]
-    struct WithSchemas<'a> {
-        #[serde(flatten)]
-        record: RecordJson<'a>,
-        #[serde(flatten)]
-        decoded: &'a DecodedRecord,
-    }
-    let record = RecordJson::new(record);
     if decoded.key.is_none() && decoded.value.is_none() {
-        Ok(serde_json::to_writer(out, &record)?)
+        Ok(serde_json::to_writer(out, &RecordJson::new(record))?)
     } else {
-        Ok(serde_json::to_writer(out, &WithSchemas { record, decoded })?)
+        Ok(serde_json::to_writer(out, &decoded.beside(record))?)
     }
 }
 

@@ -1,32 +1,33 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
 mod format;
+mod printer;
+mod reading;
 mod schemas;
+mod selection;
 
 use clap::Args;
 use format::Format;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::hangup::Hangup;
 use highwater_cli_common::output::note;
-use highwater_cli_common::registry::{Decoding, RegistryArgs};
-use highwater_cli_common::waiting::Rarely;
-use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
+use highwater_cli_common::registry::RegistryArgs;
+use highwater_cli_common::waiting::listed;
+use highwater_client::{Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
-use highwater_host::os;
-use highwater_registry_client::{DecodedRecord, Decoder};
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route};
+use highwater_report::groups::committed;
 use highwater_report::offsets::{self, Place};
-use highwater_report::start::{self, From};
-use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use highwater_report::sought::Filter;
+use highwater_report::start::{self, From, Until};
+use printer::Printer;
+use reading::{Reading, Span};
+use selection::Selection;
+use std::time::Duration;
 
 /// Flags of `highwater consume`.
 #[derive(Debug, Args)]
@@ -39,6 +40,12 @@ use std::time::{Duration, Instant};
   highwater consume orders --group billing --from earliest --count 100
       reads as a member of a group, and commits the offsets of what it printed
   highwater consume orders --from '1h ago' --json | jq .value
+  highwater consume orders --from '2h ago' --until '1h ago' --where customer.city=Paris
+  highwater consume orders --isolation-level read_committed --json >orders.jsonl
+      dumps the topic; `highwater produce --from-json` loads it
+
+If the output fails or its reader leaves, a group gets the records since its last commit again. To take exactly N records, use \
+--count N instead of `| head`.
 
 --format takes %t topic, %p partition, %o offset, %T timestamp in ms, %D date and time, %k key, %v or %s value, %h headers, \
 %K length of the key, %S length of the value (-1: null), %R the same as 4 bytes, %% a percent sign, and \\n \\t \\r \\0 \\\\ \\xNN. \
@@ -56,13 +63,16 @@ pub struct ConsumeArgs {
     /// --follow]
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<From>,
+    /// Stop in each partition before this offset, or before the first record of this time or later
+    #[arg(long, value_name = "WHERE", conflicts_with = "follow")]
+    until: Option<Until>,
     /// Begin N records before the end of each partition
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "group"])]
     tail: Option<u32>,
     /// Wait for more records at the end
     #[arg(short, long)]
     follow: bool,
-    /// Exit after N records
+    /// Exit after printing N records
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Read only these partitions
@@ -80,12 +90,14 @@ pub struct ConsumeArgs {
     /// Print each record in this format
     #[arg(long, value_name = "FORMAT", default_value = "%v\\n")]
     format: Format,
-    /// Print keys and values as they are stored, also those that name a schema
+    /// Print and filter keys and values as they are stored, also those that name a schema
     #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
     raw: bool,
     /// Print keys and values that name a schema as JSON, wherever the output goes
     #[arg(long)]
     decode: bool,
+    #[command(flatten)]
+    filter: Filter,
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
@@ -100,62 +112,92 @@ pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
              `highwater group reset-offsets` moves a group to an offset or a time",
         ));
     }
+    if args.group.is_some() && !args.filter.is_empty() {
+        return Err(CliError::usage(
+            "with a filter, the group would commit records that were not printed\n  \
+             filter without --group; --from says where to begin",
+        ));
+    }
     args.connect.run(|cluster| async move { consume(args, output, cluster).await })
 }
 
 async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<(), CliError> {
-    let is_terminal = io::stdout().is_terminal();
-    let decoding =
-        schemas::decoding(args, &cluster, is_terminal || output.is_json() || args.format.is_json())?;
+    let printer = Printer::new(&args.format, output)?;
+    let selection = Selection::new(args, &cluster, printer.is_for_reading())?;
     let places = places(args, &cluster).await?;
-    let is_committed_only = args.isolation_level == "read_committed";
-    let mut ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
-    if is_committed_only {
-        let stable =
-            offsets::list_readable(&cluster, &places, offsets::LATEST, Isolation::ReadCommitted).await?;
-        if let Some((place, at)) =
-            stable.iter().find(|(place, at)| ends.get(*place).is_some_and(|end| *at < end))
-        {
+    let ends = ends(args, &places, &cluster).await?;
+    let mut span =
+        Span { begins: SortedMap::new(), ends: if args.follow { None } else { Some(by_lane(&ends)) } };
+    let consumer = if let Some(group) = &args.group {
+        tell_deleted(group, &places, &cluster).await;
+        join(args, group, cluster)
+    } else {
+        let begins = start::begins(args.begin(), &places, &ends, &cluster, &|text| note(text)).await?;
+        span.begins = by_lane(&begins);
+        // Other partitions show all that comes, even if their log is truncated or their topic is created anew.
+        let present = by_lane(&ends);
+        span.begins.retain(|lane, begin| present.get(lane).is_some_and(|end| *begin > *end));
+        assign(args, &begins, &ends, cluster)
+    };
+    let consumer = if args.is_committed_only() { consumer.read_committed() } else { consumer };
+    Reading::new(args, consumer, span, selection, printer).run().await
+}
+
+impl ConsumeArgs {
+    fn is_committed_only(&self) -> bool {
+        self.isolation_level == "read_committed"
+    }
+
+    fn begin(&self) -> From {
+        match (self.tail, self.from) {
+            (Some(tail), _) => From::BeforeEnd(i64::from(tail)),
+            (None, Some(from)) => from,
+            (None, None) if self.follow => From::Latest,
+            (None, None) => From::Earliest,
+        }
+    }
+}
+
+/// The offset behind the last record that is wanted and can be read now.
+async fn ends(
+    args: &ConsumeArgs,
+    places: &[Place],
+    cluster: &Client,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    let mut ends = offsets::list(cluster, places, offsets::LATEST).await?;
+    if let Some(until) = args.until {
+        ends = start::ends(until, places, &ends, cluster).await?;
+    }
+    if args.is_committed_only() {
+        let mut held =
+            offsets::list_readable(cluster, places, offsets::LATEST, Isolation::ReadCommitted).await?;
+        held.retain(|place, stable| ends.get(place).is_some_and(|end| *stable < *end));
+        if let Some((place, at)) = held.iter().next() {
             note(format!("an open transaction holds {place} at offset {at}; `highwater txn list` shows it"));
         }
-        ends = stable;
+        ends.extend(held);
     }
-    let consumer = match &args.group {
-        Some(group) => join(args, group, cluster),
-        None => assign(args, &places, &ends, cluster).await?,
-    };
-    let ends = ends.into_iter().map(|(place, end)| (lane(&place), Offset(end)));
-    let mut reading = Reading {
-        consumer: if is_committed_only { consumer.read_committed() } else { consumer },
-        ends: if args.follow { None } else { Some(ends.collect()) },
-        left: args.count.unwrap_or(u64::MAX),
-        printer: Printer {
-            format: &args.format,
-            is_json: output.is_json(),
-            is_terminal,
-            out: BufWriter::new(io::stdout()),
-        },
-        decoding,
-        interrupted: interrupted(),
-    };
-    let read = reading.run(args.group.is_some()).await;
-    if args.group.is_some() {
-        // What was printed is committed even if printing failed later on.
-        let closed = match reading.consumer.commit().await {
-            Ok(()) => reading.consumer.close().await,
-            Err(error) => Err(error),
-        };
-        read?;
-        return closed.map_err(|error| CliError::call("the group was not left in order", &error));
+    Ok(ends)
+}
+
+/// Names what was deleted before the group has read it. If that cannot be asked, reading says why.
+async fn tell_deleted(group: &str, places: &[Place], cluster: &Client) {
+    let Ok(committed) = committed::offsets_in_known_topics(cluster, group).await else { return };
+    let Ok(starts) = offsets::list(cluster, places, offsets::EARLIEST).await else { return };
+    let deleted = Vec::from_iter(starts.iter().filter_map(|(place, start)| {
+        let first = committed.get(place).filter(|offset| *offset < start)?;
+        Some(format!("offsets {first} to {} of {place}", start - 1))
+    }));
+    if !deleted.is_empty() {
+        note(format!("deleted before group {group} read them: {}", listed(&deleted)));
     }
-    read
 }
 
 /// The partitions that can be read, in order.
 async fn places(args: &ConsumeArgs, cluster: &Client) -> Result<Vec<Place>, CliError> {
     let mut places = Vec::new();
     for name in &args.topics {
-        let failed = |error| CliError::call(format!("topic {name}"), &error);
+        let failed = |error| CliError::of_topic(name, &error);
         cluster.refresh(Some(&[name])).await.map_err(failed)?;
         let topic = cluster.topic(name).await.map_err(failed)?;
         for wanted in &args.partition {
@@ -172,39 +214,29 @@ async fn places(args: &ConsumeArgs, cluster: &Client) -> Result<Vec<Place>, CliE
 }
 
 fn join(args: &ConsumeArgs, group: &str, cluster: Client) -> Consumer<Route> {
-    let reset = match args.from {
-        Some(From::Latest) => Reset::Latest,
-        Some(_) => Reset::Earliest,
-        None if args.follow => Reset::Latest,
-        None => Reset::Earliest,
-    };
+    let reset = if args.begin() == From::Latest { Reset::Latest } else { Reset::Earliest };
     // Committed is what was printed, not what was fetched.
     let options = options(args, reset);
     let membership =
         MembershipOptions { session_max: Duration::from_secs(10), ..MembershipOptions::of_group(group) };
     Consumer::subscribe(cluster, options, membership, args.topics.iter().cloned())
+        .when_out_of_range(Reset::Earliest)
 }
 
-async fn assign(
+fn assign(
     args: &ConsumeArgs,
-    places: &[Place],
+    begins: &SortedMap<Place, i64>,
     ends: &SortedMap<Place, i64>,
     cluster: Client,
-) -> Result<Consumer<Route>, CliError> {
-    let from = match (args.tail, args.from) {
-        (Some(tail), _) => From::BeforeEnd(i64::from(tail)),
-        (None, Some(from)) => from,
-        (None, None) => {
-            if args.follow {
-                From::Latest
-            } else {
-                From::Earliest
-            }
-        }
-    };
-    let begins = start::begins(from, places, ends, &cluster, &|text| note(text)).await?;
-    let lanes: Vec<_> = begins.iter().map(|(place, offset)| (lane(place), Some(Offset(*offset)))).collect();
-    Ok(Consumer::assign(cluster, options(args, Reset::Earliest), lanes))
+) -> Consumer<Route> {
+    // A broker refuses an offset that is still to come.
+    let readable = |place: &Place, begin: i64| ends.get(place).map_or(begin, |end| begin.min(*end));
+    let lanes = begins.iter().map(|(place, begin)| (lane(place), Some(Offset(readable(place, *begin)))));
+    Consumer::assign(cluster, options(args, Reset::Earliest), lanes)
+}
+
+fn by_lane(offsets: &SortedMap<Place, i64>) -> SortedMap<Lane, Offset> {
+    offsets.iter().map(|(place, offset)| (lane(place), Offset(*offset))).collect()
 }
 
 fn options(args: &ConsumeArgs, reset: Reset) -> ConsumerOptions {
@@ -213,155 +245,4 @@ fn options(args: &ConsumeArgs, reset: Reset) -> ConsumerOptions {
 
 fn lane(place: &Place) -> Lane {
     Lane { topic: place.topic.as_str().into(), partition: place.partition }
-}
-
-struct Reading<'a> {
-    consumer: Consumer<Route>,
-    /// Where to stop in each partition; `None` with `--follow`.
-    ends: Option<SortedMap<Lane, Offset>>,
-    left: u64,
-    printer: Printer<'a>,
-    decoding: Option<Decoding>,
-    interrupted: Arc<AtomicBool>,
-}
-
-impl Reading<'_> {
-    const COMMIT_EVERY: Duration = Duration::from_secs(1);
-    /// How long a member without any partition waits for one before it gives up.
-    const IDLE_MAX: Duration = Duration::from_secs(10);
-
-    async fn run(&mut self, in_group: bool) -> Result<(), CliError> {
-        let mut committed_at = Instant::now();
-        let mut assigned_at = Instant::now();
-        let mut rarely = Rarely::new();
-        while self.left > 0 && !self.interrupted.load(Relaxed) {
-            if self.is_at_end(in_group) {
-                break;
-            }
-            if os::has_lost_reader(io::stdout().as_fd()) {
-                // As `tail -f` does: the next record, which would fail to be printed, may never come.
-                return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
-            }
-            let records = self.consumer.poll().await;
-            let records = records.map_err(|error| match &error {
-                ClientError::Lost(lost) => {
-                    CliError::new(format!("{lost}\n  --skip-lost continues at offset {}", lost.next))
-                }
-                error => CliError::call("records cannot be read", error),
-            })?;
-            self.print(records).await?;
-            self.consumer.take_lost().iter().for_each(note);
-            self.tell_unreadable(&mut rarely);
-            if self.consumer.positions().next().is_some() {
-                assigned_at = Instant::now();
-            } else if self.ends.is_some() && assigned_at.elapsed() > Self::IDLE_MAX {
-                note("the group's other members have all partitions");
-                break;
-            }
-            if in_group && committed_at.elapsed() > Self::COMMIT_EVERY {
-                committed_at = Instant::now();
-                // A rebalance may be under way; the next commit, or the one at the end, will do.
-                if let Err(error) = self.consumer.commit().await {
-                    note(format!("offsets were not committed: {error}"));
-                }
-            }
-        }
-        self.printer.flush()
-    }
-
-    fn tell_unreadable(&self, rarely: &mut Rarely) {
-        let Some((Lane { topic, partition }, time)) = self.consumer.unreadable() else {
-            *rarely = Rarely::new();
-            return;
-        };
-        if rarely.is_due(time) {
-            note(format!(
-                "waiting for partition {partition} of topic {topic}: its broker cannot read the records from its object store \
-                 or its disk (KAFKA_STORAGE_ERROR). The broker's log says why"
-            ));
-        }
-    }
-
-    /// Whether every partition has been read to the end it had when the command began.
-    fn is_at_end(&self, in_group: bool) -> bool {
-        let Some(ends) = &self.ends else { return false };
-        let mut positions = self.consumer.positions().peekable();
-        if positions.peek().is_none() {
-            return !in_group;
-        }
-        positions.all(|(lane, position)| position >= Some(ends.get(lane).copied().unwrap_or(Offset::ZERO)))
-    }
-
-    async fn print(&mut self, records: Vec<ConsumedRecord>) -> Result<(), CliError> {
-        let mut unread: SortedMap<Lane, Offset> = SortedMap::new();
-        for record in records {
-            let is_behind = |ends: &SortedMap<Lane, Offset>| {
-                ends.get(&record.lane).is_some_and(|end| record.offset >= *end)
-            };
-            if self.left == 0 || self.ends.as_ref().is_some_and(is_behind) {
-                unread.entry(record.lane).or_insert(record.offset);
-                continue;
-            }
-            let decoded = match &mut self.decoding {
-                Some(decoding) if Decoder::is_needed_for(&record) => {
-                    decoding.decode(&record, &record.lane.topic).await
-                }
-                _ => DecodedRecord::default(),
-            };
-            self.printer.print(&record, &decoded)?;
-            self.left -= 1;
-        }
-        // The group's next reader begins with them.
-        for (lane, offset) in unread {
-            self.consumer.seek(&lane, offset);
-        }
-        self.printer.flush()
-    }
-}
-
-struct Printer<'a> {
-    format: &'a Format,
-    is_json: bool,
-    is_terminal: bool,
-    out: BufWriter<io::Stdout>,
-}
-
-impl Printer<'_> {
-    fn print(&mut self, record: &ConsumedRecord, decoded: &DecodedRecord) -> Result<(), CliError> {
-        if self.is_json {
-            format::write_json(&mut self.out, record, decoded)?;
-            Ok(self.out.write_all(b"\n")?)
-        } else {
-            Ok(self.format.write(&mut self.out, record, decoded, self.is_terminal)?)
-        }
-    }
-
-    fn flush(&mut self) -> Result<(), CliError> {
-        Ok(self.out.flush()?)
-    }
-}
-
-/// Becomes true at Ctrl-C, SIGTERM or the end of the terminal. A second one ends the process at once.
-fn interrupted() -> Arc<AtomicBool> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let flag = Arc::new(AtomicBool::new(false));
-    let raised = flag.clone();
-    tokio::spawn(async move {
-        // Without a handler the signal ends the process as ever.
-        let (Ok(mut terminate), Ok(mut hangup)) = (signal(SignalKind::terminate()), Hangup::hear()) else {
-            return;
-        };
-        loop {
-            tokio::select! {
-                biased;
-                _ = terminate.recv() => {}
-                () = hangup.recv() => {}
-                interrupt = tokio::signal::ctrl_c() => if interrupt.is_err() { return },
-            }
-            if raised.swap(true, Relaxed) {
-                std::process::exit(130);
-            }
-        }
-    });
-    flag
 }

@@ -1,0 +1,94 @@
+//! Which records `consume` prints, and what a group keeps when the output fails.
+
+use super::harness::{Broker, Ran, ran};
+use std::process::Command;
+
+/// Its topic `t` has the numbers from 0, as many as asked for.
+fn broker_with(records: u32) -> Broker {
+    let broker =
+        Broker::with(&["--listen", "127.0.0.1:0", "--set", "group.initial.rebalance.delay.ms=0"], &[]);
+    broker.run("topic create t").ok();
+    let lines: String = (0..records).map(|number| number.to_string() + "\n").collect();
+    broker.run_with("produce t", lines.as_bytes()).ok();
+    broker
+}
+
+fn shell(broker: &Broker, line: &str) -> Ran {
+    let mut shell = Command::new("bash");
+    shell.args(["-o", "pipefail", "-c", line]);
+    shell.env("HW", env!("CARGO_BIN_EXE_highwater")).env("HIGHWATER_BOOTSTRAP", &broker.address);
+    ran(shell, b"")
+}
+
+#[test]
+fn a_group_gets_again_what_did_not_reach_the_reader() {
+    let broker = broker_with(50_000);
+    let headed = shell(&broker, "$HW consume t -g g | head -3");
+    headed.tells(0, &["gets the records since its last commit again", "--count"]);
+    assert_eq!(broker.run("consume t -g g -n 1").ok(), "0\n");
+    // These fit into the pipe, so that no write fails.
+    shell(&broker, "$HW consume t -g g -n 100 | read -r line").tells(0, &["again"]);
+    shell(&broker, "$HW consume t -g g 1</dev/null").tells(1, &["standard output"]);
+    assert_eq!(shell(&broker, "$HW consume t -g g -n 2 | head -2").ok(), "1\n2\n");
+    assert_eq!(broker.run("consume t -g g --until 5").ok(), "3\n4\n");
+    broker.run("consume t -g g --contains 7").tells(2, &["not printed"]);
+    assert_eq!(broker.run("consume t -g g -n 1").ok(), "5\n");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_full_disk_costs_no_record() {
+    let broker = broker_with(2);
+    shell(&broker, "$HW consume t -g g >/dev/full").tells(1, &["No space left"]);
+    assert_eq!(broker.run("consume t -g g").ok(), "0\n1\n");
+    shell(&broker, "LC_ALL=C $HW work t -g w --from-beginning --reject --idle 10 -- cat >/dev/full")
+        .tells(1, &["No space left", "0 given up", "went back"]);
+}
+
+#[test]
+fn a_closed_pipe_does_not_hide_that_records_were_not_delivered() {
+    let broker = broker_with(0);
+    broker.run("topic alter t --config max.message.bytes=100").ok();
+    shell(&broker, "printf %0200d 1 | $HW produce t | true").tells(1, &["not delivered"]);
+}
+
+#[test]
+fn a_group_whose_records_were_deleted_goes_on_with_the_oldest() {
+    let broker = broker_with(10);
+    broker.run("consume t -g g -n 2").ok();
+    broker.run("topic trim t --before-offset 6 --execute").ok();
+    let read = broker.run("consume t -g g --follow -n 1");
+    read.tells(0, &["offsets 2 to 5 of t-0"]);
+    assert_eq!(read.out, "6\n");
+}
+
+#[test]
+fn reading_keeps_to_its_span_and_its_filter() {
+    let broker = Broker::start();
+    broker.run("topic create t --partitions 2 --config retention.ms=-1").ok();
+    let line = |(day, partition): (i64, i32)| {
+        let value = format!(r#"{{"day":{day}}}"#);
+        serde_json::json!({ "partition": partition, "timestamp": (day - 1) * 86_400_000, "value": value })
+            .to_string()
+    };
+    let lines = [(1, 0), (2, 0), (3, 0), (4, 0), (5, 1)].map(line).join("\n");
+    broker.run_with("produce t --from-json", lines.as_bytes()).ok();
+    for (flags, days) in [
+        ("--until 1", "15"),
+        ("--until 0", ""),
+        ("--from 1970-01-02T00:00:00Z --until 1970-01-04T00:00:00Z", "23"),
+        ("--tail 1 --until 3", "35"),
+        ("--from 2", "34"),
+        ("--where day>=3", "345"),
+        ("--where day>1 -p 0 --count 2", "23"),
+        ("--contains 5", "5"),
+    ] {
+        let read = broker.run(&format!("consume t {flags}"));
+        let mut printed = Vec::from_iter(read.ok().chars().filter(char::is_ascii_digit));
+        printed.sort_unstable();
+        assert_eq!(String::from_iter(printed), days, "{flags}");
+    }
+    broker.run_with("produce t --raw", b"\0\0\0\0\x07x").ok();
+    broker.run("consume t --where day=1").tells(1, &["1 record that could not be decoded"]);
+    assert_eq!(broker.run("consume t --where day=1 --raw").ok(), "{\"day\":1}\n");
+}
