@@ -7,6 +7,7 @@ use highwater_cli_common::output::bytes;
 use highwater_cli_common::topic_configs;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::client::producer::NewRecord;
+use highwater_core::config::ConfigMap;
 use highwater_core::security::Operation;
 use highwater_protocol::messages::MetadataRequest;
 use highwater_protocol::messages::MetadataRequestTopic;
@@ -22,13 +23,8 @@ const HEADER_BYTES: usize = 61;
 pub(super) struct Limit(Option<usize>);
 
 impl Limit {
-    pub(super) async fn of(topic: &str, cluster: &Client) -> Self {
-        if is_hidden(topic, cluster).await {
-            return Self(None);
-        }
-        let settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
-        let setting = settings.into_iter().find(|setting| setting.name == SETTING);
-        Self(setting.and_then(|setting| setting.value?.parse().ok()))
+    pub(super) fn of(settings: &ConfigMap) -> Self {
+        Self(settings.get(SETTING).and_then(|value| value.parse().ok()))
     }
 
     /// As many bytes for a batch as were asked for, or as the topic takes.
@@ -48,6 +44,15 @@ impl Limit {
             format!("it has {}, but the topic takes {} ({SETTING}={limit})", text(size), text(limit))
         })
     }
+}
+
+/// The topic's settings; none if the broker does not tell them.
+pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
+    if is_hidden(topic, cluster).await {
+        return ConfigMap::new();
+    }
+    let settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
+    settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect()
 }
 
 /// Whoever may write to a topic need not be allowed to read its settings. To try would put a denial into the broker's log.

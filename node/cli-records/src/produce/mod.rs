@@ -1,7 +1,9 @@
 //! `highwater produce`: lines of standard input or a file become records.
 
+mod dump;
 mod input;
 mod limit;
+mod loading;
 mod schemas;
 mod tally;
 
@@ -18,21 +20,17 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use highwater_report::CliError;
-use highwater_report::client::{Client, Route};
+use highwater_report::client::{Client, Route, named_topic};
 use highwater_report::error::send_error_text;
 use indicatif::ProgressBar;
 use input::Cut;
 use limit::Limit;
+use loading::Loading;
 use schemas::{Encoders, SchemaArgs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 use tally::{Summary, Tally};
 use tokio::sync::{mpsc, watch};
-
-/// How long a topic may be unknown: one that was just made is known to the broker that said so, and to the others in a
-/// moment.
-const UNKNOWN_MAX: Duration = Duration::from_secs(1);
-const UNKNOWN_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Flags of `highwater produce`.
 #[derive(Debug, Args)]
@@ -42,6 +40,7 @@ const UNKNOWN_BACKOFF: Duration = Duration::from_millis(50);
   highwater produce images --key cat --raw --file cat.jpg --header type=image/jpeg
   seq 1000000 | highwater produce load --rate 5000
   highwater produce orders --schema orders-value --file orders.jsonl
+  highwater consume orders --json | highwater produce orders-copy --from-json
 
 Lines may end with LF or CR LF. A byte-order mark is left out, and UTF-16 becomes UTF-8. --delimiter and --raw send all bytes \
 as they are.
@@ -51,7 +50,10 @@ A record that is sent twice because an answer was lost is stored once, except wi
 The command ends with the first record that the topic does not take, for example because a disk is full, and says where to go \
 on. Only records that are too large for the topic are left out, and named.
 
-With --schema, blank lines are left out, and the command ends at the first line that does not fit.")]
+With --schema or --from-json, blank lines are left out, and the command ends at the first line that does not fit.
+
+--from-json sends the bytes of key and value as they were, with their schema ids. Together with --schema or --key-schema it \
+encodes value_decoded or key_decoded instead.")]
 pub struct ProduceArgs {
     /// Name of the topic
     topic: String,
@@ -69,13 +71,19 @@ pub struct ProduceArgs {
     delimiter: Option<Separator>,
     /// Add a header to every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
-    headers: Vec<(String, String)>,
+    headers: Vec<Header>,
     /// Send to this partition [default: by key, else in turn batch by batch]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Send the whole input as one record
     #[arg(long, conflicts_with = "key_separator")]
     raw: bool,
+    /// Read the lines of `consume --json`: each record keeps its key, value, headers, timestamp and partition
+    #[arg(long, conflicts_with_all = ["raw", "key", "key_separator", "delimiter", "empty_as_null"])]
+    from_json: bool,
+    /// With --from-json, choose the partitions anew, by key
+    #[arg(long, requires = "from_json", conflicts_with = "partition")]
+    repartition: bool,
     /// Leave out the first N lines or records of the input
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "raw", hide_default_value = true)]
     skip: u64,
@@ -144,21 +152,22 @@ impl CodecArg {
     }
 }
 
-fn parse_header(text: &str) -> Result<(String, String), String> {
+fn parse_header(text: &str) -> Result<Header, String> {
     let (name, value) = text.split_once('=').ok_or("a header is NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
+    Ok(Header { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
 }
 
 /// Sends the input's records and waits until each is delivered or given up.
 pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
-    if args.schemas.has_key_schema() && args.key.is_none() && args.key_separator.is_none() {
+    let has_keys = args.key.is_some() || args.key_separator.is_some() || args.from_json;
+    if args.schemas.has_key_schema() && !has_keys {
         return Err(CliError::usage("--key-schema needs keys: give --key or --key-separator"));
     }
     let input = input::Input::open(args.file.as_deref())?;
     let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
-    output.print(&summary, |summary| human(&args.topic, summary))?;
+    let printed = output.print(&summary, |summary| human(&args.topic, summary));
     match &summary.error {
-        None => Ok(()),
+        None => printed,
         Some(why) if summary.resume_after.is_some() => {
             Err(CliError::new(format!("{} got no more records: {why}", args.topic)))
         }
@@ -170,9 +179,11 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
 }
 
 async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Result<Summary, CliError> {
-    check_topic(args, &cluster).await?;
+    let partitions = check_topic(args, &cluster).await?;
     let encoders = args.schemas.encoders(&args.connect, &cluster).await?;
-    let limit = Limit::of(&args.topic, &cluster).await;
+    let settings = limit::settings(&args.topic, &cluster).await;
+    let limit = Limit::of(&settings);
+    let loading = args.from_json.then(|| Loading::new(args, partitions, &settings, &cluster));
     let producer = Producer::new(cluster.clone(), options(args, limit)).await;
     let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
     let bar = progress(input.len, "{spinner} {msg}  {binary_bytes} in {elapsed}, {binary_bytes_per_sec}");
@@ -181,7 +192,7 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     let (in_flight, deliveries) = mpsc::channel(10_000);
     let (tally, stopped) = Tally::new(args.unit());
     let tally = tokio::spawn(tally.run(deliveries));
-    let way = Way { encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
+    let way = Way { loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
     let sent = send_all(args, input, way, &bar).await;
     drop(in_flight);
     producer.flush().await;
@@ -234,7 +245,7 @@ impl Seen {
     fn count(&mut self, args: &ProduceArgs, record: &NewRecord) {
         let is_empty = record.key.is_none() && record.value.as_ref().is_none_or(Bytes::is_empty);
         self.records += 1;
-        self.empty += u64::from(is_empty);
+        self.empty += u64::from(is_empty && !args.from_json);
         self.without_key += u64::from(!is_empty && record.key.is_none() && args.key_separator.is_some());
     }
 }
@@ -249,25 +260,16 @@ async fn wait_until_read(cluster: &Client) {
     }
 }
 
-/// A topic that is missing, or too small for `--partition`, is better told of before anything is read.
-async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<(), CliError> {
-    let begun = Instant::now();
-    let topic = loop {
-        let topic = match cluster.refresh(Some(&[&args.topic])).await {
-            Ok(_) => cluster.topic(&args.topic).await,
-            Err(error) => Err(error),
-        };
-        let is_unknown = matches!(topic, Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)));
-        if !is_unknown || begun.elapsed() >= UNKNOWN_MAX {
-            break topic;
-        }
-        tokio::time::sleep(UNKNOWN_BACKOFF).await;
-    };
+/// A topic that is missing, or too small for `--partition`, is better told of before anything is read. Answers how many
+/// partitions it has.
+async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<usize, CliError> {
+    let topic = named_topic(cluster, &args.topic).await;
     let topic = topic.map_err(|error| match &error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(
             "there is no topic {}\n  `highwater topic create {}` makes one",
             args.topic, args.topic
-        )),
+        ))
+        .missing_topic(&args.topic),
         other => CliError::call(format!("topic {}", args.topic), other),
     })?;
     let partitions = topic.partitions.len();
@@ -279,7 +281,7 @@ async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<(), CliErro
                 count(partitions as u64, "partition", "partitions")
             )))
         }
-        _ => Ok(()),
+        _ => Ok(partitions),
     }
 }
 
@@ -308,6 +310,7 @@ fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
 
 /// What a record passes on its way to the topic.
 struct Way<'a> {
+    loading: Option<Loading<'a>>,
     encoders: Option<Encoders>,
     limit: Limit,
     producer: &'a Producer<Route>,
@@ -345,18 +348,25 @@ async fn send_all(
                 return Ok(seen);
             }
             let is_blank = line.trim_ascii().is_empty();
-            let mut record = record(args, line);
+            let before = skipped + seen.records;
+            let (mut record, partition) = match &mut way.loading {
+                None => (record(args, line), args.partition),
+                Some(_) if is_blank => {
+                    skipped += 1;
+                    continue;
+                }
+                Some(loading) => loading.record(&line).await.map_err(|why| misfit(args, before, &why))?,
+            };
             if let Some(encoders) = &way.encoders {
                 if is_blank && encoders.needs_value(&record) {
                     skipped += 1;
                     continue;
                 }
-                let before = skipped + seen.records;
                 record = encoders.encode(record).map_err(|why| misfit(args, before, &why))?;
             }
             seen.count(args, &record);
             let size_bytes = record.size_bytes();
-            way.send(args, record, skipped + seen.records).await?;
+            way.send(args, record, partition.map(PartitionIndex), skipped + seen.records).await?;
             bar.inc(size_bytes as u64);
         }
         bar.set_message(count(seen.records, "record", "records"));
@@ -374,9 +384,14 @@ fn misfit(args: &ProduceArgs, before: u64, why: &str) -> CliError {
 }
 
 impl Way<'_> {
-    async fn send(&self, args: &ProduceArgs, record: NewRecord, number: u64) -> Result<(), CliError> {
+    async fn send(
+        &self,
+        args: &ProduceArgs,
+        record: NewRecord,
+        partition: Option<PartitionIndex>,
+        number: u64,
+    ) -> Result<(), CliError> {
         let size_bytes = record.size_bytes();
-        let partition = args.partition.map(PartitionIndex);
         let fate = match self.limit.refusal(&record, args.compression.codec()) {
             Some(why) => Err(why),
             None => match self.producer.send(&args.topic, partition, record).await {
@@ -402,16 +417,11 @@ fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
         }
         (None, None) => (None, line),
     };
-    let headers = args.headers.iter();
-    let headers = headers.map(|(key, value)| Header {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: Some(Bytes::copy_from_slice(value.as_bytes())),
-    });
     NewRecord {
         timestamp: now(),
         key,
         value: Some(value).filter(|value| !(args.empty_as_null && value.is_empty())),
-        headers: headers.collect(),
+        headers: args.headers.clone(),
     }
 }
 

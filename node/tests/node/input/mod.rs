@@ -3,9 +3,13 @@
 pub(crate) mod harness;
 
 mod administration;
+mod consuming;
+mod deleting;
+mod dumps;
 mod groups;
 mod habits;
 mod mirrored_schemas;
+mod naming;
 mod object_store;
 mod records;
 mod schema_import;

@@ -1,0 +1,71 @@
+//! `consume --json` dumps a topic, and `produce --from-json` loads it.
+
+use super::harness::Broker;
+
+const DUMP: &str = r#"{"topic":"t","partition":1,"offset":0,"timestamp":5000,"key":null,"value":null,"headers":[]}
+{"topic":"t","partition":1,"offset":1,"timestamp":0,"key":"","value":"","headers":[{"key":"a","value":null},{"key":"a","value":""}]}
+{"topic":"t","partition":1,"offset":2,"timestamp":-1,"key_base64":"/w==","value_base64":"Yf9i","headers":[{"key":"b","value_base64":"/gA="}]}
+{"topic":"t","partition":1,"offset":3,"timestamp":1700000000123,"key":"grün","value":"a\r\n\u0000\"","headers":[]}
+"#;
+
+#[test]
+fn a_loaded_dump_is_dumped_the_same() {
+    let broker = Broker::start();
+    broker.run("topic create t --partitions 2 --config retention.ms=-1").ok();
+    let saved = format!("\u{feff}{}\r\n", DUMP.replace('\n', "\r\n"));
+    let loaded = broker.run_with("produce t --from-json", saved.as_bytes());
+    assert_eq!((loaded.code, loaded.err.as_str()), (Some(0), ""));
+    assert_eq!(broker.run("consume t --json").ok(), DUMP);
+    assert_eq!(broker.run("consume t --format %K/%S,").ok(), "-1/-1,0/0,1/3,5/5,");
+
+    broker.run("topic create narrow").ok();
+    broker
+        .run_with("produce narrow --from-json", DUMP.as_bytes())
+        .tells(1, &["partition 1", "--repartition"]);
+    broker.run_with("produce narrow --from-json --repartition", DUMP.as_bytes()).tells(0, &["retention.ms"]);
+}
+
+#[test]
+fn a_line_that_is_no_record_ends_the_load() {
+    let broker = Broker::start();
+    broker.run("topic create t").ok();
+    for (line, why) in [
+        (r#"{"key":"7"}"#, "no value"),
+        (r#"{"kye":"7","value":"a"}"#, "kye"),
+        (r#"{"value":"a","value_base64":"YQ=="}"#, "both"),
+        (r#"{"value_base64":"?"}"#, "Base64"),
+        (r#"{"value":"cut"#, "one record per line"),
+        ("[0,0,null,null,null]", "not a JSON object"),
+    ] {
+        let input = format!("{{\"value\":\"a\"}}\n\n{line}\n{{\"value\":\"b\"}}\n");
+        broker.run_with("produce t --from-json", input.as_bytes()).tells(1, &["line 3", why, "--skip 2"]);
+    }
+    assert_eq!(broker.run("consume t").ok(), "a\n".repeat(6));
+}
+
+#[test]
+fn records_with_schemas_keep_their_bytes_or_are_encoded_anew() {
+    let start = |subjects: &[(&str, &str)]| {
+        let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
+        broker.run("topic create t").ok();
+        for (subject, field) in subjects {
+            let schema =
+                format!(r#"{{"type":"record","name":"R","fields":[{{"name":"{field}","type":"int"}}]}}"#);
+            broker
+                .run(&format!("schema register {subject} {}", broker.file("r.avsc", schema.as_bytes())))
+                .ok();
+        }
+        broker
+    };
+    let source = start(&[("t-value", "cents")]);
+    source.run_with("produce t --schema t-value", br#"{"cents":950}"#).ok();
+    let dump = source.run("consume t --json").out;
+    assert_eq!(source.run_with("produce t --from-json", dump.as_bytes()).err, "");
+    let copy = source.run("consume t --json --from 1 --where cents=950");
+    assert_eq!(copy.ok(), dump.replace("\"offset\":0", "\"offset\":1"));
+
+    let other = start(&[("u-value", "grams"), ("t-value", "cents")]);
+    other.run_with("produce t --from-json --schema t-value", dump.as_bytes()).ok();
+    assert_eq!(other.run("consume t").ok(), "{\"cents\":950}\n");
+    other.run_with("produce t --from-json", dump.as_bytes()).tells(0, &["schema 1", "--schema SUBJECT"]);
+}
