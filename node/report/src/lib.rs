@@ -1,4 +1,4 @@
-//! What both the command line and the page tell of a cluster: groups, their lag, transactions, records and dead letters.
+//! What both the command line and the page tell of a cluster and do to it: topics, groups, transactions, records and dead letters.
 //!
 //! It asks the brokers as any client does. The commands make tables of it, and `highwater-admin` makes views.
 //!
@@ -7,7 +7,9 @@
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
+pub mod access;
 pub mod client;
+pub mod configs;
 pub mod datetime;
 pub mod error;
 pub mod groups;
@@ -16,9 +18,11 @@ pub mod mirrors;
 pub mod offsets;
 pub mod random;
 pub mod record;
+pub mod search;
 pub mod sought;
 pub mod start;
 pub mod tiers;
+pub mod topics;
 pub mod transactions;
 pub mod words;
 

@@ -9,12 +9,11 @@ use highwater_cli_common::output::{table, text};
 use highwater_client::random_text;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
-use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, ScramCredentialDeletion,
-    ScramCredentialUpsertion,
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use highwater_report::CliError;
+use highwater_report::access::{User, users};
 use highwater_report::client::Client;
 use serde::Serialize;
 use std::io::{IsTerminal, Read};
@@ -85,22 +84,6 @@ pub(super) fn run(command: &UserCommand, output: Output) -> Result<(), CliError>
 /// A user's name, also where somebody has typed its principal.
 fn bare(name: &str) -> &str {
     name.strip_prefix("User:").unwrap_or(name)
-}
-
-async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, CliError> {
-    const WHAT: &str = "users cannot be listed";
-    let answer = cluster
-        .send_to_controller(&DescribeUserScramCredentialsRequest { users: None })
-        .await
-        .map_err(|error| CliError::call(WHAT, &error))?;
-    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
-    Ok(answer
-        .results
-        .into_iter()
-        .map(|of| {
-            (of.user, of.credential_infos.iter().filter_map(|info| Hash::of_code(info.mechanism)).collect())
-        })
-        .collect())
 }
 
 /// Makes one change. Kafka takes no more for a user in one request.
@@ -197,18 +180,6 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
             String::from_iter(added.files.iter().map(|file| format!("wrote {file}\n")))
         ),
     })
-}
-
-#[derive(Serialize)]
-struct User {
-    user: String,
-    mechanisms: Vec<&'static str>,
-}
-
-impl User {
-    fn of((user, hashes): (String, Vec<Hash>)) -> Self {
-        Self { user, mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect() }
-    }
 }
 
 fn list(connect: &ConnectArgs, output: Output) -> Result<(), CliError> {

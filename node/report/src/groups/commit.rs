@@ -38,8 +38,19 @@ pub async fn commit(
     };
     let answer = committed::ask(cluster, group, &request, codes).await;
     let answer = answer.map_err(|error| CliError::call(&what, &error))?;
-    match codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) {
-        Some(code) => Err(CliError::refused(what, code, None)),
-        None => Ok(()),
+    let Some(code) = codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) else {
+        return Ok(());
+    };
+    let mut refused = Vec::new();
+    for topic in &answer.topics {
+        // From version 10 on the answer has only the id.
+        let name = cluster.topic_name(topic.topic_id).unwrap_or_else(|| topic.name.clone());
+        let failed = topic.partitions.iter().filter(|partition| partition.error_code.is_error());
+        refused.extend(failed.map(|partition| format!("{name}-{}", partition.partition_index)));
     }
+    if refused.len() < positions.len() {
+        let what = format!("the offsets of group {group} were moved, except in {}", refused.join(", "));
+        return Err(CliError::refused(what, code, None));
+    }
+    Err(CliError::refused(what, code, None))
 }

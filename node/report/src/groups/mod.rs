@@ -2,11 +2,15 @@
 
 pub mod commit;
 pub mod committed;
+pub mod delete;
 pub mod describe;
 pub mod describe_share;
+pub mod destination;
 pub mod lag;
 pub mod list;
+mod move_share;
 mod names;
+pub mod reset;
 pub mod settings;
 pub mod share;
 pub mod work;

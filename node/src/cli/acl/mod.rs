@@ -8,11 +8,11 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{table, text};
 use highwater_core::security::{Acl, AclFilter, Permission};
-use highwater_protocol::messages::{AclCreation, CreateAclsRequest, DeleteAclsRequest};
+use highwater_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
 use highwater_report::CliError;
-use highwater_report::client::Client;
+use highwater_report::access::{document, rules};
 use selection::Selection;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// What to do with rules.
 #[derive(Debug, Subcommand)]
@@ -72,42 +72,8 @@ pub(super) fn run(command: &AclCommand, output: Output) -> Result<(), CliError> 
     }
 }
 
-fn document(acl: &Acl) -> Value {
-    json!({
-        "permission": acl.permission.word(),
-        "principal": acl.principal,
-        "host": acl.host,
-        "operation": acl.operation.word(),
-        "resource_type": acl.resource_type.word(),
-        "pattern": acl.pattern.word(),
-        "name": acl.name,
-    })
-}
-
 fn print(output: Output, rules: &[Acl], human: String) -> Result<(), CliError> {
     output.print(&json!({ "rules": Vec::from_iter(rules.iter().map(document)) }), |_| human)
-}
-
-/// All rules. The controller has those of the last command already.
-async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
-    const WHAT: &str = "rules cannot be listed";
-    let answer = cluster
-        .send_to_controller(&AclFilter::everything())
-        .await
-        .map_err(|error| CliError::call(WHAT, &error))?;
-    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
-    let described = answer.resources.into_iter().flat_map(|resource| {
-        resource.acls.into_iter().map(move |acl| AclCreation {
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name.clone(),
-            resource_pattern_type: resource.pattern_type,
-            principal: acl.principal,
-            host: acl.host,
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        })
-    });
-    described.map(|acl| Acl::of(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
 }
 
 fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), CliError> {

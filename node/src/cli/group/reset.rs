@@ -1,20 +1,13 @@
 //! `highwater group reset-offsets`
 
-use super::targets::{Target, TargetArgs};
-use super::{move_share, offsets_file};
+use super::targets::TargetArgs;
 use clap::{ArgGroup, Args};
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, note, table, text};
-use highwater_core::ids::PartitionIndex;
-use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::commit::commit;
-use highwater_report::groups::committed::{self, DEAD, EMPTY};
-use highwater_report::groups::share;
-use highwater_report::offsets::{Place, Scope};
-use serde::Serialize;
+use highwater_report::groups::reset::{Kind, Move, Reset, ResetPartition, reset};
+use highwater_report::offsets::Scope;
 
 /// Flags of `highwater group reset-offsets`.
 #[derive(Debug, Args)]
@@ -61,43 +54,16 @@ pub(in crate::cli) struct ResetArgs {
     connect: ConnectArgs,
 }
 
-#[derive(Serialize)]
-struct Reset {
-    group: String,
-    /// False if this only shows what would change.
-    executed: bool,
-    partitions: Vec<ResetPartition>,
-    #[serde(skip)]
-    kind: Kind,
-    /// What is not as it was asked for; JSON tells it in its fields.
-    #[serde(skip)]
-    notes: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct ResetPartition {
-    topic: String,
-    partition: i32,
-    /// Where a share group has done everything below; `null` if nothing was committed.
-    committed_offset: Option<i64>,
-    new_offset: i64,
-    /// What was asked for, if the log does not have it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outside_offset: Option<i64>,
-}
-
-/// What a group's offset is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// The next record that a consumer reads.
-    Consumer,
-    /// The first record that is not done.
-    Share,
-}
-
 /// Shows the new offsets, and moves the group with `--execute`.
 pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
-    let reset = args.connect.run(|cluster| async move { reset(args, &cluster).await })?;
+    let wanted = &Move {
+        group: args.group.clone(),
+        topics: if args.all_topics { None } else { Some(args.topics.clone()) },
+        to: args.target.destination(&args.group)?,
+        share: args.share,
+        execute: args.execute,
+    };
+    let reset = args.connect.run(|cluster| async move { reset(wanted, &cluster).await })?;
     output.print(&reset, if args.export { lines } else { human })?;
     if output.is_json() {
         return Ok(());
@@ -109,103 +75,6 @@ pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
         note("no offset has moved yet; --execute moves them");
     }
     Ok(())
-}
-
-async fn reset(args: &ResetArgs, cluster: &Client) -> Result<Reset, CliError> {
-    let group = &args.group;
-    let listed = args.target.from_file.as_ref().map(|path| offsets_file::read(path, group)).transpose()?;
-    let listed = listed.unwrap_or_default();
-    let (kind, committed) = present(args, cluster).await?;
-    let places = scope(args, cluster, &committed, &listed).await?;
-    let targets = args.target.of(cluster, &places, &committed, &listed).await?;
-    if args.execute {
-        let offsets = targets.iter().map(|(place, target)| (place.clone(), target.offset));
-        match kind {
-            Kind::Share => move_share::move_to(cluster, group, &offsets.collect()).await?,
-            Kind::Consumer => {
-                let positions = offsets.map(|(place, offset)| (place, (offset, String::new())));
-                commit(cluster, group, &positions.collect()).await?;
-            }
-        }
-    }
-    let notes = args.target.notes(&targets);
-    let partition = |(place, target): (Place, Target)| ResetPartition {
-        committed_offset: committed.get(&place).copied(),
-        partition: place.partition.0,
-        topic: place.topic,
-        new_offset: target.offset,
-        outside_offset: target.outside,
-    };
-    let partitions = targets.into_iter().map(partition).collect();
-    Ok(Reset { group: group.clone(), executed: args.execute, partitions, kind, notes })
-}
-
-/// Where the group is now. Fails if it has members, who would go on where they are.
-async fn present(args: &ResetArgs, cluster: &Client) -> Result<(Kind, SortedMap<Place, i64>), CliError> {
-    let group = &args.group;
-    let mut state = committed::describe(cluster, group).await?.group_state;
-    let mut committed = committed::offsets(cluster, group).await?;
-    let mut kind = Kind::Consumer;
-    if state == DEAD && committed.is_empty() {
-        let shared = share::describe(cluster, group).await?;
-        if shared.is_some() || args.share {
-            kind = Kind::Share;
-        }
-        if let Some(shared) = shared {
-            let progress = share::progress(cluster, group).await?;
-            committed = progress.into_iter().map(|(place, progress)| (place, progress.start)).collect();
-            state = shared.group_state;
-        }
-    } else if args.share {
-        return Err(CliError::usage(format!("--share: group {group} exists already, and is no share group")));
-    }
-    if state == EMPTY || state == DEAD {
-        return Ok((kind, committed));
-    }
-    Err(CliError::new(format!(
-        "group {group} is {state}: its members would go on where they are\n  stop its consumers first; \
-         `highwater group describe {group}` shows them"
-    )))
-}
-
-/// The partitions that are meant.
-async fn scope(
-    args: &ResetArgs,
-    cluster: &Client,
-    committed: &SortedMap<Place, i64>,
-    listed: &SortedMap<Place, i64>,
-) -> Result<Vec<Place>, CliError> {
-    if args.all_topics {
-        if committed.is_empty() {
-            let group = &args.group;
-            return Err(CliError::new(format!(
-                "group {group} has committed nothing; name topics with --topic"
-            )));
-        }
-        return Ok(committed.keys().cloned().collect());
-    }
-    let listed = listed.keys();
-    let listed =
-        listed.map(|place| Scope { topic: place.topic.clone(), partitions: vec![place.partition.0] });
-    let mut places = SortedSet::new();
-    for Scope { topic: name, partitions } in args.topics.iter().cloned().chain(listed) {
-        let name = &name;
-        let failed = |error| CliError::call(format!("topic {name}"), &error);
-        cluster.refresh(Some(&[name])).await.map_err(failed)?;
-        let topic = cluster.topic(name).await.map_err(failed)?;
-        if let Some(unknown) =
-            partitions.iter().find(|&&p| !topic.partitions.contains_key(&PartitionIndex(p)))
-        {
-            let last = topic.partitions.len() - 1;
-            return Err(CliError::usage(format!(
-                "topic {name} has no partition {unknown}, only 0 to {last}"
-            )));
-        }
-        let all = topic.partitions.keys().map(|index| index.0);
-        let wanted = all.filter(|index| partitions.is_empty() || partitions.contains(index));
-        places.extend(wanted.map(|index| Place::new(name, index)));
-    }
-    Ok(places.into_iter().collect())
 }
 
 /// As `--from-file` reads them, and Kafka's own tool writes them.

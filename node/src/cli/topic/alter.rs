@@ -1,13 +1,11 @@
 //! `highwater topic alter`
 
-use super::TIMEOUT_MS;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::alter::{ChangeArgs, Changes, TOPIC, alter_one};
 use highwater_cli_common::connect::ConnectArgs;
-use highwater_protocol::messages::{CreatePartitionsRequest, CreatePartitionsTopic};
 use highwater_report::CliError;
-use highwater_report::client::Client;
+use highwater_report::topics::partitions::add_partitions;
 use serde::Serialize;
 
 /// Flags of `highwater topic alter`.
@@ -55,22 +53,6 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     })?;
     let altered = Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.told() };
     output.print(&altered, human)
-}
-
-async fn add_partitions(cluster: &Client, topic: &str, count: i32, dry_run: bool) -> Result<(), CliError> {
-    let request = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic { name: topic.into(), count, assignments: None }],
-        timeout_ms: TIMEOUT_MS,
-        validate_only: dry_run,
-    };
-    let what = format!("topic {topic} did not get {count} partitions");
-    let answer = cluster.send_to_controller(&request).await.map_err(|error| CliError::call(&what, &error))?;
-    match answer.results.into_iter().next() {
-        Some(result) if result.error_code.is_error() => {
-            Err(CliError::refused(what, result.error_code, result.error_message))
-        }
-        _ => Ok(()),
-    }
 }
 
 fn human(altered: &Altered<'_>) -> String {

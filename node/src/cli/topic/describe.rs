@@ -147,7 +147,7 @@ async fn describe(
     name: &str,
     all_configs: bool,
 ) -> Result<(DescribedTopic, Option<Duration>), CliError> {
-    let failed = |error| CliError::call(format!("topic {name}"), &error);
+    let failed = |error| CliError::of_topic(name, &error);
     let answer = cluster.refresh(Some(&[name])).await.map_err(failed)?;
     let stale = stale(&answer);
     let topic = answer.topics.into_iter().next().unwrap_or_default();

@@ -1,15 +1,15 @@
 //! Moving a share group to other offsets (AlterShareGroupOffsets, KIP-932).
 
+use super::committed::ask;
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::Place;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::committed::ask;
-use highwater_report::offsets::Place;
 
 /// Lets the group begin at these offsets. One that is not there yet is created.
 pub(super) async fn move_to(

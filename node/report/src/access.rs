@@ -1,0 +1,77 @@
+//! The cluster's users and ACLs.
+
+use crate::CliError;
+use crate::client::Client;
+use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::scram::Hash;
+use highwater_core::security::{Acl, AclFilter};
+use highwater_core::sorted::SortedMap;
+use highwater_protocol::messages::{AclCreation, DescribeUserScramCredentialsRequest};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// A user of SCRAM, as it is shown.
+#[derive(Debug, Serialize)]
+pub struct User {
+    pub user: String,
+    pub mechanisms: Vec<&'static str>,
+}
+
+impl User {
+    /// From an entry of [`users`].
+    pub fn of((user, hashes): (String, Vec<Hash>)) -> Self {
+        Self { user, mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect() }
+    }
+}
+
+/// The users of SCRAM, each with the hashes that it has a password for.
+pub async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, CliError> {
+    const WHAT: &str = "users cannot be listed";
+    let answer = cluster
+        .send_to_controller(&DescribeUserScramCredentialsRequest { users: None })
+        .await
+        .map_err(|error| CliError::call(WHAT, &error))?;
+    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
+    Ok(answer
+        .results
+        .into_iter()
+        .map(|of| {
+            (of.user, of.credential_infos.iter().filter_map(|info| Hash::of_code(info.mechanism)).collect())
+        })
+        .collect())
+}
+
+/// All rules. The controller has those of the last command already.
+pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
+    const WHAT: &str = "rules cannot be listed";
+    let answer = cluster
+        .send_to_controller(&AclFilter::everything())
+        .await
+        .map_err(|error| CliError::call(WHAT, &error))?;
+    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
+    let described = answer.resources.into_iter().flat_map(|resource| {
+        resource.acls.into_iter().map(move |acl| AclCreation {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            resource_pattern_type: resource.pattern_type,
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        })
+    });
+    described.map(|acl| Acl::of(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
+}
+
+/// A rule as JSON.
+pub fn document(acl: &Acl) -> Value {
+    json!({
+        "permission": acl.permission.word(),
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": acl.operation.word(),
+        "resource_type": acl.resource_type.word(),
+        "pattern": acl.pattern.word(),
+        "name": acl.name,
+    })
+}

@@ -1,0 +1,115 @@
+//! Creating topics.
+
+use super::TIMEOUT_MS;
+use crate::CliError;
+use crate::client::Client;
+use crate::configs::advice;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
+};
+use serde::Serialize;
+
+/// Topics to be created alike.
+#[derive(Debug)]
+pub struct NewTopics {
+    /// Their names.
+    pub topics: Vec<String>,
+    /// `None` for the broker's default.
+    pub partitions: Option<i32>,
+    /// `None` for the broker's default.
+    pub replication_factor: Option<i16>,
+    /// Their own settings.
+    pub configs: Vec<(String, String)>,
+    /// Whether one that exists is no failure.
+    pub if_not_exists: bool,
+    /// Whether the cluster is only asked if it would do this.
+    pub dry_run: bool,
+}
+
+/// A topic that exists now, or could.
+#[derive(Debug, Serialize)]
+pub struct CreatedTopic {
+    name: String,
+    /// False if it was there already.
+    created: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partitions: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replication_factor: Option<i16>,
+}
+
+/// Returns those that were created, and why each of the others was not.
+pub async fn create(
+    cluster: &Client,
+    wanted: &NewTopics,
+) -> Result<(Vec<CreatedTopic>, Vec<String>), CliError> {
+    let answer = cluster.send_to_controller(&request(wanted)).await;
+    let answer = answer.map_err(|error| CliError::call("no topic was created", &error))?;
+    let mut created = Vec::new();
+    let mut failures = Vec::new();
+    for result in answer.topics {
+        match result.error_code {
+            ErrorCode::None => created.push(CreatedTopic::new(&result, true)),
+            ErrorCode::TopicAlreadyExists if wanted.if_not_exists => {
+                created.push(CreatedTopic::new(&result, false));
+            }
+            code => {
+                let what = format!("topic {} was not created", result.name);
+                let error = CliError::refused(what, code, result.error_message);
+                failures.push(format!("{error}{}", advice("topic", code)));
+            }
+        }
+    }
+    Ok((created, failures))
+}
+
+fn request(wanted: &NewTopics) -> CreateTopicsRequest {
+    let configs = wanted.configs.iter();
+    let configs: Vec<_> = configs
+        .map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: Some(value.clone()) })
+        .collect();
+    let topic = |name: &String| CreatableTopic {
+        name: name.clone(),
+        // -1: as the broker is set (KIP-464).
+        num_partitions: wanted.partitions.unwrap_or(-1),
+        replication_factor: wanted.replication_factor.unwrap_or(-1),
+        assignments: Vec::new(),
+        configs: configs.clone(),
+    };
+    CreateTopicsRequest {
+        topics: wanted.topics.iter().map(topic).collect(),
+        timeout_ms: TIMEOUT_MS,
+        validate_only: wanted.dry_run,
+    }
+}
+
+impl CreatedTopic {
+    fn new(result: &CreatableTopicResult, created: bool) -> Self {
+        Self {
+            name: result.name.clone(),
+            created,
+            id: (!result.topic_id.is_zero()).then(|| result.topic_id.to_string()),
+            partitions: (result.num_partitions > 0).then_some(result.num_partitions),
+            replication_factor: (result.replication_factor > 0).then_some(result.replication_factor),
+        }
+    }
+
+    /// What has happened, for people.
+    pub fn line(&self, dry_run: bool) -> String {
+        let Self { name, partitions, replication_factor, .. } = self;
+        if !self.created {
+            return format!("topic {name} is there already\n");
+        }
+        let verb = if dry_run { "could be created" } else { "created" };
+        match (partitions, replication_factor) {
+            (Some(partitions), Some(factor)) => {
+                let many = if *partitions == 1 { "" } else { "s" };
+                format!("topic {name} {verb}: {partitions} partition{many}, replication factor {factor}\n")
+            }
+            _ => format!("topic {name} {verb}\n"),
+        }
+    }
+}
