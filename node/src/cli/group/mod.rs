@@ -1,11 +1,11 @@
 //! `highwater group`: list, describe, alter and delete groups, and move their offsets.
 
 mod delete;
+mod delete_offsets;
 mod describe;
 mod describe_share;
 mod explain;
 mod list;
-mod move_share;
 mod offsets_file;
 mod reset;
 mod settings;
@@ -32,6 +32,8 @@ pub(super) enum GroupCommand {
     /// Delete groups without members, and their offsets
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
+    /// Delete a group's offsets of a topic that it no longer reads
+    DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     /// Move the offsets of a group; --execute does it, without it the command shows what it would do
     ResetOffsets(reset::ResetArgs),
 }
@@ -44,6 +46,7 @@ pub(super) fn run(command: &GroupCommand, output: Output) -> Result<(), CliError
         GroupCommand::Explain(args) => explain::run(args, output),
         GroupCommand::Alter(args) => settings::run(args, output),
         GroupCommand::Delete(args) => delete::run(args, output),
+        GroupCommand::DeleteOffsets(args) => delete_offsets::run(args, output),
         GroupCommand::ResetOffsets(args) => reset::run(args, output),
     }
 }

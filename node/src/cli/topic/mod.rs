@@ -1,10 +1,11 @@
-//! `highwater topic`: create, list, describe, alter and delete topics.
+//! `highwater topic`: create, list, describe, alter, trim and delete topics.
 
 mod alter;
 mod create;
 mod delete;
 mod describe;
 mod list;
+mod trim;
 
 use clap::Subcommand;
 use highwater_cli_common::Output;
@@ -22,6 +23,8 @@ pub(super) enum TopicCommand {
     Describe(describe::DescribeArgs),
     /// Add partitions to a topic, or change its settings
     Alter(alter::AlterArgs),
+    /// Delete a topic's oldest records, or all; --execute does it, without it the command shows what would be lost
+    Trim(trim::TrimArgs),
     /// Delete topics and their records
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
@@ -34,9 +37,7 @@ pub(super) fn run(command: &TopicCommand, output: Output) -> Result<(), CliError
         TopicCommand::List(args) => list::run(args, output),
         TopicCommand::Describe(args) => describe::run(args, output),
         TopicCommand::Alter(args) => alter::run(args, output),
+        TopicCommand::Trim(args) => trim::run(args, output),
         TopicCommand::Delete(args) => delete::run(args, output),
     }
 }
-
-/// How long the controller may take.
-const TIMEOUT_MS: i32 = 15_000;

@@ -1,0 +1,171 @@
+//! Deleting the oldest records of a topic (DeleteRecords, KIP-107).
+
+use super::partitions::places;
+use super::{TIMEOUT_MS, settings};
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::{self, Place, Scope};
+use crate::words::count;
+use highwater_client::ClientError;
+use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use serde::Serialize;
+
+/// Which records go.
+#[derive(Clone, Copy, Debug)]
+pub enum Before {
+    /// All that there are.
+    End,
+    /// Those below this offset.
+    Offset(i64),
+    /// Those before the first record of this time or later.
+    Time(Timestamp),
+}
+
+/// What a topic loses.
+#[derive(Debug, Serialize)]
+pub struct Trim {
+    /// The topic's name.
+    pub topic: String,
+    /// False while nothing is deleted.
+    pub executed: bool,
+    /// Counted in offsets, so transaction markers and the gaps of compaction count too.
+    pub records: u64,
+    /// Each partition that was named.
+    pub partitions: Vec<TrimmedPartition>,
+}
+
+/// What one partition loses.
+#[derive(Debug, Serialize)]
+pub struct TrimmedPartition {
+    /// Its index.
+    pub partition: i32,
+    /// Its first offset before.
+    pub log_start_offset: i64,
+    /// Its first offset afterwards.
+    pub new_log_start_offset: i64,
+    /// Where it ends.
+    pub high_watermark: i64,
+    /// How many offsets it loses.
+    pub records: u64,
+}
+
+/// Finds what the topic would lose, and with `execute` deletes that.
+pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool) -> Result<Trim, CliError> {
+    let mut trim = Trim::plan(cluster, scope, before).await?;
+    // Who may not read the settings may still trim: then the brokers decide.
+    let settings = settings::describe(cluster, &scope.topic).await.unwrap_or_default();
+    let policy = settings.into_iter().find(|it| it.name == "cleanup.policy").and_then(|it| it.value);
+    if policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete")) {
+        return Err(CliError::new(format!(
+            "topic {} is only compacted, so its records cannot be deleted\n  cleanup.policy=compact,delete allows it, and \
+             lets retention delete records too",
+            scope.topic
+        )));
+    }
+    if execute {
+        trim.execute(cluster).await?;
+    }
+    Ok(trim)
+}
+
+impl Trim {
+    /// Changes nothing.
+    pub async fn plan(cluster: &Client, scope: &Scope, before: Before) -> Result<Self, CliError> {
+        let places = places(cluster, std::slice::from_ref(scope)).await?;
+        let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
+        // The ends are asked for before the time, so that a record which comes between the two is kept.
+        let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
+        let by_time = match before {
+            Before::Time(time) => offsets::list(cluster, &places, time).await?,
+            Before::End | Before::Offset(_) => SortedMap::new(),
+        };
+        let mut partitions = Vec::new();
+        for place in &places {
+            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
+                return Err(CliError::new(format!("the leader of {place} tells no offsets; try again")));
+            };
+            let wanted = match before {
+                Before::End => end,
+                Before::Offset(offset) if offset > end => return Err(beyond_end(place, offset, end)),
+                Before::Offset(offset) => offset,
+                Before::Time(_) => by_time.get(place).copied().unwrap_or(end),
+            };
+            let new_start = wanted.min(end).max(start);
+            partitions.push(TrimmedPartition {
+                partition: place.partition.0,
+                log_start_offset: start,
+                new_log_start_offset: new_start,
+                high_watermark: end,
+                records: new_start.abs_diff(start),
+            });
+        }
+        let records = partitions.iter().map(|partition| partition.records).sum();
+        Ok(Self { topic: scope.topic.clone(), executed: false, records, partitions })
+    }
+
+    /// Such as `12 records in 2 partitions of topic orders`.
+    pub fn loss(&self) -> String {
+        let losing = self.partitions.iter().filter(|partition| partition.records > 0).count();
+        if losing == 0 {
+            return format!("no records of topic {}", self.topic);
+        }
+        let partitions = count(losing as u64, "partition", "partitions");
+        format!("{} in {partitions} of topic {}", count(self.records, "record", "records"), self.topic)
+    }
+
+    /// The requests name offsets, so repeating them deletes no more.
+    async fn execute(&mut self, cluster: &Client) -> Result<(), CliError> {
+        let plan = &*self;
+        let done = cluster
+            .retry(|| async { plan.ask_leaders(cluster).await.inspect_err(|_| cluster.forget(&plan.topic)) });
+        done.await.map_err(|error| {
+            let is_refused = matches!(
+                error,
+                ClientError::Kafka(
+                    ErrorCode::TopicAuthorizationFailed
+                        | ErrorCode::PolicyViolation
+                        | ErrorCode::InvalidTopicException,
+                    _
+                )
+            );
+            let outcome = if is_refused { "may not be trimmed" } else { "is perhaps trimmed only in part" };
+            CliError::call(format!("topic {} {outcome}", plan.topic), &error)
+        })?;
+        self.executed = true;
+        Ok(())
+    }
+
+    async fn ask_leaders(&self, cluster: &Client) -> Result<(), ClientError> {
+        let mut by_leader: SortedMap<BrokerId, Vec<DeleteRecordsPartition>> = SortedMap::new();
+        for trimmed in &self.partitions {
+            let (leader, _) = cluster.leader(&self.topic, PartitionIndex(trimmed.partition)).await?;
+            let partition = DeleteRecordsPartition {
+                partition_index: trimmed.partition,
+                offset: trimmed.new_log_start_offset,
+            };
+            by_leader.entry(leader).or_default().push(partition);
+        }
+        for (leader, partitions) in by_leader {
+            let topics = vec![DeleteRecordsTopic { name: self.topic.clone(), partitions }];
+            let answer =
+                cluster.send_to(leader, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS }).await?;
+            let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            if let Some(refused) = results.find(|result| result.error_code.is_error()) {
+                return Err(ClientError::kafka(refused.error_code));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A digit too many must not empty a partition.
+fn beyond_end(place: &Place, offset: i64, end: i64) -> CliError {
+    CliError::new(format!(
+        "{place} ends at offset {end}, before {offset}; nothing was deleted\n  TOPIC:0,1 names only some partitions, and --all \
+         deletes all records"
+    ))
+}

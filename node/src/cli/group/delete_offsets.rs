@@ -1,0 +1,50 @@
+//! `highwater group delete-offsets`
+
+use clap::Args;
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_report::CliError;
+use highwater_report::groups::delete::delete_offsets;
+use highwater_report::offsets::{Place, Scope};
+use serde::Serialize;
+
+/// Flags of `highwater group delete-offsets`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater group delete-offsets billing --topic orders
+  highwater group delete-offsets billing --topic orders:0,2
+
+No member may subscribe to the topic, and a share group must have no members at all. The command prints the offsets that it deletes.")]
+pub(in crate::cli) struct DeleteOffsetsArgs {
+    /// Name of the group
+    group: String,
+    /// The topic, or some of its partitions
+    #[arg(long, value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
+    topic: Scope,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Serialize)]
+struct Deleted<'a> {
+    group: &'a str,
+    deleted: Vec<DeletedOffset>,
+}
+
+#[derive(Serialize)]
+struct DeletedOffset {
+    #[serde(flatten)]
+    place: Place,
+    offset: i64,
+}
+
+/// Deletes the offsets, and prints them, so that they can be set again.
+pub(super) fn run(args: &DeleteOffsetsArgs, output: Output) -> Result<(), CliError> {
+    let group = &args.group;
+    let offsets =
+        args.connect.run(|cluster| async move { delete_offsets(&cluster, group, &args.topic).await })?;
+    let deleted = offsets.into_iter().map(|(place, offset)| DeletedOffset { place, offset }).collect();
+    let line =
+        |it: &DeletedOffset| format!("offset {} of group {group} in {} deleted\n", it.offset, it.place);
+    output.print(&Deleted { group, deleted }, |all| all.deleted.iter().map(line).collect())
+}

@@ -1,0 +1,79 @@
+//! `highwater topic trim`
+
+use clap::{ArgGroup, Args};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, note, table, text};
+use highwater_core::time::Timestamp;
+use highwater_report::offsets::Scope;
+use highwater_report::topics::trim::{Before, Trim, trim};
+use highwater_report::{CliError, datetime};
+
+/// Flags of `highwater topic trim`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("before").required(true)))]
+#[command(after_help = "Examples:
+  highwater topic trim orders --before-time '7d ago'
+      shows what would be lost, and deletes nothing
+  highwater topic trim orders:0 --before-offset 1200 --execute
+  highwater topic trim orders --all --execute
+
+The topic keeps its settings, and the other records keep their offsets. Records are counted by their offsets, so transaction \
+markers and the gaps of compaction count too.")]
+pub(in crate::cli) struct TrimArgs {
+    /// The topic, or some of its partitions
+    #[arg(value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
+    topic: Scope,
+    /// Delete all records
+    #[arg(long, group = "before")]
+    all: bool,
+    /// Delete the records below this offset
+    #[arg(long, value_name = "OFFSET", group = "before", value_parser = clap::value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// Delete the records before the first one from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
+    #[arg(long, value_name = "TIME", group = "before", allow_hyphen_values = true, value_parser = datetime::parse)]
+    before_time: Option<Timestamp>,
+    /// Only show what would be lost; this is the default
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Delete the records
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Shows what would be lost, and deletes it with `--execute`.
+pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
+    let before = match (args.before_offset, args.before_time) {
+        (Some(offset), _) => Before::Offset(offset),
+        (None, Some(time)) => Before::Time(time),
+        (None, None) => {
+            assert!(args.all, "clap requires one of the three");
+            Before::End
+        }
+    };
+    let trimmed =
+        args.connect.run(|cluster| async move { trim(&cluster, &args.topic, before, args.execute).await })?;
+    output.print(&trimmed, human)?;
+    if !trimmed.executed && !output.is_json() {
+        note("nothing is deleted yet; --execute deletes the records for good");
+    }
+    Ok(())
+}
+
+fn human(trim: &Trim) -> String {
+    let mut table = table(["PARTITION", "LOG START", "NEW START", "HIGH WATERMARK", "LOST"]);
+    align_right(&mut table, &[0, 1, 2, 3, 4]);
+    for p in &trim.partitions {
+        table.add_row([
+            p.partition.to_string(),
+            p.log_start_offset.to_string(),
+            p.new_log_start_offset.to_string(),
+            p.high_watermark.to_string(),
+            p.records.to_string(),
+        ]);
+    }
+    let verb = if trim.executed { "deleted" } else { "would delete" };
+    format!("{}{verb} {}\n", text(&table), trim.loss())
+}
