@@ -1,11 +1,12 @@
 //! Subjects, their versions, and the versions that a topic's newest records carry.
 //!
-//! Whoever passes the page's guard may read every record, and so every schema. A registry of somebody else shows what the login
-//! in the node's settings may read.
+//! The cluster's own registry is asked as the person who looks. Another one is asked with the node's login, so its subjects are
+//! filtered here.
 
 use super::records::{self, Asked};
 use super::topics::Window;
 use super::viewer::Viewer;
+use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_registry_client::detail::{Detail, Wanted};
 use highwater_registry_client::summary::{Summary, summaries};
@@ -69,18 +70,22 @@ fn text(error: RegistryError) -> String {
 pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, String> {
     let registry = viewer.schemas()?.registry.clone();
     let mut names = registry.subjects(Deleted::Hidden).await.map_err(text)?;
-    names.retain(|name| window.finds(name));
+    names.retain(|name| window.finds(name) && viewer.shows_subject(name));
     let total = names.len();
     let subjects = summaries(&registry, &window.of(names)).await.map_err(text)?;
     Ok(Subjects { total, from: window.from(), subjects })
 }
 
 pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, String> {
+    if !viewer.shows_subject(&chosen.name) {
+        return Err(format!("your ACLs do not let you see subject {}", chosen.name));
+    }
     let wanted = Wanted { version: chosen.version, compares: true, earlier: chosen.earlier };
     Detail::of(&viewer.schemas()?.registry, &chosen.name, wanted).await.map_err(text)
 }
 
 pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, String> {
+    viewer.require(Operation::Read, Resource::topic(topic))?;
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
@@ -112,6 +117,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
                 Err(error) if error.is_not_found() => Vec::new(),
                 places => places.map_err(text)?,
             };
+            carried.versions.retain(|it| viewer.shows_subject(&it.subject));
             if carried.versions.iter().any(|it| it.subject == own_subject) {
                 carried.versions.retain(|it| it.subject == own_subject);
             }

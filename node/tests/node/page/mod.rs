@@ -2,9 +2,11 @@
 //!
 //! `PICTURES=target/pictures cargo test -p highwater --test node page::` takes the pictures of the docs on the way.
 
+mod actions;
 mod browser;
 mod mirrors;
 mod schemas;
+mod search;
 mod story;
 mod timeline;
 
@@ -43,6 +45,7 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     browser.until("document.querySelector('.command code').innerText.startsWith('highwater cluster nodes')");
     browser.until("/Topics\\s+2\\s+Partitions\\s+8 \\+ \\d+ internal/.test(document.querySelector('.figures').innerText)");
     browser.until("document.querySelector('#doors')?.innerText.includes('the listener for nodes') === true");
+    browser.until(r"/^\d+ \w*B\n\d+ \w*B\n0 B$/.test(document.querySelectorAll('.values')[1].innerText)");
     pictures(&mut browser, "overview");
 
     browser.open(&format!("{page}#/topics"));
@@ -110,9 +113,11 @@ fn marks_and_missing_commits_are_put_in_words(browser: &mut Browser) {
 fn sent_from_the_page(browser: &mut Browser, page: &str) {
     browser.open(&format!("{page}#/messages?topic=orders"));
     browser.until("document.querySelectorAll('.record').length === 3");
+    browser.value("document.querySelector('.messages button').click()");
+    browser.until("document.querySelector('#send')");
     browser.value("(() => { document.querySelector('#send textarea').value = 'one pizza'; document.querySelector('#send').requestSubmit(); })()");
     browser.until("document.querySelector('#send [role=status]').innerText.includes('sent to')");
-    browser.value("document.querySelector('form').requestSubmit()");
+    browser.value("document.querySelector('.modal').close()");
     browser.until("document.querySelectorAll('.record').length === 4 && document.querySelector('.record').innerText.includes('one pizza')");
 }
 
@@ -250,7 +255,11 @@ fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     browser.until("document.querySelectorAll('#grid .rows .cell.leader').length === 6");
     browser.until("document.querySelectorAll('#grid .rows .cell.behind[data-node=\"3\"]').length === 6");
     pictures(browser, "topic");
+    browser.open(page);
+    browser.until("document.querySelector('#nodes [data-key=\"3\"] .tag').innerText === 'down'");
+    browser.open(&format!("{page}#/topic/riders"));
     cluster.node("start", 3);
+    browser.until("document.querySelectorAll('#grid .rows .cell.sync').length === 12");
     browser.until("document.querySelectorAll('#grid .rows .cell.behind').length === 0");
 }
 
@@ -278,7 +287,7 @@ fn pictures(browser: &mut Browser, name: &str) {
     std::fs::create_dir_all(&dir).expect("the directory can be made");
     // Charts are worth looking at once there is something in them.
     std::thread::sleep(std::time::Duration::from_secs(8));
-    for (width, height) in [(1280, 800), (400, 800)] {
+    for (width, height) in [(1280, 800), (390, 800)] {
         for is_dark in [false, true] {
             browser.look(width, height, is_dark);
             std::thread::sleep(std::time::Duration::from_millis(1500));

@@ -4,7 +4,7 @@
  */
 
 import { h, svg } from "./dom.js";
-import { bytes } from "./format.js";
+import { bytes, duration, terse } from "./format.js";
 
 const [WIDTH, HEIGHT] = [600, 120];
 
@@ -31,17 +31,30 @@ function path(points, column, top) {
     .join("");
 }
 
+/** Tops of an axis of time, in seconds, whose halves read well too. Above them it counts days. */
+const TIME_TOPS = [2, 4, 10, 20, 40, 60, 120, 240, 600, 1200, 2400, 3600, 7200, 14400, 28800, 43200, 86400];
+const DAY_SECONDS = 86400;
+
 /**
- * The highest value of some columns, rounded up to a figure that reads well.
- * @param {number[][]} points
- * @param {number[]} columns
+ * Rounds up to a figure that reads well, as does its half.
+ * @param {number} value
  * @param {number} base 1024 for bytes
  */
-function topOf(points, columns, base) {
+function roundUp(value, base) {
+  const unit = base ** Math.floor(Math.log(Math.max(value, 1)) / Math.log(base));
+  return [2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].map((n) => n * unit).find((n) => n >= value) ?? value;
+}
+
+/**
+ * Where the value axis of some columns ends.
+ * @param {number[][]} points
+ * @param {number[]} columns
+ * @param {(value: number) => string} [format] tells the unit
+ */
+function topOf(points, columns, format) {
   const highest = Math.max(0, ...points.flatMap((point) => columns.map((column) => point[column])));
-  if (highest === 0) return 1;
-  const unit = base ** Math.floor(Math.log(highest) / Math.log(base));
-  return [1, 2, 5, 10, 20, 50, 100, 200, 500, base].map((n) => n * unit).find((n) => n >= highest) ?? highest;
+  if (format === duration) return TIME_TOPS.find((top) => top >= highest) ?? roundUp(highest / DAY_SECONDS, 1000) * DAY_SECONDS;
+  return roundUp(highest, format === bytes ? 1024 : 1000);
 }
 
 /**
@@ -60,7 +73,7 @@ export function chart(title, points, lines, format) {
     return h("figure", { class: "chart" }, heading, h("p", { class: "quiet" }, "The chart begins now."));
   }
   const columns = lines.map((line) => line.at);
-  const top = topOf(points, columns, format === bytes ? 1024 : 1000);
+  const top = topOf(points, columns, format);
   const seconds = Math.round((points[points.length - 1][0] - points[0][0]) / 1000);
   const since = seconds < 120 ? `${seconds} s ago` : `${Math.round(seconds / 60)} min ago`;
   const drawing = svg(
@@ -69,8 +82,9 @@ export function chart(title, points, lines, format) {
     svg("path", { class: "rule", d: `M0 2H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT - 2}H${WIDTH}` }),
     columns.map((column, at) => svg("path", { class: `line line-${at}`, d: path(points, column, top) })),
   );
-  const axis = h("div", { class: "axis" }, h("span", null, since), h("span", null, `top: ${format(top)}`), h("span", null, "now"));
-  return h("figure", { class: "chart" }, heading, drawing, axis);
+  const axis = h("div", { class: "axis" }, h("span", null, since), h("span", null, "now"));
+  const values = h("div", { class: "values" }, [top, top / 2, 0].map((value) => h("span", null, terse(format(value)))));
+  return h("figure", { class: "chart" }, heading, h("div", { class: "plot" }, values, drawing, axis));
 }
 
 /**
@@ -81,5 +95,5 @@ export function chart(title, points, lines, format) {
 export function spark(points, column) {
   const drawing = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", class: "spark", "aria-hidden": "true" };
   if (points.length < 2) return svg("svg", drawing);
-  return svg("svg", drawing, svg("path", { class: "line line-0", d: path(points, column, topOf(points, [column], 1000)) }));
+  return svg("svg", drawing, svg("path", { class: "line line-0", d: path(points, column, topOf(points, [column])) }));
 }

@@ -9,8 +9,19 @@ import { ask } from "./live.js";
 /** Where commands look if nobody says where. */
 const USUAL = "127.0.0.1:9092";
 
-/** @type {{ id: number, version: string, may_write: boolean, bootstrap: string | null, schema_registry: string | null }} */
-export const about = { id: -1, version: "", may_write: false, bootstrap: null, schema_registry: null };
+/** The node behind the page, and who looks at it. */
+export const about = {
+  id: -1,
+  version: "",
+  bootstrap: /** @type {string | null} */ (null),
+  schema_registry: /** @type {string | null} */ (null),
+  /** `null` where no ACLs apply: on an open cluster, and with the admin password. */
+  user: /** @type {string | null} */ (null),
+  may_write: false,
+  may_log_in: false,
+  may_log_out: false,
+  may: { create_topic: false, see_cluster: false },
+};
 
 /** Asks the node who it is. */
 export async function introduce() {
@@ -36,17 +47,52 @@ export function quoted(word) {
  * @param {string[]} words behind `highwater`
  */
 export function command(...words) {
+  return shellLine(commandText(words));
+}
+
+/**
+ * A command as it is typed, with the flags that lead it to this cluster.
+ * @param {string[]} words behind `highwater`
+ */
+export function commandText(words) {
   const where = about.bootstrap && about.bootstrap !== USUAL ? ["--bootstrap", about.bootstrap] : [];
-  const usesSchemas = ["consume", "schema"].includes(words[0]) || (words[0] === "dlq" && words[1] === "show");
+  const encodes = words[0] === "produce" && words.some((word) => /^--(key-)?schema=/.test(word));
+  const usesSchemas = encodes || ["consume", "schema"].includes(words[0]) || (words[0] === "dlq" && words[1] === "show");
   const registry = usesSchemas && about.schema_registry ? ["--schema-registry", about.schema_registry] : [];
-  const text = ["highwater", ...words, ...where, ...registry].map(quoted).join(" ");
+  const flagsEnd = words.includes("--") ? words.indexOf("--") : words.length;
+  return ["highwater", ...words.slice(0, flagsEnd), ...where, ...registry, ...words.slice(flagsEnd)].map(quoted).join(" ");
+}
+
+/** @param {string} text one command, or a pipeline */
+export function shellLine(text) {
   return h(
     "p",
     { class: "command" },
     h("span", { class: "quiet" }, "In a terminal: "),
-    h("code", null, text),
+    // A line must not break inside of a flag.
+    h("code", null, text.split(/(?<= )(--[a-z-]{1,30})/).map((part, at) => (at % 2 === 1 ? h("span", null, part) : part))),
     h("button", { type: "button", onclick: (/** @type {MouseEvent} */ event) => copy(event, text) }, "Copy"),
   );
+}
+
+/**
+ * The same with names that users have chosen, which may look like flags.
+ * @param {string} subcommand such as `topic delete`
+ * @param {string[]} names
+ * @param {string[]} [flags]
+ */
+export function commandOn(subcommand, names, flags = []) {
+  return command(...wordsOn(subcommand, names, flags));
+}
+
+/**
+ * @param {string} subcommand
+ * @param {string[]} names
+ * @param {string[]} flags
+ */
+export function wordsOn(subcommand, names, flags) {
+  const rest = names.some((name) => name.startsWith("-")) ? [...flags, "--", ...names] : [...names, ...flags];
+  return [...subcommand.split(" "), ...rest];
 }
 
 /**

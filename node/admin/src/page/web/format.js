@@ -64,6 +64,14 @@ export function duration(seconds) {
 }
 
 /**
+ * A round figure without its zeros: `2 KiB` for `2.0 KiB`, and `7 d` for `7 d 0 h`.
+ * @param {string} figure
+ */
+export function terse(figure) {
+  return figure.replace(".0 ", " ").replace(/ 0 \w+$/, "");
+}
+
+/**
  * A point in time on this computer's clock face, with the date unless it is today.
  * @param {number | bigint} ms
  */

@@ -7,8 +7,9 @@ import { chart } from "./chart.js";
 import { command } from "./command.js";
 import { h, show } from "./dom.js";
 import { duration, known, number, short, time } from "./format.js";
+import { groupActions } from "./group-actions.js";
 import { follow } from "./live.js";
-import { behind, table } from "./parts.js";
+import { behind, problem, table } from "./parts.js";
 import { renderShare } from "./share.js";
 import { heldBy } from "./transactions.js";
 
@@ -67,6 +68,12 @@ function render(look) {
 /** @type {import("./main.js").Open} */
 export function openGroup(main, name) {
   const content = h("div");
-  main.append(h("div", { class: "tools" }, h("h1", null, name)), content, command("group", "describe", name));
-  return follow("group", { name }, (look) => show(content, [...heldBy(look), ...(look.share ? [...renderShare(look), changes(look)] : render(look))]), (why) => show(content, h("p", { class: "problem" }, why)));
+  /** @type {Set<string>} */
+  let topics = new Set();
+  const onLook = (/** @type {any} */ look) => {
+    topics = new Set(look.partitions.map((/** @type {any} */ partition) => partition.topic));
+    show(content, [...heldBy(look), ...(look.share ? [...renderShare(look), changes(look)] : render(look))]);
+  };
+  main.append(h("div", { class: "tools" }, h("h1", null, name), groupActions(name, () => [...topics])), content, command("group", "describe", name));
+  return follow("group", { name }, onLook, (why) => show(content, problem(why)));
 }

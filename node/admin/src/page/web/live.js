@@ -29,19 +29,60 @@ function address(path, params) {
  * @returns {Promise<any>}
  */
 export async function ask(path, params = {}, init = {}) {
+  return exact(await (await request(path, params, init)).text());
+}
+
+/**
+ * The same for an answer that is not one document of JSON.
+ * @param {string} path
+ * @param {Params} params
+ * @param {RequestInit} [init]
+ */
+export async function request(path, params, init = {}) {
   // No other site's script can send this header, so the node knows whose request it is.
   const headers = { ...init.headers, "Highwater-Page": "1" };
   // Beside this script: the page may lie below any address of a proxy.
   const answer = await fetch(new URL(`../api/${address(path, params)}`, import.meta.url), { ...init, headers });
+  if (answer.ok) return answer;
   const text = await answer.text();
-  if (answer.ok) return exact(text);
   let why = text;
   try {
-    why = JSON.parse(text).error ?? text;
+    const refusal = JSON.parse(text);
+    why = refusal.error ?? text;
+    if (refusal.login) askForLogin();
   } catch {
     // Not from a handler of ours: the text is all there is.
   }
   throw new Error(why);
+}
+
+/**
+ * Sends a change.
+ * @param {string} path
+ * @param {object} body
+ */
+export function post(path, body) {
+  return ask(path, {}, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+}
+
+let askForLogin = () => {};
+
+/**
+ * Who shows the form when the node wants a login.
+ * @param {() => void} showForm
+ */
+export function onLoginNeeded(showForm) {
+  askForLogin = showForm;
+}
+
+let workerName = "views 1";
+
+/**
+ * The worker remembers what it was last told, so each user has one of their own.
+ * @param {string} user
+ */
+export function followAs(user) {
+  workerName = `views 1 of ${user}`;
 }
 
 /** @type {(is: "live" | "waiting") => void} */
@@ -90,7 +131,7 @@ function connect() {
     return hear(port1);
   };
   if (typeof SharedWorker === "undefined") return alone();
-  const worker = new SharedWorker(new URL("worker.js", import.meta.url), { type: "module", name: "views 1" });
+  const worker = new SharedWorker(new URL("worker.js", import.meta.url), { type: "module", name: workerName });
   worker.onerror = () => {
     port = alone();
     want();

@@ -3,9 +3,11 @@
  * @module
  */
 
+import { openAccess } from "./access.js";
 import { about, introduce } from "./command.js";
 import { h, show } from "./dom.js";
-import { ask, onState } from "./live.js";
+import { ask, followAs, onLoginNeeded, onState } from "./live.js";
+import { account, loginForm } from "./login.js";
 import { openGroup } from "./group.js";
 import { openGroups } from "./groups.js";
 import { openLetters } from "./letters.js";
@@ -32,6 +34,7 @@ const VIEWS = {
   transactions: { label: "Transactions", open: openTransactions },
   schemas: { label: "Schemas", open: openSchemas },
   mirrors: { label: "Mirrors", open: openMirrors },
+  access: { label: "Access", open: openAccess },
   topic: { open: openTopic },
   group: { open: openGroup },
   letters: { open: openLetters },
@@ -48,15 +51,31 @@ const findInput = /** @type {HTMLInputElement} */ (finder.querySelector("input")
 const found = /** @type {HTMLElement} */ (finder.querySelector("ul"));
 
 let close = () => {};
+let needsLogin = false;
+
+function leaveView() {
+  close();
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  main.replaceChildren();
+}
+
+/** The address stays, so that its view opens after the login. */
+function showLogin() {
+  if (needsLogin) return;
+  needsLogin = true;
+  leaveView();
+  document.body.className = "needs-login";
+  main.append(h("section", { class: "card" }, h("h1", null, "Log in"), h("p", { class: "quiet" }, "You see and change what your ACLs allow."), loginForm()));
+}
 
 /** Shows the view that the address names: `#/topic/orders?from=3`. */
 function route() {
+  if (needsLogin) return;
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
   const [kind, ...rest] = path.split("/");
   const view = VIEWS[kind] ?? VIEWS[""];
   const name = decodeURIComponent(rest.join("/"));
-  close();
-  main.replaceChildren();
+  leaveView();
   document.title = `${name || (view.label ?? "Highwater")} · Highwater`;
   const here = PARENTS[kind] ?? kind;
   show(
@@ -106,17 +125,20 @@ finder.addEventListener("click", (event) => event.target === finder && finder.cl
 document.querySelector("#find")?.addEventListener("click", openFinder);
 document.addEventListener("keydown", (event) => {
   const isTyping = event.target instanceof HTMLElement && event.target.matches("input, textarea, select");
-  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || finder.open) return;
+  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || needsLogin || document.querySelector("dialog[open]")) return;
   if (event.key === "/") {
     event.preventDefault();
     openFinder();
-  } else if (/^[1-7]$/.test(event.key)) {
+  } else if (/^[1-8]$/.test(event.key)) {
     location.hash = `#/${Object.keys(VIEWS)[Number(event.key) - 1]}`;
   }
 });
 
 /** @param {"live" | "waiting"} is */
 function tellState(is) {
+  if (needsLogin) return;
+  // A stream also ends with its session. Then this question brings the form.
+  if (is === "waiting") introduce().catch(() => {});
   if (is === state.className) return;
   state.className = is;
   state.textContent = is === "live" ? `node ${about.id}` : `no answer since ${new Date().toLocaleTimeString("en-GB")}`;
@@ -125,6 +147,9 @@ function tellState(is) {
 }
 
 onState(tellState);
+onLoginNeeded(showLogin);
 await introduce().then(() => tellState("live"), () => {});
+if (about.user) followAs(about.user);
+document.querySelector("#account")?.append(...account());
 window.addEventListener("hashchange", route);
 route();

@@ -4,7 +4,7 @@
  */
 
 import { chart } from "./chart.js";
-import { command } from "./command.js";
+import { about, command } from "./command.js";
 import { doors } from "./doors.js";
 import { h, show } from "./dom.js";
 import { bytes, counted, duration, known, number, short } from "./format.js";
@@ -25,6 +25,7 @@ function disk(node) {
  */
 function nodeState({ state, answers, roles }) {
   if (!answers && roles.includes("broker") && (state === "active" || state === "unknown")) return h("span", { class: "tag bad", title: "The controller has not noticed yet, or this node cannot reach its address" }, "no answer");
+  if (state === "fenced" && !answers) return h("span", { class: "tag bad", title: "The controller has fenced it, so it leads no partition" }, "down");
   // Nobody asks a controller that is no broker.
   const isUnknown = state === "unknown" || !roles.includes("broker");
   return h("span", { class: isUnknown ? "tag" : state === "active" ? "tag good" : "tag bad" }, state);
@@ -35,6 +36,7 @@ function nodeState({ state, answers, roles }) {
  * @param {any} look
  */
 function nodeRow(node, look) {
+  const rate = (/** @type {number | null} */ n) => (node.answers && n !== null ? `${bytes(n)}/s` : "–");
   const isActive = look.controller === node.id && !isStale(look);
   const role = isActive ? [...node.roles.filter((/** @type {string} */ role) => role !== "controller"), "active controller"] : node.roles;
   return h(
@@ -48,8 +50,8 @@ function nodeRow(node, look) {
     h("td", { class: "number" }, number(node.connections)),
     h("td", { class: "number" }, known(node.leads)),
     h("td", { class: node.behind > 0 ? "number bad" : "number" }, known(node.behind)),
-    h("td", { class: "number" }, node.answers ? `${bytes(node.produced_bytes_per_second)}/s` : "–"),
-    h("td", { class: "number" }, node.answers ? `${bytes(node.fetched_bytes_per_second)}/s` : "–"),
+    h("td", { class: "number" }, rate(node.produced_bytes_per_second)),
+    h("td", { class: "number" }, rate(node.fetched_bytes_per_second)),
   );
 }
 
@@ -129,7 +131,7 @@ function render(look, doorTable) {
       "section",
       { class: "charts" },
       chart("Records written", look.history, [{ name: "a second", at: 1 }], short),
-      chart("Bytes a second", look.history, [{ name: "produced", at: 2 }, { name: "fetched", at: 3 }], bytes),
+      (!about.user || about.may.see_cluster) && chart("Bytes a second", look.history, [{ name: "produced", at: 2 }, { name: "fetched", at: 3 }], bytes),
     ),
     h(
       "section",

@@ -7,6 +7,19 @@ import { h } from "./dom.js";
 import { counted, duration } from "./format.js";
 
 /**
+ * A text in which what stands between backticks is set as code.
+ * @param {string} text
+ */
+export function prose(text) {
+  return text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? h("code", null, part) : part));
+}
+
+/** @param {unknown} error */
+export function problem(error) {
+  return h("p", { class: "problem" }, prose((error instanceof Error ? error.message : String(error)).trim()));
+}
+
+/**
  * Says that a node cannot know how things are, and since when.
  * @param {{ stale_seconds?: number | null }} look
  */

@@ -8,7 +8,8 @@ import { h, show } from "./dom.js";
 import { counted, number } from "./format.js";
 import { List } from "./list.js";
 import { ask } from "./live.js";
-import { table } from "./parts.js";
+import { problem, table } from "./parts.js";
+import { subjectListActions } from "./schema-actions.js";
 
 const ROW_HEIGHT = 36;
 
@@ -19,11 +20,6 @@ const ROW_HEIGHT = 36;
  */
 export function subjectAddress(subject, version) {
   return `#/subject/${encodeURIComponent(subject)}${version === undefined ? "" : `?version=${version}`}`;
-}
-
-/** @param {unknown} error */
-export function problem(error) {
-  return h("p", { class: "problem" }, error instanceof Error ? error.message : String(error));
 }
 
 /**
@@ -73,7 +69,7 @@ export function openSchemas(main) {
   const find = h("input", { type: "search", placeholder: "Part of the name", "aria-label": "Part of the name", oninput: again });
   const heading = (/** @type {string} */ text, /** @type {string | null} */ kind) => h("span", { role: "columnheader", class: kind }, text);
   main.append(
-    h("div", { class: "tools" }, h("h1", null, "Schemas"), find, total),
+    h("div", { class: "tools" }, h("h1", null, "Schemas"), find, total, subjectListActions()),
     notice,
     h(
       "div",

@@ -7,8 +7,9 @@ import { command } from "./command.js";
 import { h, show } from "./dom.js";
 import { counted } from "./format.js";
 import { ask } from "./live.js";
-import { figure } from "./parts.js";
-import { problem, subjectAddress } from "./schemas.js";
+import { figure, problem } from "./parts.js";
+import { subjectActions } from "./schema-actions.js";
+import { subjectAddress } from "./schemas.js";
 
 /** So many unchanged lines stand before and behind a change. */
 const CONTEXT_LINES = 6;
@@ -115,10 +116,14 @@ function render(detail) {
 export function openSubject(main, name, params) {
   const content = h("div");
   const topic = name.match(/^([\w.-]+)-(?:key|value)$/)?.[1];
-  main.append(h("div", { class: "tools" }, h("h1", null, name), topic ? h("a", { class: "button", href: `#/topic/${topic}` }, "Topic") : ""), content);
+  const tools = h("div", { class: "tools" }, h("h1", null, name), topic ? h("a", { class: "button", href: `#/topic/${topic}` }, "Topic") : "");
+  main.append(tools, content);
   const asked = { name, version: params.get("version") ?? undefined, earlier: params.get("earlier") ?? undefined };
   ask("subject", asked).then(
-    (detail) => show(content, render(detail)),
+    (detail) => {
+      show(content, render(detail));
+      tools.append(subjectActions(detail));
+    },
     (error) => show(content, problem(error)),
   );
   return () => {};

@@ -8,9 +8,11 @@ import { h, show } from "./dom.js";
 import { bytes, counted, duration, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
-import { staleness } from "./parts.js";
+import { problem, staleness } from "./parts.js";
 import { carriedBy } from "./schemas.js";
-import { reader } from "./topics.js";
+import { allSettings } from "./settings.js";
+import { topicActions } from "./topic-actions.js";
+import { RECORDS_COUNTED, reader } from "./topics.js";
 
 const ROW_HEIGHT = 32;
 
@@ -92,26 +94,40 @@ function row(partition, { nodes, object_store: store }) {
   );
 }
 
+/**
+ * The topic in a line, without what is unknown or not this person's to see.
+ * @param {any} look
+ */
+function facts(look) {
+  const records = look.records !== null && counted(look.records, "record");
+  const size = look.bytes !== null && `${bytes(look.bytes)}${look.object_store ? " on disk" : ""}`;
+  return [records, `${short(look.records_per_second)} records/s`, size, counted(look.total, "partition")].filter(Boolean).join(" · ");
+}
+
 /** @type {import("./main.js").Open} */
 export function openTopic(main, name) {
   let stop = () => {};
   const summary = h("div", { class: "summary" });
+  const details = h("div");
+  let isFirstLook = true;
   const heading = h("div", { class: "row partitions heading", role: "row" });
   const list = new List(ROW_HEIGHT, (from, count) => {
     stop();
-    stop = follow("topic", { name, from, count }, onLook, (why) => show(summary, h("p", { class: "problem" }, why)));
+    stop = follow("topic", { name, from, count }, onLook, (why) => show(summary, problem(why)));
   });
   const grid = h("div", { class: "sheet", id: "grid", role: "table" }, heading, list.element);
   const onLook = (/** @type {any} */ look) => {
+    if (isFirstLook) details.append(look.may.describe_configs ? allSettings(name) : "", look.may.read ? carriedBy(name) : "");
+    isFirstLook = false;
     const settings = Object.entries(look.settings).map(([key, value]) => h("span", { class: "chip" }, `${key}=${value}`));
     show(
       summary,
       staleness(look),
-      h("p", null, `${short(look.records_per_second)} records/s · ${bytes(look.bytes)}${look.object_store ? " on disk" : ""} · ${counted(look.total, "partition")}`),
+      h("p", { title: RECORDS_COUNTED }, facts(look)),
       look.object_store && storeSummary(look.object_store),
       h("p", { class: "chips" }, look.groups.length > 0 ? look.groups.map(reader) : h("span", { class: "quiet" }, "No group has read it.")),
       look.settings["errors.deadletterqueue.group.enable"] === "true" && h("p", null, h("a", { href: `#/letters/${encodeURIComponent(name)}` }, "Its dead-letter records"), ", with where they come from and why."),
-      h("p", { class: "chips" }, settings.length > 0 ? settings : h("span", { class: "quiet" }, "It has the settings of its brokers.")),
+      look.may.describe_configs && h("p", { class: "chips" }, settings.length > 0 ? settings : h("span", { class: "quiet" }, "It has the settings of its brokers.")),
     );
     show(
       heading,
@@ -129,9 +145,9 @@ export function openTopic(main, name) {
   };
   const legend = Object.entries(PARTS).map(([is, text]) => h("span", { class: "legend" }, h("span", { class: `cell ${is}` }), ` ${text}`));
   main.append(
-    h("div", { class: "tools" }, h("h1", null, name), h("a", { class: "button", href: `#/messages?topic=${encodeURIComponent(name)}` }, "Messages")),
+    h("div", { class: "tools" }, h("h1", null, name), h("a", { class: "button", href: `#/messages?topic=${encodeURIComponent(name)}` }, "Messages"), topicActions(name)),
     summary,
-    carriedBy(name),
+    details,
     h("p", { class: "legends" }, h("span", { class: "quiet" }, "Nodes: "), legend),
     grid,
     command("topic", "describe", name),

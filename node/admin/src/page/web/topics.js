@@ -9,10 +9,12 @@ import { bytes, counted, duration, known, number, short } from "./format.js";
 import { List } from "./list.js";
 import { follow } from "./live.js";
 import { behind, staleness } from "./parts.js";
+import { topicListActions } from "./topic-actions.js";
 
 const ROW_HEIGHT = 44;
 /** A row has room for so many groups and settings. */
 const SHOWN_MAX = 3;
+export const RECORDS_COUNTED = "Records are counted by their offsets, so transaction markers and the gaps of compaction count too";
 
 /**
  * A few of many, and how many more there are.
@@ -44,7 +46,8 @@ function row(topic) {
       topic.under_replicated > 0 && h("span", { class: "tag warn" }, `${topic.under_replicated} under-replicated`),
     ),
     h("span", { role: "cell", class: "number narrow" }, `${topic.partitions} × ${topic.replicas}`),
-    h("span", { role: "cell", class: "number" }, `${short(topic.records_per_second)}/s`),
+    h("span", { role: "cell", class: "number", title: number(topic.records) }, topic.records === null ? "–" : short(Number(topic.records))),
+    h("span", { role: "cell", class: "number narrow" }, `${short(topic.records_per_second)}/s`),
     h("span", { role: "cell", class: "number narrow" }, bytes(topic.bytes)),
     h("span", { role: "cell", class: "chips" }, few(topic.groups.map(reader))),
     h("span", { role: "cell", class: "chips narrow" }, few(settings)),
@@ -85,13 +88,14 @@ export function openTopics(main) {
     { class: "row topics heading", role: "row" },
     h("span", { role: "columnheader" }, "Topic"),
     h("span", { role: "columnheader", class: "number narrow" }, "Partitions"),
-    h("span", { role: "columnheader", class: "number" }, "Records"),
+    h("span", { role: "columnheader", class: "number", title: RECORDS_COUNTED }, "Records"),
+    h("span", { role: "columnheader", class: "number narrow" }, "Rate"),
     h("span", { role: "columnheader", class: "number narrow" }, "Size"),
     h("span", { role: "columnheader" }, "Groups and their lag"),
     h("span", { role: "columnheader", class: "narrow" }, "Settings"),
   );
   main.append(
-    h("div", { class: "tools" }, h("h1", null, "Topics"), find, sort, h("label", null, internal, " internal"), total),
+    h("div", { class: "tools" }, h("h1", null, "Topics"), find, sort, h("label", null, internal, " internal"), total, topicListActions()),
     problem,
     h("div", { class: "sheet", role: "table" }, headings, list.element),
     command("topic", "list"),

@@ -1,0 +1,127 @@
+//! `highwater group reset-offsets` and `delete` in the web UI.
+
+use super::{Action, Order, Outcome, client, unless_failed};
+use crate::page::Viewer;
+use highwater_core::security::{Operation, Resource};
+use highwater_core::sorted::SortedMap;
+use highwater_report::groups::delete::delete;
+use highwater_report::groups::destination::Destination;
+use highwater_report::groups::reset::{Kind, Move, ResetPartition, Standing, reset};
+use highwater_report::offsets::Scope;
+use highwater_report::words::count;
+use highwater_report::{CliError, datetime};
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+pub(super) struct ResetOffsets {
+    group: String,
+    /// As `--topic` takes it. `None` for all that the group has offsets of.
+    topic: Option<String>,
+    to: Flag,
+    /// The flag's value. It is text, because JavaScript rounds large numbers.
+    #[serde(default)]
+    value: String,
+}
+
+/// The flag of the command that says where to.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Flag {
+    ToEarliest,
+    ToLatest,
+    ToOffset,
+    ToDatetime,
+    ShiftBy,
+}
+
+impl ResetOffsets {
+    fn destination(&self) -> Result<Destination, CliError> {
+        let value = self.value.trim();
+        let number =
+            value.parse::<i64>().map_err(|_| CliError::usage(format!("{value:?} is no whole number")));
+        Ok(match self.to {
+            Flag::ToEarliest => Destination::Earliest,
+            Flag::ToLatest => Destination::Latest,
+            Flag::ToOffset if value.starts_with('-') => return Err(CliError::usage("offsets begin at 0")),
+            Flag::ToOffset => Destination::Offset(number?),
+            Flag::ToDatetime => Destination::Time(datetime::parse(value).map_err(CliError::usage)?),
+            Flag::ShiftBy => Destination::Shift(number?),
+        })
+    }
+}
+
+impl Action for ResetOffsets {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let scope = self.topic.as_deref().map(Scope::parse).transpose().map_err(CliError::usage)?;
+        let wanted = Move {
+            to: self.destination()?,
+            group: self.group,
+            topics: scope.map(|scope| vec![scope]),
+            share: false,
+            execute: order.execute,
+        };
+        let reset = reset(&wanted, &client(viewer)?).await?;
+        // The brokers would move the other topics all the same, so the preview must say it.
+        let unreadable =
+            reset.partitions.iter().find(|it| !viewer.allows(Operation::Read, Resource::topic(&it.topic)));
+        if !order.execute
+            && let Some(ResetPartition { topic, .. }) = unreadable
+        {
+            return Err(CliError::new(format!(
+                "you lack the read permission on topic {topic}: name another topic"
+            )));
+        }
+        let steps = || reset.partitions.iter().filter_map(|it| Some(it.new_offset - it.committed_offset?));
+        let back = steps().filter(|step| *step < 0).map(i64::unsigned_abs).sum();
+        let skipped: u64 = steps().filter(|step| *step > 0).map(i64::unsigned_abs).sum();
+        let verb = if order.execute { "will" } else { "would" };
+        let again = count(back, "record", "records");
+        let text = format!("group {} {verb} read {again} again, and skip {skipped}", reset.group);
+        let mut warnings = reset.notes;
+        if reset.partitions.iter().any(|it| it.committed_offset.is_none()) {
+            warnings.push("partitions in which the group has no offset yet are not counted".to_owned());
+        }
+        if reset.kind == Kind::Share {
+            warnings.push(
+                "a share group gets every record from its new offset on, also those that it has done"
+                    .to_owned(),
+            );
+        }
+        Ok(Outcome { warnings, moves: reset.partitions, ..Outcome::of(text) })
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Delete {
+    group: String,
+}
+
+impl Action for Delete {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let group = &self.group;
+        order.check_loss(group)?;
+        let cluster = client(viewer)?;
+        if order.execute {
+            unless_failed(delete(&cluster, std::slice::from_ref(group), false).await?)?;
+            return Ok(Outcome::of(format!("group {group} deleted")));
+        }
+        let standing = Standing::of(&cluster, group).await?;
+        if standing.has_members() {
+            return Err(CliError::new(format!("group {group} has members: stop its consumers first")));
+        }
+        let mut by_topic: SortedMap<&str, u64> = SortedMap::new();
+        for place in standing.offsets.keys() {
+            *by_topic.entry(&place.topic).or_default() += 1;
+        }
+        // It may have offsets of topics that this person does not see.
+        let mut losses = vec![format!("group {group} with all of its offsets")];
+        for (topic, partitions) in by_topic {
+            losses.push(format!(
+                "how far it has read {} of topic {topic}",
+                count(partitions, "partition", "partitions")
+            ));
+        }
+        let text = "the records stay, and a consumer that takes this name again begins as a new group does";
+        Ok(Outcome { losses, ..Outcome::of(text.to_owned()) })
+    }
+}

@@ -1,0 +1,84 @@
+//! `highwater schema check`, `register` and `level` in the web UI.
+
+use super::{Action, Order, Outcome};
+use crate::page::Viewer;
+use highwater_registry_client::draft::Draft;
+use highwater_registry_client::level::{level_of, parse_level, set_level};
+use highwater_registry_client::register::register;
+use highwater_registry_client::verdict::Verdict;
+use highwater_registry_client::{Definition, Reference, Registry, RegistryError};
+use highwater_report::CliError;
+use serde::Deserialize;
+
+/// What messages call the text of the form, where the commands name a file.
+const NAME: &str = "this schema";
+
+/// Another registry knows only the node's login, so it could neither authorize nor audit the person.
+fn own_registry(viewer: &Viewer) -> Result<Registry, CliError> {
+    if viewer.other_registry.is_some() {
+        return Err(CliError::new(
+            "the web UI only reads another registry: use `highwater schema` with your own login",
+        ));
+    }
+    Ok(viewer.schemas().map_err(CliError::new)?.registry.clone())
+}
+
+#[derive(Deserialize)]
+pub(super) struct Register {
+    subject: String,
+    #[serde(rename = "type")]
+    kind: String,
+    schema: String,
+    #[serde(default)]
+    references: Vec<Reference>,
+}
+
+impl Action for Register {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let registry = own_registry(viewer)?;
+        let Self { subject, kind, schema, references } = self;
+        let definition = Definition { schema_type: Some(kind), schema, references, ..Definition::default() };
+        let draft = Draft::new(NAME, &subject, definition, &[], &registry).await?;
+        if order.execute {
+            return Ok(Outcome::of(register(draft, false, &[], &registry).await?.sentence("")));
+        }
+        let verdict = Verdict::of_subject(&registry, &draft).await;
+        let mut verdict = verdict.map_err(|error| error.of_command(format!("subject {subject}")))?;
+        if !verdict.is_compatible {
+            return Err(CliError::new(verdict.text(NAME, Some(&subject))));
+        }
+        let warnings = verdict.review.warnings.drain(..).map(|remark| remark.text).collect();
+        Ok(Outcome { warnings, ..Outcome::of(verdict.text(NAME, Some(&subject))) })
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct SetLevel {
+    subject: String,
+    /// `None` to inherit it.
+    level: Option<String>,
+}
+
+impl Action for SetLevel {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let registry = own_registry(viewer)?;
+        let subject = &self.subject;
+        if subject.is_empty() {
+            return Err(CliError::usage(
+                "name a subject; `highwater schema level --set` changes the whole registry",
+            ));
+        }
+        let wanted = self.level.as_deref().map(parse_level).transpose().map_err(CliError::usage)?;
+        let failed = |error: RegistryError| error.of_command(format!("the level of {subject}"));
+        if order.execute {
+            set_level(&registry, subject, wanted).await.map_err(failed)?;
+        }
+        let (level, is_own) = match wanted {
+            // A user may be allowed to set a level, and not to read it.
+            Some(level) if order.execute => (level, true),
+            _ => level_of(&registry, subject).await.map_err(failed)?,
+        };
+        let verb = if is_own { "has" } else { "inherits" };
+        Ok(Outcome::of(format!("subject {subject} now {verb} level {level}")))
+    }
+}

@@ -1,0 +1,177 @@
+//! `highwater topic create`, `alter`, `trim` and `delete` in the web UI.
+
+use super::{Action, Order, Outcome, client, told, unless_failed};
+use crate::page::{Looking, Named, Viewer};
+use axum::extract::Query;
+use axum::response::Response;
+use highwater_report::CliError;
+use highwater_report::configs::{TOPIC, alter_one, set, unset};
+use highwater_report::groups::lag::duration;
+use highwater_report::offsets::Scope;
+use highwater_report::topics::create::{NewTopics, create};
+use highwater_report::topics::delete::delete;
+use highwater_report::topics::partitions::add_partitions;
+use highwater_report::topics::settings::{Setting, describe};
+use highwater_report::topics::trim::{Before, Trim, trim};
+use serde::Deserialize;
+use serde_json::json;
+
+#[derive(Deserialize)]
+pub(super) struct Create {
+    topic: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    settings: Vec<(String, String)>,
+}
+
+impl Action for Create {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let wanted = NewTopics {
+            topics: vec![self.topic],
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            configs: self.settings,
+            if_not_exists: false,
+            dry_run: !order.execute,
+        };
+        let created = unless_failed(create(&client(viewer)?, &wanted).await?)?;
+        Ok(Outcome::of(created.iter().map(|topic| topic.line(wanted.dry_run)).collect()))
+    }
+}
+
+/// All settings of a topic, each with what it would inherit.
+pub(super) async fn settings(Looking(viewer): Looking, Query(topic): Query<Named>) -> Response {
+    let settings = async { describe(&client(&viewer)?, &topic.name).await }.await;
+    let row = |Setting { name, value, source, inherited, documentation }| json!({ "name": name, "value": value, "source": source, "inherited": inherited, "documentation": documentation });
+    told(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Alter {
+    topic: String,
+    /// A setting without a value is inherited again.
+    settings: Vec<(String, Option<String>)>,
+}
+
+impl Action for Alter {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let cluster = client(viewer)?;
+        // An ACL may deny reading the settings to somebody who may change them.
+        let present = describe(&cluster, &self.topic).await.unwrap_or_default();
+        let mut outcome = Outcome::default();
+        let mut changes = Vec::new();
+        for (name, value) in &self.settings {
+            let known = present.iter().find(|setting| setting.name == *name);
+            let old = known.and_then(|setting| setting.value.as_deref());
+            let new = value.as_deref().or_else(|| known?.inherited.as_deref());
+            outcome.losses.extend(loss(name, old, new));
+            let verb = if order.execute { "now has" } else { "would have" };
+            outcome.text += &format!("topic {} {verb} {name}={}\n", self.topic, new.unwrap_or("(inherited)"));
+            changes.push(value.as_ref().map_or_else(|| unset(name), |value| set(name, value)));
+        }
+        if !outcome.losses.is_empty() {
+            order.check_loss(&self.topic)?;
+        }
+        alter_one(&cluster, (TOPIC, &self.topic), changes, !order.execute).await?;
+        Ok(outcome)
+    }
+}
+
+/// The records that the brokers may delete because a setting changes. Of an unknown value the worst is assumed.
+fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
+    // A negative limit is none.
+    let limit =
+        |text: Option<&str>| Some(u64::try_from(text?.trim().parse::<i64>().ok()?).unwrap_or(u64::MAX));
+    let shrinks = limit(new).unwrap_or(0) < limit(old).unwrap_or(u64::MAX);
+    let gains = |word: &str| {
+        let has_word = |text: &str| text.to_ascii_lowercase().contains(word);
+        new.is_none_or(has_word) && !old.is_some_and(has_word)
+    };
+    let amount = new.unwrap_or("the inherited number of");
+    // A zero too few is hard to see in milliseconds.
+    let age = limit(new).map_or_else(|| name.to_owned(), |ms| duration(Some(ms as f64 / 1000.0)));
+    Some(match name {
+        "retention.ms" if shrinks => format!("records that are older than {age}"),
+        "retention.bytes" if shrinks => format!("the oldest records of each partition above {amount} bytes"),
+        "delete.retention.ms" if shrinks => format!("tombstones, {age} after their compaction"),
+        "min.compaction.lag.ms" if shrinks => format!("replaced records that are older than {age}"),
+        "cleanup.policy" if gains("compact") => "all but the newest record of each key".to_owned(),
+        "cleanup.policy" if gains("delete") => "records beyond retention.ms or retention.bytes".to_owned(),
+        "remote.storage.enable" if gains("false") => "records that only the object store has".to_owned(),
+        _ => return None,
+    })
+}
+
+#[derive(Deserialize)]
+pub(super) struct AddPartitions {
+    topic: String,
+    /// How many it has afterwards.
+    partitions: i32,
+}
+
+impl Action for AddPartitions {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let Self { topic, partitions } = self;
+        add_partitions(&client(viewer)?, &topic, partitions, !order.execute).await?;
+        let verb = if order.execute { "now has" } else { "would have" };
+        let warning = "partitions cannot be removed again, and new records may go to another partition than older \
+                       ones with the same key";
+        Ok(Outcome {
+            warnings: vec![warning.to_owned()],
+            ..Outcome::of(format!("topic {topic} {verb} {partitions} partitions"))
+        })
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Empty {
+    topic: String,
+}
+
+impl Action for Empty {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        order.check_loss(&self.topic)?;
+        let trimmed = trim(&client(viewer)?, &whole(&self.topic), Before::End, order.execute).await?;
+        if order.execute {
+            return Ok(Outcome::of(format!("deleted {}", trimmed.loss())));
+        }
+        let text = "the topic keeps its partitions and settings, and its offsets go on counting";
+        Ok(Outcome { losses: vec![all_records(&trimmed)], ..Outcome::of(text.to_owned()) })
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Delete {
+    topic: String,
+}
+
+impl Action for Delete {
+    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+        let topic = &self.topic;
+        order.check_loss(topic)?;
+        let cluster = client(viewer)?;
+        if order.execute {
+            unless_failed(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
+            return Ok(Outcome::of(format!("topic {topic} deleted")));
+        }
+        // A topic whose leaders are down can be deleted, too.
+        let records = match Trim::plan(&cluster, &whole(topic), Before::End).await {
+            Ok(plan) => all_records(&plan),
+            Err(why) => format!("all records of topic {topic}, which cannot be counted: {why}"),
+        };
+        let losses = vec![records, "its settings, and every group's offsets in it".to_owned()];
+        Ok(Outcome { losses, ..Outcome::default() })
+    }
+}
+
+fn whole(topic: &str) -> Scope {
+    Scope { topic: topic.to_owned(), partitions: Vec::new() }
+}
+
+fn all_records(plan: &Trim) -> String {
+    match plan.records {
+        0 => format!("records that arrive until you confirm; topic {} has none now", plan.topic),
+        _ => format!("{}, and those that arrive until you confirm", plan.loss()),
+    }
+}
