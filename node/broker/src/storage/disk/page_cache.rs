@@ -2,7 +2,8 @@
 //!
 //! Three things must be the same: the boot, the mounted file system, and the files themselves. A volume that was detached
 //! and mounted again has lost what was not synced, and a copy of a directory lacks what was written after it was made.
-//! Where Linux does not tell one of the three, there is no evidence.
+//! Where Linux does not tell one of the three, there is no evidence. Other systems give none, so there a killed process is
+//! recovered as after a power loss.
 
 use crate::runtime::os;
 use std::fs;
@@ -14,16 +15,25 @@ const IN_SYSFS: [&str; 2] = ["ext4", "xfs"];
 
 /// See [`Disk::page_cache_id`](super::Disk::page_cache_id).
 pub(super) fn id(witness: &Path) -> Option<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    id_under(Path::new("/"), witness)
+}
+
+/// The id of this boot, if the system under `root` tells it.
+pub(super) fn boot(root: &Path) -> Option<String> {
+    Some(fs::read_to_string(root.join("proc/sys/kernel/random/boot_id")).ok()?.trim().to_owned())
+}
+
+fn id_under(root: &Path, witness: &Path) -> Option<String> {
+    let boot = boot(root)?;
     let file = fs::metadata(witness).ok()?;
     // A container that restarts gets a new mount of the same file system, so the mount is only the second choice. Device numbers
     // and the ids of /proc/self/mountinfo are no choice at all: the next mount reuses them.
-    let mounted = match superblock(Path::new("/sys"), os::device_numbers(file.dev())) {
+    let mounted = match superblock(&root.join("sys"), os::device_numbers(file.dev())) {
         Some(number) => format!("superblock {number}"),
         None => format!("mount {}", os::unique_mount_id(witness)?),
     };
     // No program can set the time of a file's last change, so neither a copy nor a file that was overwritten has it.
-    Some(format!("{} {mounted} file {} {}.{}", boot.trim(), file.ino(), file.ctime(), file.ctime_nsec()))
+    Some(format!("{boot} {mounted} file {} {}.{}", file.ino(), file.ctime(), file.ctime_nsec()))
 }
 
 /// A number that the file system on a device keeps until it is unmounted everywhere: the inode of its directory in sysfs. The
@@ -36,10 +46,17 @@ fn superblock(sysfs: &Path, (major, minor): (u32, u32)) -> Option<u64> {
     Some(directory.ino())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_system_without_proc_gives_no_evidence() {
+        let root = tempfile::tempdir().unwrap();
+        assert_eq!((boot(root.path()), id_under(root.path(), root.path())), (None, None));
+    }
+
+    #[cfg(target_os = "linux")]
     #[test]
     fn a_copy_of_a_file_is_no_witness_even_in_its_place() {
         let dir = tempfile::tempdir().unwrap();

@@ -117,8 +117,7 @@ impl Disk for RealDisk {
     }
 
     fn page_cache_id(&self) -> io::Result<String> {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        Ok(boot.trim().to_owned())
+        Ok(super::page_cache::boot(Path::new("/")).unwrap_or_default())
     }
 
     fn page_cache_id_beside(&self, witness: &Path) -> io::Result<String> {
