@@ -9,6 +9,7 @@ use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeProducersRequest, DescribeProducersRequestTopicRequest, ProducerState,
 };
@@ -64,8 +65,19 @@ impl Hold {
     }
 }
 
+/// What to do about a topic that the user may not read, which DescribeProducers requires.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unreadable {
+    Fail,
+    Skip,
+}
+
 /// The open transactions in those of the partitions that have a leader.
 pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
+    find(cluster, places, Unreadable::Fail).await
+}
+
+async fn find(cluster: &Client, places: &[Place], unreadable: Unreadable) -> Result<Vec<Hold>, CliError> {
     let ends = offsets::ends(cluster, &places.iter().collect()).await?;
     let mut ends: SortedMap<Place, i64> =
         ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
@@ -79,7 +91,7 @@ pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliE
     .await?;
     ends.retain(|place, end| stable.get(place).is_some_and(|stable| stable < end));
     let producers = cluster.retry(|| async {
-        producers(cluster, &ends)
+        producers(cluster, &ends, unreadable)
             .await
             .inspect_err(|_| ends.keys().for_each(|place| cluster.forget(&place.topic)))
     });
@@ -104,6 +116,7 @@ pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliE
 async fn producers(
     cluster: &Client,
     places: &SortedMap<Place, i64>,
+    unreadable: Unreadable,
 ) -> Result<Vec<(Place, ProducerState)>, ClientError> {
     let mut by_leader: SortedMap<BrokerId, SortedMap<String, Vec<i32>>> = SortedMap::new();
     for place in places.keys() {
@@ -118,6 +131,11 @@ async fn producers(
             .collect();
         for topic in cluster.send_to(leader, &DescribeProducersRequest { topics }).await?.topics {
             for partition in topic.partitions {
+                if unreadable == Unreadable::Skip
+                    && partition.error_code == ErrorCode::TopicAuthorizationFailed
+                {
+                    continue;
+                }
                 refused(partition.error_code)?;
                 let place = Place::new(&topic.name, partition.partition_index);
                 found
@@ -158,7 +176,8 @@ pub(crate) async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Resu
     let late = partitions.iter().filter(|partition| partition.lag != Some(0));
     let late: SortedMap<_, _> =
         late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();
-    let mut ahead = holds(cluster, &Vec::from_iter(late.keys().cloned())).await?;
+    // Whoever may only describe a group's topics still sees its lag.
+    let mut ahead = find(cluster, &Vec::from_iter(late.keys().cloned()), Unreadable::Skip).await?;
     ahead.dedup_by(|later, first| later.place == first.place);
     ahead.retain(|hold| late.get(&hold.place).is_some_and(|committed| *committed <= Some(hold.first_offset)));
     if ahead.is_empty() {
