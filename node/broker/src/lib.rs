@@ -6,6 +6,8 @@
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod api;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod audit;
 pub mod broker;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod config;

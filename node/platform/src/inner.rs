@@ -14,8 +14,9 @@ use crate::node_login::{self, NodeLogin};
 use crate::peer_listener::PeerListener;
 use crate::sendfile::SendfileStream;
 use highwater_broker::config::Demand;
+use highwater_broker::security::Person;
 use highwater_broker::view::View;
-use highwater_client::{Dial, TcpDial};
+use highwater_client::{ClientError, Dial, TcpDial};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{Endpoint, MetadataImage};
 use highwater_core::notices::Notices;
@@ -250,12 +251,18 @@ pub struct InnerDial {
     /// The node's own peer listener. What others are told may not lead back here.
     here: SocketAddr,
     keys: Arc<Keys>,
+    person: Option<Person>,
 }
 
 impl InnerDial {
     /// For the clients of a node whose peer listener is at `peer_port`.
     pub const fn new(view: Arc<View>, peer_port: SocketAddr, keys: Arc<Keys>) -> Self {
-        Self { view, keys, here: reachable(peer_port) }
+        Self { view, keys, here: reachable(peer_port), person: None }
+    }
+
+    /// The same with the permissions of this person, if one is given.
+    pub fn on_behalf_of(self, person: Option<Person>) -> Self {
+        Self { person, ..self }
     }
 
     /// Connects to a peer listener as a client.
@@ -288,6 +295,36 @@ impl Dial for InnerDial {
     type Stream = Socket;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<Socket> {
+        let mut stream = self.reach(host, port).await?;
+        if let Some(person) = &self.person {
+            introduce(person, &mut stream).await?;
+        }
+        Ok(stream)
+    }
+}
+
+/// Names the person on a new connection. A broker that does not understand would serve it with all permissions.
+async fn introduce(person: &Person, stream: &mut Socket) -> io::Result<()> {
+    const ANSWER_BYTES_MAX: usize = 4096;
+    stream.write_all(&person.introduction()).await?;
+    stream.flush().await?;
+    let length = stream.read_u32().await? as usize;
+    if length > ANSWER_BYTES_MAX {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "no Highwater node listens there"));
+    }
+    let mut answer = vec![0; length];
+    stream.read_exact(&mut answer).await?;
+    let has_all_permissions = person.user().is_none();
+    if has_all_permissions || Person::is_accepted(answer) {
+        return Ok(());
+    }
+    let why = "a broker runs an older release, which cannot check the ACLs of a user of the web UI: upgrade it, or log in with the \
+         admin password";
+    Err(io::Error::other(ClientError::Security(why.to_owned())))
+}
+
+impl InnerDial {
+    async fn reach(&self, host: &str, port: u16) -> io::Result<Socket> {
         let Some((id, endpoints)) = broker_at(&self.view.image(), host, port) else {
             return self.meet(host, port).await;
         };

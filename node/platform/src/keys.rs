@@ -2,7 +2,7 @@
 
 use crate::handshakes::Handshakes;
 use crate::node_login::NodeLogin;
-use highwater_broker::config::{Demand, HostPort, NodeConfig, Port, SCHEMAS_LISTENER};
+use highwater_broker::config::{ADMIN_LISTENER, Demand, HostPort, NodeConfig, Port, SCHEMAS_LISTENER};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::Node;
 use highwater_broker::view::View;
@@ -20,8 +20,6 @@ use tokio::task::JoinSet;
 
 /// How often the files are compared.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// The listener whose `ssl` settings the admin port has.
-const ADMIN: &str = "ADMIN";
 
 /// TLS for one purpose.
 #[derive(Debug)]
@@ -129,7 +127,7 @@ impl Keys {
     /// The admin port's certificate, if it has one.
     pub fn of_admin(config: &NodeConfig) -> Result<Option<Arc<Certified>>, String> {
         let has_tls = config.doors.row(&Port::Page).is_some_and(|door| door.has_tls);
-        has_tls.then(|| Certified::load(config, "the admin port", ADMIN, Role::Listener)).transpose()
+        has_tls.then(|| Certified::load(config, "the admin port", ADMIN_LISTENER, Role::Listener)).transpose()
     }
 
     fn certified(&self) -> impl Iterator<Item = &Arc<Certified>> {

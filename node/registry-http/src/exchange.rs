@@ -105,7 +105,7 @@ impl RegistryPort {
         let credentials = if access.needs_login { headers::credentials(headers)? } else { None };
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
         let login = runtime.spawn(async move { schemas.log_in(&access, &client, credentials).await });
-        login.await.map_err(|_| node_is_gone())?
+        Ok(login.await.map_err(|_| node_is_gone())??.principal)
     }
 
     /// Memory is taken as the bytes arrive, so that a length alone holds none.

@@ -6,6 +6,7 @@
 
 use super::log_dir;
 use super::{Call, Responder};
+use crate::audit;
 use crate::controller::ControllerCell;
 use crate::node::Node;
 use crate::partition::Partition;
@@ -19,7 +20,7 @@ use crate::runtime::counters::Counters;
 use crate::runtime::jobs::Jobs;
 use crate::runtime::timers::Timers;
 use crate::runtime::turns::Turns;
-use crate::security::Rights;
+use crate::security::{Person, Rights};
 use crate::share::Shares;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
@@ -31,7 +32,7 @@ use highwater_core::coordinator::internal_topics::{CoordinatorTopic, TopicSettin
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::ConfigResource;
 use highwater_core::metadata::{Asker, Controller, Endpoint, MetadataImage, Plan, PlanContext};
-use highwater_core::security::{Resource, ResourceType, TokenSettings};
+use highwater_core::security::{NODE, Resource, ResourceType, TokenSettings};
 use highwater_core::share::{Left, Undone};
 use highwater_protocol::messages::CreatableTopic;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
@@ -344,6 +345,19 @@ impl<'a> Call<'a> {
             }
         }
         None
+    }
+
+    /// Gives the connection a person's permissions and address for good. Returns false unless a node's own client asks.
+    pub(super) fn speak_for(&mut self, person: Person) -> bool {
+        let conn = &mut *self.conn;
+        let is_node = &*conn.state.principal == NODE && conn.state.person.is_none();
+        if is_node {
+            conn.info.peer.set_ip(person.host);
+            conn.state.identify(&self.broker.node, &conn.info, person.principal());
+            conn.state.person = Some(person);
+            conn.state.audit = audit::History::of_web_ui();
+        }
+        is_node
     }
 
     /// Lets the active controller answer, if this node is not it. Gives the call back if it is.

@@ -39,11 +39,12 @@ use authorization::Access;
 use oversized::OversizedBatches;
 use pace::Pace;
 
+use crate::audit::{self, Actor};
 use crate::forward::{self, Raw};
 use crate::node::Node;
 use crate::requests::caller::Caller;
 use crate::runtime::latency::Stopwatch;
-use crate::security::{Rights, Session, UNINFORMED};
+use crate::security::{Person, Rights, Session, UNINFORMED};
 use highwater_core::security::{ANONYMOUS, NODE};
 use highwater_core::share::ShareSessionKey;
 use highwater_core::time::Instant;
@@ -72,6 +73,9 @@ pub struct ConnState {
     rights: Option<Arc<Rights>>,
     /// Its logins, on a listener with SASL.
     session: Option<Box<Session>>,
+    /// For whom a node's own client speaks, if for a person in the web UI.
+    person: Option<Person>,
+    audit: audit::History,
     /// The client's own name and version (KIP-511), if it told.
     pub software: Option<(String, String)>,
     /// What the bugs of its version of librdkafka need.
@@ -94,6 +98,8 @@ impl Default for ConnState {
             principal: ANONYMOUS.into(),
             rights: None,
             session: None,
+            person: None,
+            audit: audit::History::default(),
             software: None,
             workarounds: librdkafka::Workarounds::default(),
             pace: Pace::default(),
@@ -115,6 +121,14 @@ impl ConnState {
     fn identify(&mut self, node: &Node, conn: &ConnInfo, principal: Arc<str>) {
         self.rights = node.security().rights(&principal, conn.peer.ip());
         self.principal = principal;
+    }
+
+    /// Who sends a request, for the audit log.
+    fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> Actor {
+        match &self.person {
+            Some(person) => person.actor(),
+            None => Actor::of_client(self.principal.clone(), conn, header),
+        }
     }
 
     /// Keeps a waiting fetch alive until it is answered or the connection ends.
@@ -207,7 +221,7 @@ impl NodeService {
         schemas::handle(
             self.node.schemas(),
             conn.state.principal.clone(),
-            conn.info.peer.ip(),
+            conn.state.actor(&conn.info, &request.header),
             request,
             replies,
         );
@@ -244,14 +258,19 @@ impl NodeService {
         let timed = caller.begin();
         let latency = self.node.request_latencies().of(key);
         let stopwatch = latency.map(|latency| Stopwatch::started_at(latency, received_at));
-        let responder = Responder::new(replies, slot, shape).timed(timed.clone()).measured(stopwatch);
+        let mut responder = Responder::new(replies, slot, shape).timed(timed.clone()).measured(stopwatch);
         if conn.state.rights.is_some()
             && !self.node.security().is_informed()
             && conn.state.session.as_ref().is_none_or(|session| session.proven().is_some())
         {
             return responder.refuse(UNINFORMED);
         }
-        serve(&self.node, conn, caller, &Raw { header, body }, received_at, responder);
+        let raw = Raw { header, body };
+        if conn.state.audit.selects(key, &raw, received_at) {
+            let actor = conn.state.actor(&conn.info, &raw.header);
+            responder = responder.audited(conn.state.audit.begin(actor, &raw, Some(&self.node.image())));
+        }
+        serve(&self.node, conn, caller, &raw, received_at, responder);
         if let Some(timed) = timed {
             timed.end();
         }
@@ -481,7 +500,7 @@ fn dispatch(call: Call<'_>, body: RequestBody) {
         RequestBody::AlterShareGroupOffsets(request) => groups::share_offsets_alter(call, request),
         RequestBody::DeleteShareGroupOffsets(request) => groups::share_offsets_delete(call, request),
         RequestBody::SaslHandshake(request) => security::handshake(call, &request),
-        RequestBody::SaslAuthenticate(_) => security::authenticate(call),
+        RequestBody::SaslAuthenticate(request) => security::authenticate(call, &request),
         RequestBody::DescribeAcls(request) => security::acls::describe(call, request),
         RequestBody::CreateAcls(request) => security::acls::create(call, request),
         RequestBody::DeleteAcls(request) => security::acls::delete(call, request),

@@ -1,10 +1,10 @@
 //! SchemaRegistry: the registry's REST API on a connection of Kafka's protocol. The registry itself checks the user's rights.
 
+use crate::audit::Actor;
 use crate::schemas::{SchemaCall, Schemas};
 use highwater_net_tcp::{ApiRange, Reply, ReplyQueue, Request};
 use highwater_protocol::messages::{ApiVersion, SchemaRegistryRequest, SchemaRegistryResponse};
 use highwater_protocol::{ErrorCode, Message};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 const KEY: i16 = SchemaRegistryRequest::KEY;
@@ -27,7 +27,7 @@ pub(super) const ADVERTISED: ApiVersion =
 pub(super) fn handle(
     schemas: &Arc<Schemas>,
     principal: Arc<str>,
-    host: IpAddr,
+    actor: Actor,
     request: Request,
     replies: &ReplyQueue,
 ) {
@@ -39,7 +39,8 @@ pub(super) fn handle(
         };
     let (schemas, replies) = (schemas.clone(), replies.clone());
     tokio::spawn(async move {
-        let response = schemas.call(SchemaCall { method, target, body, principal, host }).await;
+        let call = SchemaCall { method, target, body, principal, host: actor.from };
+        let response = schemas.call_of(actor, call).await;
         let answer = SchemaRegistryResponse {
             error_code: if response.is_worth_repeating() {
                 ErrorCode::CoordinatorNotAvailable

@@ -79,6 +79,8 @@ pub struct Doors {
     pub nodes: NodeDoor,
     /// Whether the page stays shut without a password, also to this machine.
     pub page_needs_password: bool,
+    /// Which of the cluster's users can log in to the web UI; `None` if none can.
+    pub page_users: Option<HttpAccess>,
     /// Who gets in at the schema registry.
     pub schemas: HttpAccess,
     /// Whether some client must log in, or ACLs limit what clients do.
@@ -87,6 +89,8 @@ pub struct Doors {
 
 /// The listener whose `ssl` settings the schema registry's port has.
 pub const SCHEMAS_LISTENER: &str = "SCHEMAS";
+/// The same for the admin port.
+pub const ADMIN_LISTENER: &str = "ADMIN";
 
 const EVERYTHING: &str = "everything";
 
@@ -110,12 +114,20 @@ impl Doors {
             has_acls || listeners_that_ask == config.listeners.len()
         };
         rows.push(node_door(config, &nodes));
-        rows.extend(admin_doors(config, page_needs_password));
-        let names = config.listeners.iter().map(|listener| listener.name.clone()).collect();
+        let names = Vec::from_iter(config.listeners.iter().map(|listener| listener.name.clone()));
+        let page_users = if listeners_that_ask > 0 { page_users(fixed, names.clone()) } else { None };
+        rows.extend(admin_doors(config, page_needs_password, page_users.as_ref()));
         // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
         let schemas = HttpAccess::of(fixed, SCHEMAS_LISTENER, names, listeners_that_ask > 0);
         rows.extend(schemas_door(config, &schemas));
-        Self { rows, nodes, page_needs_password, schemas, limits_clients: has_acls || listeners_that_ask > 0 }
+        Self {
+            rows,
+            nodes,
+            page_needs_password,
+            page_users,
+            schemas,
+            limits_clients: has_acls || listeners_that_ask > 0,
+        }
     }
 
     /// The row of a port, if the node has it.
@@ -200,6 +212,8 @@ fn schemas_door(config: &NodeConfig, access: &HttpAccess) -> Option<DoorRow> {
         Some("clients with a trusted certificate".to_owned())
     } else if !access.needs_login {
         None
+    } else if proofs.are_none() {
+        Some(access.nobody())
     } else if has_tls {
         Some(format!("the users of the listeners, with {}", proofs.in_words()))
     } else if proofs.credentials.is_empty() {
@@ -266,7 +280,20 @@ fn node_door(config: &NodeConfig, nodes: &NodeDoor) -> DoorRow {
     }
 }
 
-fn admin_doors(config: &NodeConfig, page_needs_password: bool) -> Vec<DoorRow> {
+fn admin_has_tls(fixed: &ConfigMap) -> bool {
+    fixed.get("highwater.admin.tls").is_some_and(|value| value == "true")
+}
+
+fn page_users(fixed: &ConfigMap, listeners: Vec<String>) -> Option<HttpAccess> {
+    // Probes share this port, and their handshakes could fail. So it requests certificates only by its own `ssl.client.auth`.
+    let access = HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, trusts_as: None };
+    let proofs = access.proofs(ListenerSettings::fixed(fixed, ADMIN_LISTENER));
+    let admits_somebody =
+        !proofs.credentials.is_empty() || (admin_has_tls(fixed) && proofs.include_certificates());
+    admits_somebody.then_some(access)
+}
+
+fn admin_doors(config: &NodeConfig, page_needs_password: bool, users: Option<&HttpAccess>) -> Vec<DoorRow> {
     let (address, is_local) = match &config.admin {
         AdminListener::None => return Vec::new(),
         AdminListener::Usual => ("127.0.0.1".to_owned(), true),
@@ -282,14 +309,22 @@ fn admin_doors(config: &NodeConfig, page_needs_password: bool) -> Vec<DoorRow> {
         (false, true) => "people on this machine",
         (false, false) => "nobody, until highwater.admin.password is set",
     };
-    let page = DoorRow {
-        port: Port::Page,
-        address,
-        has_tls: config.fixed.get("highwater.admin.tls").is_some_and(|value| value == "true"),
-        who: who.to_owned(),
-        rights: if config.admin_may_write { "read and send records" } else { "read every record" },
-        is_open,
+    let (who, rights) = match (users, config.admin_may_write) {
+        (None, false) => (who.to_owned(), "read every record"),
+        (None, true) => (who.to_owned(), "read and send records, and change topics, groups and schemas"),
+        (Some(_), _) if !has_password && !is_open => {
+            ("the users of the listeners".to_owned(), "as at the listeners")
+        }
+        (Some(_), false) => {
+            (format!("{who}, and the users of the listeners"), "read every record; users as at the listeners")
+        }
+        (Some(_), true) => (
+            format!("{who}, and the users of the listeners"),
+            "read and send records, and change topics, groups and schemas; users as at the listeners",
+        ),
     };
+    let page =
+        DoorRow { port: Port::Page, address, has_tls: admin_has_tls(&config.fixed), who, rights, is_open };
     let metrics = DoorRow {
         port: Port::Metrics,
         who: "anybody".to_owned(),

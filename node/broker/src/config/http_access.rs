@@ -1,5 +1,6 @@
 //! Who gets in at an HTTP port: whoever shows there all that one of the client listeners requires.
 
+use super::ADMIN_LISTENER;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::{ClientAuth, ListenerSettings};
 
@@ -51,13 +52,32 @@ impl HttpAccess {
         Self { port, needs_login, listeners, trusts_as }
     }
 
+    /// What messages call the port.
+    pub(crate) fn title(&self) -> &'static str {
+        if self.port == ADMIN_LISTENER { "the web UI" } else { "the schema registry" }
+    }
+
+    /// Who gets in while the port accepts no proof at all.
+    pub(crate) fn nobody(&self) -> String {
+        format!(
+            "nobody, until it requests the certificates that the listeners require: remove its own listener.name.{}.ssl.client.auth \
+             and trust store",
+            self.port.to_ascii_lowercase()
+        )
+    }
+
     /// `own` are the settings of [`Self::port`].
     pub(crate) fn proofs(&self, own: ListenerSettings<'_>) -> Proofs<'_> {
         let trusting = own.of(self.trusts_as.as_deref().unwrap_or(self.port));
+        // The admin port's own authorities are for those who read metrics, and their certificates name no user.
+        let names_own_users = self.port != ADMIN_LISTENER;
+        let requests_certificates = self.trusts_as.is_some() || own.client_auth() != ClientAuth::None;
         // A certificate says nothing about a listener with other authorities, unless the operator has chosen those of the port.
         let agrees = |listener: ListenerSettings<'_>, names: &[&str]| {
-            names.iter().any(|name| own.has_own(name))
-                || names.iter().all(|name| listener.text(name) == trusting.text(name))
+            let is_chosen = names.iter().any(|name| own.has_own(name));
+            let in_force = if is_chosen { own } else { trusting };
+            let is_same = names.iter().all(|name| listener.text(name) == in_force.text(name));
+            requests_certificates && (is_same || (is_chosen && names_own_users))
         };
         let mut proofs = Proofs::default();
         let mut one_requires_both = false;
@@ -77,12 +97,17 @@ impl HttpAccess {
                 }
             }
         }
-        proofs.certificate |= own.client_auth() != ClientAuth::None && !one_requires_both;
+        proofs.certificate |= names_own_users && own.client_auth() != ClientAuth::None && !one_requires_both;
         proofs
     }
 }
 
 impl Proofs<'_> {
+    /// Whether no client can get in.
+    pub(crate) fn are_none(&self) -> bool {
+        self.credentials.is_empty() && !self.include_certificates()
+    }
+
     /// Whether any client has use for a certificate.
     pub(crate) fn include_certificates(&self) -> bool {
         self.certificate || !self.certified_credentials.is_empty()
@@ -130,6 +155,8 @@ mod tests {
             ("A:SASL_SSL", "@schemas.ssl.client.auth=requested", ("A", "", true)),
             ("A:SASL_SSL", both, ("", "A", false)),
             ("A:SASL_SSL", &format!("{both} @schemas.ssl.client.auth=required"), ("", "A", false)),
+            ("A:SASL_SSL", &format!("{both} @schemas.ssl.client.auth=none"), ("", "", false)),
+            ("A:SSL", "ssl.client.auth=required @schemas.ssl.client.auth=none", ("", "", false)),
             ("A:SASL_SSL,B:SASL_PLAINTEXT", both, ("B", "A", false)),
             ("A:SSL", "ssl.client.auth=required @a.ssl.truststore.location=own", ("", "", true)),
             ("A:SASL_SSL,B:SSL", &two_authorities, ("", "A", false)),

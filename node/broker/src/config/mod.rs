@@ -21,7 +21,7 @@ mod roles;
 mod security;
 mod toml_file;
 
-pub use doors::{DoorRow, Doors, Port, SCHEMAS_LISTENER};
+pub use doors::{ADMIN_LISTENER, DoorRow, Doors, Port, SCHEMAS_LISTENER};
 pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
 pub use highwater_host::{CLIENT_PORT, HostPort, text};
 pub use http_access::HttpAccess;

@@ -3,6 +3,7 @@
 use super::PeerAnswer;
 use super::due::{self, Due};
 use super::refusal::RequestRefusal;
+use crate::audit;
 use crate::controller::NotController;
 use crate::requests::caller::HandlerTime;
 use crate::runtime::latency::Stopwatch;
@@ -30,6 +31,8 @@ pub struct Responder {
     handler_time: Option<Arc<HandlerTime>>,
     /// Only for the requests whose latency is a metric.
     stopwatch: Option<Stopwatch>,
+    /// Only for a request that asks for a change, on the node that its client is connected to.
+    audit: Option<Box<audit::Pending>>,
 }
 
 /// Whom it reaches first.
@@ -77,12 +80,19 @@ impl Responder {
             header,
             handler_time: None,
             stopwatch: None,
+            audit: None,
         }
     }
 
     /// The answer to a request that another node has forwarded.
     pub(super) fn to_peer(answer: PeerAnswer, header: ResponseHeader) -> Self {
-        Self { target: Target::Peer(Box::new(answer)), header, handler_time: None, stopwatch: None }
+        Self {
+            target: Target::Peer(Box::new(answer)),
+            header,
+            handler_time: None,
+            stopwatch: None,
+            audit: None,
+        }
     }
 
     /// The answer to a request that the node itself makes.
@@ -90,7 +100,7 @@ impl Responder {
         let key = ApiKey::from_code(request.api_key).expect("the node asks for what is declared");
         let (version, correlation_id) = (request.api_version, request.correlation_id);
         let header = ResponseHeader { key, version, correlation_id };
-        Self { target: Target::Node(heard), header, handler_time: None, stopwatch: None }
+        Self { target: Target::Node(heard), header, handler_time: None, stopwatch: None, audit: None }
     }
 
     /// Whether the client is connected here: what is forwarded once is not forwarded again.
@@ -108,7 +118,7 @@ impl Responder {
         let due = Arc::new(Due::new(self, body, at));
         let timed: Weak<dyn Timed> = Arc::downgrade(&due) as Weak<dyn Timed>;
         timers.arm(at, timed);
-        Self { target: Target::Due(due), header, handler_time, stopwatch: None }
+        Self { target: Target::Due(due), header, handler_time, stopwatch: None, audit: None }
     }
 
     /// When nobody waits any more for what the request asks.
@@ -143,6 +153,11 @@ impl Responder {
     /// The same, measured until its answer leaves.
     pub(crate) fn measured(self, stopwatch: Option<Stopwatch>) -> Self {
         Self { stopwatch, ..self }
+    }
+
+    /// The same, with a line in the audit log.
+    pub(crate) fn audited(self, audit: Option<Box<audit::Pending>>) -> Self {
+        Self { audit, ..self }
     }
 
     /// What measures the request, if anything does.
@@ -242,6 +257,9 @@ impl Responder {
     /// Answers with `head` (response header and the body's beginning, without the length) and what follows it.
     pub(crate) fn send_parts(mut self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
         self.stop_measuring();
+        if let Some(audit) = self.audit.take() {
+            audit.finish(&head);
+        }
         match self.target {
             Target::Client { replies, slot } => {
                 replies.reply(slot, Reply::with_parts(head, parts).throttled(throttle));

@@ -9,6 +9,7 @@
 //! While there is no controller a client must not wait for one: everything that it asks behind this, for the sake of healthy
 //! partitions, waits as well. It asks again, as it does on Kafka. With a controller its first answer has the leaders.
 
+use crate::audit::{self, Actor};
 use crate::controller::ControllerCell;
 use crate::forward::{Forwarder, Heard, Raw, Responder, Unheard};
 use crate::partition::Shell;
@@ -23,7 +24,7 @@ use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
     FindCoordinatorRequest,
 };
-use highwater_protocol::{ErrorCode, Request, decode_response};
+use highwater_protocol::{ApiKey, ErrorCode, Request, decode_response};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -217,8 +218,13 @@ impl Creations {
                 Err(error) => Err(Unheard::Refused(error.to_string().into())),
             }));
         });
-        let responder = Responder::to_node(heard, &header);
-        self.forwarder.forward(conn, principal, &Raw { header, body }, responder);
+        let raw = Raw { header, body };
+        let mut responder = Responder::to_node(heard, &raw.header);
+        if R::KEY == ApiKey::CreateTopics {
+            let actor = Actor::of_client((*principal).into(), conn, &raw.header);
+            responder = responder.audited(audit::History::default().begin(actor, &raw, None));
+        }
+        self.forwarder.forward(conn, principal, &raw, responder);
     }
 
     fn tell_outcome(&self, names: &[String], response: Result<CreateTopicsResponse, Unheard>) {

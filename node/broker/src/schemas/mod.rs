@@ -14,12 +14,13 @@ mod cache;
 mod peers;
 mod work;
 
+use crate::audit::{self, Actor};
 use crate::config::{HttpAccess, schemas_listener};
 use crate::controller::ControllerCell;
 use crate::partition::Shell;
 use crate::registration::Membership;
 use crate::runtime::clock::Clock;
-use crate::security::{HttpClient, HttpCredentials, NodeSecurity};
+use crate::security::{HttpClient, HttpCredentials, HttpLogin, NodeSecurity};
 use crate::view::View;
 use bytes::Bytes;
 use cache::Cache;
@@ -164,9 +165,24 @@ impl Schemas {
         schemas
     }
 
-    /// Answers a call with the rights of its user.
+    /// Answers a call to the HTTP port with the rights of its user.
     pub async fn call(&self, call: SchemaCall) -> Response {
+        let actor = Actor {
+            user: call.principal.clone(),
+            from: call.host,
+            via: "schema registry".into(),
+            client_id: None,
+        };
+        self.call_of(actor, call).await
+    }
+
+    /// The same for a call that has come by any way.
+    pub(crate) async fn call_of(&self, actor: Actor, call: SchemaCall) -> Response {
+        let line = audit::Line::of_registry(actor, &call.method, &call.target, &call.body);
         let response = self.route(&call, Writes::IfOpen).await.unwrap_or_else(Response::from);
+        if let Some(line) = line {
+            line.finish_with(&response);
+        }
         self.count(&response);
         response
     }
@@ -200,7 +216,7 @@ impl Schemas {
         access: &HttpAccess,
         client: &HttpClient,
         credentials: Option<HttpCredentials>,
-    ) -> Result<Arc<str>, Problem> {
+    ) -> Result<HttpLogin, Problem> {
         self.until_informed(self.clock.mono() + PATIENCE).await?;
         self.security.identify_over_http(&self.shell.patterns, access, client, credentials).await
     }

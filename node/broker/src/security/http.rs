@@ -1,8 +1,9 @@
 //! Logins of HTTP clients. Basic takes the passwords of PLAIN and SCRAM, and Bearer the tokens of OAUTHBEARER.
 //!
-//! Every request brings its credentials again, so the removal of a user or a password holds at once.
+//! The registry checks the credentials of every request. The web UI keeps an [`HttpLogin`], which ends as a connection's would.
 
 use super::NodeSecurity;
+use super::revocation::{Account, Standing};
 use crate::config::HttpAccess;
 use crate::runtime::turns::{Steps, Turns, Unfinished};
 use highwater_core::metadata::MetadataImage;
@@ -10,6 +11,7 @@ use highwater_core::security::sasl::{Exchange, Mechanism, Realm, Step};
 use highwater_core::security::scram::{Credential, Hash};
 use highwater_core::security::{ANONYMOUS, Secret, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
 use highwater_registry::{Code, Problem};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,6 +40,34 @@ pub struct HttpClient {
     pub host: IpAddr,
     /// The user that its certificate names.
     pub certified: Option<String>,
+}
+
+/// Who an HTTP client has proved to be.
+#[derive(Clone, Debug)]
+pub struct HttpLogin {
+    /// Such as `User:ada`.
+    pub principal: Arc<str>,
+    /// Whether the account of a password is still there.
+    standing: Option<Arc<Standing>>,
+    /// The end of a token.
+    expires: Option<Timestamp>,
+}
+
+impl HttpLogin {
+    fn of(user: &str) -> Self {
+        Self { principal: format!("User:{user}").into(), standing: None, expires: None }
+    }
+
+    /// Whether a password or a token was checked, and not only a certificate.
+    pub const fn is_by_credentials(&self) -> bool {
+        self.standing.is_some() || self.expires.is_some()
+    }
+
+    /// False once the user is removed, or the token has expired.
+    pub fn holds(&self, now: Timestamp) -> bool {
+        let is_revoked = self.standing.as_ref().is_some_and(|standing| standing.is_revoked());
+        !is_revoked && self.expires.is_none_or(|end| now < end)
+    }
 }
 
 /// The SCRAM passwords that were right, as a quick digest beside the credential that they fit. SCRAM's own check takes milliseconds.
@@ -77,7 +107,7 @@ impl NodeSecurity {
         access: &HttpAccess,
         client: &HttpClient,
         credentials: Option<HttpCredentials>,
-    ) -> Result<Arc<str>, Problem> {
+    ) -> Result<HttpLogin, Problem> {
         let proofs = access.proofs(self.settings(&self.view.image(), access.port));
         let mut listeners = proofs.credentials.clone();
         if client.certified.is_some() {
@@ -85,10 +115,16 @@ impl NodeSecurity {
         }
         match (credentials, &client.certified) {
             (Some(credentials), _) if !listeners.is_empty() => {
-                self.log_in_over_http(turns, &listeners, client.host, credentials).await
+                self.log_in_over_http(turns, access, &listeners, client.host, credentials).await
             }
-            (_, Some(user)) if proofs.certificate => Ok(format!("User:{user}").into()),
-            _ if !access.needs_login => Ok(ANONYMOUS.into()),
+            (_, Some(user)) if proofs.certificate => Ok(HttpLogin::of(user)),
+            _ if !access.needs_login => {
+                Ok(HttpLogin { principal: ANONYMOUS.into(), standing: None, expires: None })
+            }
+            _ if proofs.are_none() => {
+                let message = format!("This port admits {}.", access.nobody());
+                Err(Problem::new(Code::Unauthenticated, message))
+            }
             _ => {
                 let mut sentences =
                     vec![format!("This port needs the credentials of a broker user: {}.", proofs.in_words())];
@@ -110,10 +146,11 @@ impl NodeSecurity {
     async fn log_in_over_http(
         &self,
         turns: &Turns,
+        access: &HttpAccess,
         listeners: &[&str],
         host: IpAddr,
         credentials: HttpCredentials,
-    ) -> Result<Arc<str>, Problem> {
+    ) -> Result<HttpLogin, Problem> {
         let image = self.view.image();
         let mut offered = Vec::new();
         for listener in listeners {
@@ -122,7 +159,10 @@ impl NodeSecurity {
         }
         let (claimed, verdict) = match &credentials {
             HttpCredentials::Basic(user, password) => {
-                (user.as_str(), self.check_password(turns, &image, &offered, user, password).await)
+                let account = self.check_password(turns, &image, &offered, user, password).await;
+                let login =
+                    |account| HttpLogin { standing: Some(self.enter(account)), ..HttpLogin::of(user) };
+                (user.as_str(), account.map(login))
             }
             HttpCredentials::Bearer(token) => ("", self.check_token(&offered, token)?),
         };
@@ -134,17 +174,17 @@ impl NodeSecurity {
                 self.settings(&image, listener).number("connection.failed.authentication.delay.ms");
             clock.sleep(Duration::from_millis(delay_ms.unsigned_abs()) * delays).await;
         }
-        verdict.map(|user| format!("User:{user}").into()).map_err(|why| {
+        verdict.map_err(|why| {
             self.counters.logins_failed.fetch_add(1, Relaxed);
             let due = self.refusals.lock().are_due(self.view.clock().mono(), format!("login from {host}"));
             if let Some(suppressed) = due {
-                tracing::warn!(suppressed, user = %quoted(claimed), "authentication failed at the schema registry from {host}: {why}");
+                tracing::warn!(suppressed, user = %quoted(claimed), "authentication failed at {} from {host}: {why}", access.title());
             }
             Problem::new(Code::Unauthenticated, format!("Authentication failed: {why}."))
         })
     }
 
-    /// The user, or what the client may know of the failure.
+    /// The account, or what the client may know of the failure.
     async fn check_password(
         &self,
         turns: &Turns,
@@ -152,12 +192,12 @@ impl NodeSecurity {
         offered: &[(&str, Mechanism)],
         user: &str,
         password: &str,
-    ) -> Result<String, String> {
+    ) -> Result<Account, String> {
         let mut hashes = SortedSet::new();
         for (listener, mechanism) in offered {
             match mechanism {
                 Mechanism::Plain if self.is_plain_user(image, listener, user, password) => {
-                    return Ok(user.to_owned());
+                    return Ok(Account::Plain { listener: (*listener).into(), user: user.to_owned() });
                 }
                 Mechanism::Scram(hash) => drop(hashes.insert(*hash)),
                 Mechanism::Plain | Mechanism::OAuthBearer => {}
@@ -172,8 +212,8 @@ impl NodeSecurity {
                 .get(account)
                 .is_some_and(|(fitted, right)| Some(fitted) == credential(account) && *right == digest)
         };
-        if accounts.iter().any(is_known) {
-            return Ok(user.to_owned());
+        if let Some((hash, _)) = accounts.iter().find(|account| is_known(*account)) {
+            return Ok(Account::Scram { hash: *hash, user: user.to_owned() });
         }
         for account in &accounts {
             let (tell, is_right) = oneshot::channel();
@@ -181,7 +221,7 @@ impl NodeSecurity {
             turns.submit(Hashing { image, account: account.clone(), password, is_right: false, tell });
             if let (Ok(true), Some(credential)) = (is_right.await, credential(account)) {
                 self.passwords.lock().insert(account.clone(), (credential.clone(), digest));
-                return Ok(user.to_owned());
+                return Ok(Account::Scram { hash: account.0, user: user.to_owned() });
             }
         }
         Err("the user name or the password is wrong".to_owned())
@@ -204,14 +244,16 @@ impl NodeSecurity {
         &self,
         offered: &[(&str, Mechanism)],
         token: &str,
-    ) -> Result<Result<String, String>, Problem> {
+    ) -> Result<Result<HttpLogin, String>, Problem> {
         let mut verdict = Err("no listener of this broker has OAUTHBEARER".to_owned());
         for (listener, _) in offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer) {
             let Some(validator) = self.bearers.lock().get(*listener).cloned() else { continue };
             if !validator.has_keys() {
                 return Err(Problem::new(Code::Internal, "The OAuth provider has not given its keys yet."));
             }
-            verdict = validator.validate(token, self.view.clock().timestamp()).map(|(user, _)| user);
+            verdict = validator
+                .validate(token, self.view.clock().timestamp())
+                .map(|(user, end)| HttpLogin { expires: Some(end), ..HttpLogin::of(&user) });
             if verdict.is_ok() {
                 break;
             }

@@ -3,12 +3,14 @@
 mod attempts;
 mod http;
 mod login;
+mod person;
 mod revocation;
 mod rights;
 
 pub use attempts::Attempts;
-pub use http::{HttpClient, HttpCredentials};
+pub use http::{HttpClient, HttpCredentials, HttpLogin};
 pub(crate) use login::Session;
+pub use person::{Identity, Permissions, Person};
 pub(crate) use rights::Rights;
 
 use crate::runtime::counters::Counters;

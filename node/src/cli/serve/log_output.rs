@@ -21,8 +21,7 @@ const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 /// Begins to log to standard error, as much as `HIGHWATER_LOG` says.
 pub(super) fn start_log(format: LogFormat) -> io::Result<LogOutput> {
     let log = LogOutput::start(io::stderr())?;
-    let filter =
-        tracing_subscriber::EnvFilter::builder().parse(format!("{QUIET},{}", with_moved_modules(&wanted())));
+    let filter = tracing_subscriber::EnvFilter::builder().parse(directives(&wanted()));
     let (filter, wrong) = match filter {
         Ok(filter) => (filter, None),
         Err(error) => (tracing_subscriber::EnvFilter::new(format!("{QUIET},{USUAL}")), Some(error)),
@@ -48,6 +47,12 @@ const VARIABLE: &str = "HIGHWATER_LOG";
 const USUAL: &str = "info";
 /// That crate logs every retry, and the node reports a failing store once. The variable can name the crate to hear it.
 const QUIET: &str = "object_store=off";
+
+/// A level such as `warn` leaves the audit log on. Only `off` and `audit=off` end it.
+fn directives(wanted: &str) -> String {
+    let audit_level = if wanted.trim().eq_ignore_ascii_case("off") { "off" } else { USUAL };
+    format!("{QUIET},{}={audit_level},{}", highwater_broker::audit::TARGET, with_moved_modules(wanted))
+}
 
 fn wanted() -> String {
     std::env::var(VARIABLE)
@@ -213,10 +218,27 @@ impl Write for &LogOutput {
 }
 
 impl<'a> MakeWriter<'a> for LogOutput {
-    type Writer = &'a Self;
+    type Writer = Event<'a>;
 
-    fn make_writer(&'a self) -> &'a Self {
-        self
+    fn make_writer(&'a self) -> Event<'a> {
+        Event(self)
+    }
+}
+
+/// Takes one event in one write, and indents all its lines but the first. So a client's text in some message cannot pass for a
+/// line of the audit log.
+#[derive(Debug)]
+pub struct Event<'a>(&'a LogOutput);
+
+impl Write for Event<'_> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        let lines = Vec::from_iter(text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')));
+        self.0.write_all(&lines.join(&b"  "[..]))?;
+        Ok(text.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -283,6 +305,13 @@ mod tests {
         assert_eq!(log.lines_lost(), 3);
         let read: Vec<u8> = lines.try_iter().flatten().collect();
         assert_eq!(String::from_utf8(read).unwrap(), "first\nseco\nfifth\n");
+    }
+
+    #[test]
+    fn only_the_first_line_of_an_event_begins_at_the_margin() {
+        let log = LogOutput::default();
+        log.make_writer().write_all(b"group a\nb\rc\n").unwrap();
+        assert_eq!(log.queue().text, b"group a\n  b\r  c\n");
     }
 
     /// A reader that stands still.

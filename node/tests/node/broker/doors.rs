@@ -234,4 +234,30 @@ async fn every_request_passes_the_doors_of_its_line() {
     let refusal = stranger.connection.restore(&RestoreRequest::default()).await.unwrap();
     found += &line("Restore", BTreeSet::from([refusal.error_code.name()]));
     assert!(found == include_str!("doors.txt"), "doors.txt differs from what requests pass:\n{found}");
+    assert_changes_are_audited(&found, &closed.stop_cleanly());
+}
+
+/// A request that needs a permission to create, alter or delete has lines in the audit log, in each version, and they say "denied".
+fn assert_changes_are_audited(doors: &str, log: &str) {
+    for line in doors.lines() {
+        let request = line.split(' ').next().unwrap();
+        let is_change = match request {
+            // The first only lists permissions, and an empty Restore only asks.
+            "DescribeTopicPartitions" | "Restore" => false,
+            "AlterShareGroupOffsets"
+            | "CreateDelegationToken"
+            | "RenewDelegationToken"
+            | "ExpireDelegationToken" => true,
+            _ => [":create", ":alter", ":delete"].iter().any(|permission| line.contains(permission)),
+        };
+        let api = API_TABLE.iter().find(|api| api.key.name() == request);
+        let versions = api.map_or(1, |api| api.versions.iter().count());
+        let audited =
+            Vec::from_iter(log.lines().filter(|line| line.contains(&format!("audit: action={request} "))));
+        assert_eq!(audited.len(), if is_change { versions } else { 0 }, "{request}: {audited:#?}");
+        for line in audited {
+            let is_refused = line.contains("outcome=denied") || line.contains("errors=INVALID_REQUEST");
+            assert!(is_refused && line.contains("request={"), "{line}");
+        }
+    }
 }

@@ -6,8 +6,11 @@ pub(super) mod tokens;
 pub(super) mod users;
 
 use super::Call;
+use crate::security::Person;
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse};
+use highwater_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
 
 const NO_SASL: &str = "this listener has no SASL: connect without it (security.protocol=PLAINTEXT or SSL)";
 
@@ -19,8 +22,11 @@ pub(super) fn handshake(call: Call<'_>, request: &SaslHandshakeRequest) {
     call.responder.send(&SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
 }
 
-/// Serves SaslAuthenticate.
-pub(super) fn authenticate(call: Call<'_>) {
+/// Serves SaslAuthenticate, with which only a node's own client can name a [`Person`].
+pub(super) fn authenticate(mut call: Call<'_>, request: &SaslAuthenticateRequest) {
+    if Person::decode(&request.auth_bytes).is_some_and(|person| call.speak_for(person)) {
+        return call.responder.send(&SaslAuthenticateResponse::default());
+    }
     call.responder.send(&SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState,
         error_message: Some(NO_SASL.to_owned()),

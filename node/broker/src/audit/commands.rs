@@ -1,0 +1,88 @@
+//! What the audit log says of Highwater's own requests, whose contents the protocol does not declare.
+
+use super::Outcome;
+use bytes::Bytes;
+use highwater_core::metadata::restoration::Restoration;
+use highwater_mirror::message as mirror;
+use highwater_protocol::messages::{MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse};
+use highwater_protocol::{ErrorCode, Message};
+use highwater_tier::control as backup;
+use serde_json::{Value, json};
+
+/// The sender's permissions are not checked yet, so a longer command is not decoded here.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+
+/// The change that a Mirror request asks for, if any. A mirror's client settings have its password, and are left out.
+pub(super) fn of_mirror(body: &Bytes) -> Option<Value> {
+    use mirror::Command::*;
+    let request = MirrorRequest::from_bytes(body, MirrorRequest::VERSION).ok()?;
+    let command = if body.len() <= COMMAND_BYTES_MAX { mirror::decode(&request.command) } else { None };
+    let Some(command) = command else { return Some(unread(body)) };
+    Some(match command {
+        Status { .. }
+        | Describe { .. }
+        | Compare { .. }
+        | Preview { .. }
+        | Attach { executes: false, .. } => return None,
+        Create { name, mirror } | Define { name, mirror, .. } => {
+            json!({ "create": { "mirror": name, "from": mirror.bootstrap, "topics": mirror.topics, "groups": mirror.groups } })
+        }
+        Pause(scope) => json!({ "pause": scope }),
+        Resume { scope, truncates } => json!({ "resume": scope, "truncate": truncates }),
+        Promote { scope, fences } => json!({ "promote": scope, "fence": fences }),
+        Failover(scope) => json!({ "failover": scope }),
+        Delete { name, deletes_topics } => {
+            json!({ "delete": { "mirror": name }, "delete_topics": deletes_topics })
+        }
+        Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
+        AcceptMissed(scope) => json!({ "accept_missed": scope }),
+    })
+}
+
+/// The change that a Restore request asks for, if any. Its metadata records have credentials, and are only counted.
+pub(super) fn of_restore(body: &Bytes) -> Option<Value> {
+    use backup::Command::*;
+    if body.len() > COMMAND_BYTES_MAX {
+        return Some(unread(body));
+    }
+    let request = RestoreRequest::from_bytes(body, RestoreRequest::VERSION).ok()?;
+    match backup::Command::decode(&request.restoration) {
+        Some(Status | Reclaim { executes: false, .. }) => None,
+        Some(BackUp(order)) => Some(json!({ "backup": order })),
+        Some(Reclaim { after, .. }) => Some(json!({ "reclaim": { "after_generation": after } })),
+        None if request.validate_only || request.restoration.is_empty() => None,
+        None => {
+            let Some(restoration) = Restoration::decode(&request.restoration) else {
+                return Some(unread(body));
+            };
+            let topics = Vec::from_iter(restoration.topics.iter().map(|topic| &topic.name));
+            Some(json!({ "restore": { "topics": topics, "metadata_records": restoration.records.len() } }))
+        }
+    }
+}
+
+/// The controller may carry out what this node does not read, such as a command of a later release.
+fn unread(body: &Bytes) -> Value {
+    json!({ "unread_bytes": body.len() })
+}
+
+pub(super) fn mirror_progress(frame: &Bytes) -> Option<Result<Outcome, ErrorCode>> {
+    let response = MirrorResponse::from_frame(frame).ok()?;
+    Some(match response.error_code {
+        mirror::STILL_READING => Ok(Outcome::Begun),
+        ErrorCode::None => match mirror::decode(&response.answer) {
+            Some(mirror::Answer::Waiting(_)) => Ok(Outcome::Begun),
+            _ => Ok(Outcome::Done),
+        },
+        code => Err(code),
+    })
+}
+
+pub(super) fn restore_progress(frame: &Bytes) -> Option<Result<Outcome, ErrorCode>> {
+    let response = RestoreResponse::from_frame(frame).ok()?;
+    Some(match (response.error_code, backup::Answer::decode(&response.survey)) {
+        (ErrorCode::None, Some(backup::Answer::Waiting(_))) => Ok(Outcome::Begun),
+        (ErrorCode::None, _) => Ok(Outcome::Done),
+        (code, _) => Err(code),
+    })
+}

@@ -1,0 +1,284 @@
+//! Writes any message of Kafka's protocol as JSON, by its declaration, and leaves out what may be secret.
+//!
+//! Bytes are never shown: they are records, salts, passwords and the keys of tokens. The value of a setting is shown only if the
+//! setting is known, and known to be no secret.
+
+use super::TEXT_BYTES_MAX;
+use bytes::Bytes;
+use highwater_core::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::security::{Operation, Pattern, Permission, ResourceType};
+use highwater_protocol::schema::{FieldSchema, Schema, Type};
+use highwater_protocol::{Api, DecodeError, ErrorCode, Length, Reader, Uuid};
+use std::fmt::{Display, Write};
+
+/// Free text, which may quote a secret, and fields that say nothing about the change.
+const OMITTED: [&str; 8] = [
+    "error_message",
+    "record_errors",
+    "committed_metadata",
+    "committed_leader_epoch",
+    "log_append_time_ms",
+    "log_start_offset",
+    "throttle_time_ms",
+    "timeout_ms",
+];
+/// No valid name of a topic, a setting or an ACL is longer.
+const STRING_BYTES_MAX: usize = 1000;
+const HIDDEN: &str = "[hidden]";
+
+/// What a message says.
+#[derive(Debug, Default)]
+pub(super) struct Transcript {
+    /// It ends soon after [`TEXT_BYTES_MAX`]. The other fields are about the whole message.
+    pub(super) json: String,
+    /// Each error once.
+    pub(super) errors: Vec<ErrorCode>,
+    /// Whether some part is answered without an error.
+    pub(super) has_success: bool,
+    pub(super) is_dry_run: bool,
+}
+
+impl Transcript {
+    /// The image gives names to the ids of topics.
+    pub(super) fn of_request(
+        api: &Api,
+        version: i16,
+        body: &Bytes,
+        image: Option<&MetadataImage>,
+    ) -> Result<Self, DecodeError> {
+        let mut walk = Walk { image, ..Walk::new(api, version, body) };
+        walk.value(&api.request)?;
+        Ok(walk.found)
+    }
+
+    /// `frame` begins with the response header.
+    pub(super) fn of_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
+        let mut walk = Walk::new(api, version, frame);
+        let _correlation_id = walk.reader.i32()?;
+        walk.skip_tagged_fields()?;
+        walk.value(&api.response)?;
+        Ok(walk.found)
+    }
+}
+
+struct Walk<'a> {
+    reader: Reader<'a>,
+    version: i16,
+    is_flexible: bool,
+    image: Option<&'a MetadataImage>,
+    is_in_omitted_field: bool,
+    /// The last field called `name`. That of a setting stands before its value.
+    name: &'a str,
+    codes_read: usize,
+    found: Transcript,
+}
+
+impl<'a> Walk<'a> {
+    fn new(api: &Api, version: i16, bytes: &'a Bytes) -> Self {
+        Self {
+            reader: Reader::new(bytes),
+            version,
+            is_flexible: api.flexible.contains(version),
+            image: None,
+            is_in_omitted_field: false,
+            name: "",
+            codes_read: 0,
+            found: Transcript::default(),
+        }
+    }
+
+    fn value(&mut self, ty: &Type) -> Result<(), DecodeError> {
+        let reader = &mut self.reader;
+        match ty {
+            Type::Bool => reader.bool().map(|value| self.put(&value)),
+            Type::Int8 => reader.i8().map(|value| self.put(&value)),
+            Type::Int16 | Type::ErrorCode => reader.i16().map(|value| self.put(&value)),
+            Type::Uint16 => reader.i16().map(|value| self.put(&value.cast_unsigned())),
+            Type::Int32 => reader.i32().map(|value| self.put(&value)),
+            Type::Uint32 => reader.i32().map(|value| self.put(&value.cast_unsigned())),
+            Type::Int64 => reader.i64().map(|value| self.put(&value)),
+            Type::Float64 => {
+                reader.take_array().map(|bytes| self.put(&serde_json::Value::from(f64::from_be_bytes(bytes))))
+            }
+            Type::Uuid => reader.take_array().map(|id| self.put(&format_args!("\"{}\"", Uuid(id)))),
+            Type::String => self.text().map(|text| self.put_text(text)),
+            Type::Bytes => {
+                let length = self.length(Length::Int)?.unwrap_or(0);
+                self.reader.take(length).map(|_| self.put_text(Some(HIDDEN)))
+            }
+            Type::Array(element) => self.array(element),
+            Type::Struct(schema) => self.fields(schema),
+        }
+    }
+
+    fn array(&mut self, element: &Type) -> Result<(), DecodeError> {
+        let Some(count) = self.length(Length::Int)? else {
+            self.put(&"null");
+            return Ok(());
+        };
+        self.put(&'[');
+        for _ in 0..count {
+            self.put_comma();
+            self.value(element)?;
+        }
+        self.put(&']');
+        Ok(())
+    }
+
+    fn fields(&mut self, schema: &Schema) -> Result<(), DecodeError> {
+        let codes_before = self.codes_read;
+        let was_omitted = self.is_in_omitted_field;
+        let mut own_code = None;
+        self.put(&'{');
+        for field in schema.fields {
+            let is_tagged = field.tag.is_some_and(|(_, tagged)| tagged.contains(self.version));
+            if is_tagged || !field.versions.contains(self.version) {
+                continue;
+            }
+            let lists_defaults = (schema.name, field.name) == ("CreatableTopicResult", "configs");
+            self.is_in_omitted_field = was_omitted || lists_defaults || OMITTED.contains(&field.name);
+            self.put_comma();
+            self.put(&format_args!("\"{}\":", field.name));
+            match field.ty {
+                Type::ErrorCode => own_code = Some(self.code()?),
+                _ => self.field(schema, field)?,
+            }
+        }
+        self.is_in_omitted_field = was_omitted;
+        self.put(&'}');
+        // An outer code without an error says nothing about the parts that have their own.
+        let is_innermost = self.codes_read == codes_before + 1;
+        self.found.has_success |= is_innermost && own_code == Some(ErrorCode::None);
+        self.skip_tagged_fields()
+    }
+
+    fn field(&mut self, schema: &Schema, field: &FieldSchema) -> Result<(), DecodeError> {
+        match (field.name, &field.ty) {
+            ("validate_only", Type::Bool) => {
+                let is_dry_run = self.reader.bool()?;
+                self.found.is_dry_run = is_dry_run;
+                self.put(&is_dry_run);
+            }
+            ("name", Type::String) => {
+                let name = self.text()?;
+                self.name = name.unwrap_or_default();
+                self.put_text(name);
+            }
+            ("value", Type::String) => {
+                let value = self.text()?;
+                if self.is_writing() {
+                    self.put_text(
+                        value.map(|value| if is_public(self.name, value) { value } else { HIDDEN }),
+                    );
+                }
+            }
+            ("topic_id", Type::Uuid) => {
+                let id = self.reader.take_array()?;
+                self.put(&format_args!("\"{}\"", Uuid(id)));
+                if let Some(topic) = self.image.and_then(|image| image.topic_by_id(TopicId(id))) {
+                    self.put(&",\"topic\":");
+                    self.put_text(Some(&topic.name));
+                }
+            }
+            (name, Type::Int8) => {
+                let code = self.reader.i8()?;
+                match word(schema.name, name, code) {
+                    None => self.put(&code),
+                    word => self.put_text(word),
+                }
+            }
+            (_, ty) => {
+                let has_marker = matches!(ty, Type::Struct(_)) && field.nullable.contains(self.version);
+                if has_marker && self.reader.i8()? < 0 {
+                    self.put(&"null");
+                } else {
+                    self.value(ty)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn code(&mut self) -> Result<ErrorCode, DecodeError> {
+        let code = self.reader.error_code()?;
+        self.codes_read += 1;
+        if code.is_error() && !self.found.errors.contains(&code) {
+            self.found.errors.push(code);
+        }
+        self.put_text(Some(code.name()));
+        Ok(code)
+    }
+
+    fn length(&mut self, unless_flexible: Length) -> Result<Option<usize>, DecodeError> {
+        self.reader.length(if self.is_flexible { Length::Compact } else { unless_flexible })
+    }
+
+    fn text(&mut self) -> Result<Option<&'a str>, DecodeError> {
+        self.length(Length::Short)?.map(|length| self.reader.text(length)).transpose()
+    }
+
+    fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
+        if self.is_flexible { self.reader.skip_tagged_fields() } else { Ok(()) }
+    }
+
+    fn is_writing(&self) -> bool {
+        !self.is_in_omitted_field && self.found.json.len() <= TEXT_BYTES_MAX
+    }
+
+    fn put(&mut self, json: &dyn Display) {
+        if self.is_writing() {
+            write!(self.found.json, "{json}").expect("a string takes all text");
+        }
+    }
+
+    fn put_comma(&mut self) {
+        if !self.found.json.ends_with(['{', '[']) {
+            self.put(&',');
+        }
+    }
+
+    fn put_text(&mut self, text: Option<&str>) {
+        if self.is_writing() {
+            let shortened =
+                text.map(|text| match text.split_at(text.floor_char_boundary(STRING_BYTES_MAX)) {
+                    (whole, "") => whole.to_owned(),
+                    (start, _) => format!("{start}...(cut)"),
+                });
+            self.put(&serde_json::Value::from(shortened));
+        }
+    }
+}
+
+/// Whether the value of a setting may stand in a log. An unknown name may be that of a password, misspelt.
+fn is_public(name: &str, value: &str) -> bool {
+    let is_url_with_credentials = value.contains("://") && value.contains(['@', '?']);
+    if is_url_with_credentials || name.len() > STRING_BYTES_MAX {
+        return false;
+    }
+    let definition =
+        [&TOPIC, &BROKER, &GROUP, &CLIENT_METRICS].iter().find_map(|schema| schema.definition(name));
+    definition.is_some_and(|definition| !definition.is_sensitive())
+}
+
+/// What a number means in a field of a struct.
+fn word(owner: &str, field: &str, code: i8) -> Option<&'static str> {
+    let among =
+        |words: &[(i8, &'static str)]| words.iter().find(|(known, _)| *known == code).map(|(_, word)| *word);
+    let is_acl = owner.contains("Acl");
+    match field.trim_end_matches("_filter") {
+        _ if is_acl && code == 1 => Some("any"),
+        "resource_type" if is_acl => ResourceType::of_code(code).ok().map(ResourceType::word),
+        "resource_type" => {
+            among(&[(2, "topic"), (4, "broker"), (8, "broker-logger"), (16, "client-metrics"), (32, "group")])
+        }
+        "resource_pattern_type" | "pattern_type" => Pattern::of_code(code).ok().map(Pattern::word),
+        "operation" => Operation::of_code(code).ok().map(Operation::word),
+        "permission_type" => Permission::of_code(code).ok().map(Permission::word),
+        "config_operation" => among(&[(0, "set"), (1, "delete"), (2, "append"), (3, "subtract")]),
+        "mechanism" => among(&[(1, "SCRAM-SHA-256"), (2, "SCRAM-SHA-512")]),
+        "election_type" => among(&[(0, "preferred"), (1, "unclean")]),
+        _ => None,
+    }
+}
