@@ -1,7 +1,7 @@
 //! The admin port: metrics for Prometheus, health for whoever restarts or routes around a broker, and a page for people.
 //!
 //! It is served from the moment its listener is bound, so that a long recovery shows as "not ready" and not as a dead
-//! process. Not a way to administer the cluster: that is Kafka's protocol.
+//! process. What people change on the page goes to the brokers by Kafka's protocol.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -191,7 +191,10 @@ impl Admin {
         page: PageSettings,
         connections_max: usize,
     ) -> io::Result<()> {
-        let page = match self.doors().page_needs_password && page.password.is_none() {
+        let doors = self.doors();
+        let admits_nobody =
+            doors.page_needs_password && page.password.is_none() && doors.page_users.is_none();
+        let page = match admits_nobody {
             true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
             false => page::routes(self.clone(), page, listener.local_addr()?),
         };

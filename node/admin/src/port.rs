@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tower_service::Service;
 
 /// How long a new connection may take for TLS and the head of its first request.
@@ -35,8 +35,15 @@ pub(crate) async fn serve(mut listener: impl Listen, router: Router, connections
     }
 }
 
-async fn converse(stream: impl Stream, from: SocketAddr, router: Router) {
-    let caller = Caller::new(from);
+async fn converse(mut stream: impl Stream, from: SocketAddr, router: Router) {
+    let deadline = Instant::now() + FIRST_REQUEST_MAX;
+    let caller = match timeout_at(deadline, std::future::poll_fn(|cx| stream.poll_handshake(cx))).await {
+        Ok(Ok(certified)) => Caller::new(from, certified),
+        failed => {
+            tracing::debug!(%from, ?failed, "a connection to the admin port has not completed TLS");
+            return;
+        }
+    };
     let asked = Notify::new();
     let service = service_fn(|mut request: hyper::Request<Incoming>| {
         asked.notify_one();
@@ -54,13 +61,13 @@ async fn converse(stream: impl Stream, from: SocketAddr, router: Router) {
                 tracing::debug!(%from, %error, "a connection to the admin port has ended");
             }
         }
-        () = no_request(&asked) => tracing::debug!(%from, "a connection to the admin port has sent no request"),
+        () = no_request(&asked, deadline) => tracing::debug!(%from, "a connection to the admin port has sent no request"),
     }
 }
 
 /// Returns only if the first request is overdue.
-async fn no_request(asked: &Notify) {
-    if timeout(FIRST_REQUEST_MAX, asked.notified()).await.is_ok() {
+async fn no_request(asked: &Notify, deadline: Instant) {
+    if timeout_at(deadline, asked.notified()).await.is_ok() {
         std::future::pending::<()>().await;
     }
 }

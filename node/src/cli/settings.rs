@@ -46,7 +46,7 @@ pub(crate) struct SettingsArgs {
     /// Serve the web UI, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Let the web UI send records
+    /// Let the web UI send records and change topics, groups and schemas without a user's login
     #[arg(long)]
     pub(crate) admin_write: bool,
     /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]

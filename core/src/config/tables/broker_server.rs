@@ -37,8 +37,8 @@ definitions! {
          /readyz) over HTTP, or none. If it is not set, only this machine can connect: at port 9697 \
          for a broker on port 9092, at 9698 for one on 9093 and so on, else at a free port.";
     "highwater.admin.password", Password, None, Valid::Any, Medium, ReadOnly, Implemented,
-        "Password that the web UI asks for; any user name will do. Without one the web UI can be seen from \
-         this machine only. Metrics and health need none.";
+        "Password that shows everything in the web UI; any user name will do. Without one, other machines need \
+         the login of a user. Metrics and health need none.";
     "highwater.admin.schema.registry.config", String, None, Valid::Any, Low, ReadOnly, Implemented,
         "File with the credentials and the trust store for the web UI's schema registry, as in a client.properties: \
          basic.auth.user.info, bearer.auth.token, schema.registry.ssl.truststore.location.";
@@ -46,7 +46,8 @@ definitions! {
         "Address of a schema registry whose schemas the web UI shows and decodes records with, in the \
          place of the cluster's own. It may hold USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
-        "Whether the web UI can send records.";
+        "Whether the web UI can send records and change topics, groups and schemas without a user's login. For \
+         users who log in, their ACLs decide.";
     "highwater.busy.poll.us", Long, Some("100"), Valid::Between(0, 1000), Medium, ReadOnly, Implemented,
         "Microseconds for which a processor core stays awake for a client that sends one small request \
          after another. It makes such clients faster and uses at most half of the cores; 0 turns it \

@@ -1,28 +1,39 @@
 //! Whose program is at the other end of a connection from this machine. Some proxies pass requests on so that nothing in them tells
 //! of it. The account that they run under does: services have accounts of their own, and nobody sits at a browser under one.
+//!
+//! Where the system does not tell the account, as on macOS, only a request's headers can reveal a proxy.
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
+use highwater_host::os;
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
+
+const SOCKET_TABLES: &str = "/proc/self/net";
 
 /// The other end of a connection. Its account is looked up once.
 #[derive(Clone, Debug)]
 pub struct Caller {
     from: SocketAddr,
+    /// The user that its certificate names.
+    certified: Option<String>,
     service: Arc<OnceCell<Option<u32>>>,
 }
 
 impl Caller {
-    pub(crate) fn new(from: SocketAddr) -> Self {
-        Self { from, service: Arc::default() }
+    pub(crate) fn new(from: SocketAddr, certified: Option<String>) -> Self {
+        Self { from, certified, service: Arc::default() }
     }
 
     pub(super) const fn address(&self) -> std::net::IpAddr {
-        self.from.ip()
+        self.from.ip().to_canonical()
+    }
+
+    pub(super) fn certified(&self) -> Option<&str> {
+        self.certified.as_deref()
     }
 
     /// The account of the service that has connected to this port of ours. `None` for people, for this process's own account, and
@@ -31,11 +42,8 @@ impl Caller {
     pub(super) async fn service(&self, our_port: u16) -> Option<u32> {
         let their_port = self.from.port();
         let look = move || {
-            let own = std::fs::metadata("/proc/self").ok()?.uid();
-            let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
-            let rows = tables.into_iter().filter_map(|table| std::fs::read_to_string(table).ok());
-            let account = rows.into_iter().find_map(|table| account_of(&table, their_port, our_port))?;
-            (account != own && is_of_service(account)).then_some(account)
+            let account = account_by_tables(Path::new(SOCKET_TABLES), their_port, our_port)?;
+            (account != os::user_id() && is_of_service(account)).then_some(account)
         };
         // The kernel takes a while to write many rows.
         let looked = || async { tokio::task::spawn_blocking(look).await.ok().flatten() };
@@ -45,8 +53,15 @@ impl Caller {
 
 impl Connected<IncomingStream<'_, TcpListener>> for Caller {
     fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
-        Self::new(*stream.remote_addr())
+        Self::new(*stream.remote_addr(), None)
     }
+}
+
+/// The account at the other end, by the tables in `dir`. Only Linux has them.
+fn account_by_tables(dir: &Path, from_port: u16, to_port: u16) -> Option<u32> {
+    let mut tables =
+        ["tcp", "tcp6"].into_iter().filter_map(|table| std::fs::read_to_string(dir.join(table)).ok());
+    tables.find_map(|table| account_of(&table, from_port, to_port))
 }
 
 /// Who owns the socket that leads from one port to the other, by the kernel's table of sockets. Both ends of a connection within
@@ -88,16 +103,15 @@ mod tests {
         assert!(![0, 1000, 1001, 60_513, 100_000].into_iter().any(is_of_service));
     }
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn our_own_programs_are_no_services() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ours = listener.local_addr().unwrap();
         let client = tokio::net::TcpStream::connect(ours).await.unwrap();
-        let caller = Caller::new(client.local_addr().unwrap());
+        let caller = Caller::new(client.local_addr().unwrap(), None);
         assert_eq!(caller.service(ours.port()).await, None);
-        let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
-        let own = std::fs::metadata("/proc/self").unwrap().uid();
-        assert_eq!(account_of(&table, client.local_addr().unwrap().port(), ours.port()), Some(own));
+        let account = |dir| account_by_tables(Path::new(dir), caller.from.port(), ours.port());
+        assert_eq!(account(SOCKET_TABLES), cfg!(target_os = "linux").then(os::user_id));
+        assert_eq!(account(env!("CARGO_MANIFEST_DIR")), None, "a system without the tables");
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const RATED_LOOKS: usize = 5;
 
 /// How many looks the charts go back.
-const HISTORY_MAX: usize = 300;
+pub(super) const HISTORY_MAX: usize = 300;
 
 /// The cluster at one moment.
 #[derive(Debug)]
@@ -71,12 +71,15 @@ pub(super) struct Point {
     pub(super) fetched_bytes_per_second: f64,
 }
 
+/// Time in milliseconds, then records, produced bytes and fetched bytes per second; `null` where a person may not know.
+pub(super) type Row = [Option<f64>; 4];
+
 impl Point {
     /// As the page gets it.
-    pub(super) fn row(&self) -> [f64; 4] {
+    pub(super) fn row(&self) -> Row {
         let Self { timestamp, records_per_second, produced_bytes_per_second, fetched_bytes_per_second } =
             *self;
-        [timestamp as f64, records_per_second, produced_bytes_per_second, fetched_bytes_per_second]
+        [timestamp as f64, records_per_second, produced_bytes_per_second, fetched_bytes_per_second].map(Some)
     }
 }
 
@@ -98,7 +101,7 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> O
     let image = node.image();
     let counted = last.as_ref().filter(|last| Arc::ptr_eq(&last.image, &image));
     let mut snapshot = Snapshot {
-        sums: counted.map_or_else(|| Arc::new(Sums::of(&image)), |last| last.sums.clone()),
+        sums: counted.map_or_else(|| Arc::new(Sums::of(&image, |_| true)), |last| last.sums.clone()),
         image,
         stale: node.controller().stale(),
         controller: node.controller().active_controller(),

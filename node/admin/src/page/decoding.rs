@@ -3,14 +3,17 @@
 use super::viewer::ANSWER_MAX;
 use highwater_client::ConsumedRecord;
 use highwater_core::share::origin_of;
-use highwater_registry_client::{DecodedRecord, Decoder, Registry};
+use highwater_registry_client::{DecodedRecord, Decoder, Part, Registry};
+use highwater_report::search::{Asking, SchemaSource};
+use highwater_schema::frame::SchemaId;
 use serde_json::Value;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a view of subjects waits for one answer.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
-/// One registry, and the schemas that all browsers share.
+/// One registry, and the schemas that one person has got from it.
 #[derive(Debug)]
 pub(super) struct Schemas {
     pub(super) registry: Registry,
@@ -34,6 +37,12 @@ impl Schemas {
         tokio::task::yield_now().await;
         let origin = origin_of(&record.headers).map(|(from, _)| from.topic.as_str().into());
         self.decoder.decode(record, origin.as_ref().unwrap_or(&record.lane.topic)).await
+    }
+}
+
+impl SchemaSource for Schemas {
+    fn schema(&self, id: SchemaId, part: Part, topic: Arc<str>) -> Asking<'_> {
+        Box::pin(self.decoder.schema_of(id, part, topic))
     }
 }
 

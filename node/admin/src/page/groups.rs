@@ -3,12 +3,15 @@
 
 use super::late::{Trends, has_members};
 use super::live::View;
+use super::may::{self, May};
 use super::shared::{Seen, next};
 use super::topics::Window;
 use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
+use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_report::groups::describe::{Group, describe};
+use highwater_report::groups::lag::Lag;
 use highwater_report::groups::list::{ListedGroup, listing};
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -29,6 +32,37 @@ pub(super) struct Groups {
     pub(super) trends: Trends,
     /// Why they are not as new as they should be.
     trouble: Option<String>,
+}
+
+impl Groups {
+    /// What ListGroups and OffsetFetch would tell this person.
+    pub(super) fn seen_by(self: Arc<Self>, viewer: &Viewer) -> Arc<Self> {
+        if !viewer.is_restricted() {
+            return self;
+        }
+        let lists_all = viewer.shows_cluster();
+        let mut seen =
+            Self { trouble: self.trouble.as_deref().map(|why| viewer.shown_trouble(why)), ..Self::default() };
+        for whole in &self.groups {
+            let name = &whole.group;
+            let shows_offsets = viewer.allows(Operation::Describe, Resource::group(name));
+            if !shows_offsets && !lists_all {
+                continue;
+            }
+            let mut group = whole.clone();
+            group.topics.retain(|lag| shows_offsets && viewer.shows_topic(&lag.topic));
+            let lag = group.topics.iter().map(|topic| topic.lag).reduce(Lag::and).unwrap_or(Lag::UNKNOWN);
+            group.lag = lag.records;
+            group.lag_seconds = lag.seconds;
+            // Charts and trends are sums over all topics of a group.
+            if shows_offsets && group.topics.len() == whole.topics.len() {
+                seen.history.extend(self.history.get(name).map(|points| (name.clone(), points.clone())));
+                seen.trends.copy(&self.trends, name);
+            }
+            seen.groups.push(group);
+        }
+        Arc::new(seen)
+    }
 }
 
 /// Takes the next look, while the node runs.
@@ -70,6 +104,7 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Opt
 #[derive(Debug)]
 pub(super) struct GroupList {
     window: Window,
+    viewer: Arc<Viewer>,
     groups: Seen<Groups>,
 }
 
@@ -92,8 +127,8 @@ struct GroupRow {
 const ROW_POINTS_MAX: usize = 60;
 
 impl GroupList {
-    pub(super) fn new(viewer: &Viewer, window: Window) -> Self {
-        Self { window, groups: viewer.groups.look() }
+    pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
+        Self { window, viewer: viewer.clone(), groups: viewer.groups.look() }
     }
 }
 
@@ -101,7 +136,7 @@ impl View for GroupList {
     type Look = ListLook;
 
     async fn next(&mut self) -> Result<ListLook, String> {
-        let groups = next(&mut self.groups).await.ok_or("the node stops")?;
+        let groups = next(&mut self.groups).await.ok_or("the node stops")?.seen_by(&self.viewer);
         let shown = |group: &&ListedGroup| {
             self.window.finds(&group.group) && self.window.members.is_none_or(|has| has == has_members(group))
         };
@@ -143,6 +178,7 @@ pub(super) struct OneGroup {
 pub(super) struct OneLook {
     #[serde(flatten)]
     group: Group,
+    may: May,
     partition_count: usize,
     history: Vec<[f64; 3]>,
 }
@@ -160,12 +196,13 @@ impl View for OneGroup {
     type Look = OneLook;
 
     async fn next(&mut self) -> Result<OneLook, String> {
-        let groups = next(&mut self.groups).await.ok_or("the node stops")?;
+        let groups = next(&mut self.groups).await.ok_or("the node stops")?.seen_by(&self.viewer);
+        self.viewer.require(Operation::Describe, Resource::group(&self.name))?;
         let client = self.viewer.client()?;
         let group = describe(&client, &self.name).await;
         let mut group = group.map_err(|error| error.to_string())?;
         let partition_count = group.keep_latest(PARTITIONS_MAX);
         let history = groups.history.get(&self.name).into_iter().flatten().copied().collect();
-        Ok(OneLook { group, partition_count, history })
+        Ok(OneLook { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })
     }
 }

@@ -6,7 +6,7 @@
 use super::account::Caller;
 use super::passed_on;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
-use highwater_broker::security::Attempts;
+use highwater_broker::security::{Attempts, HttpCredentials};
 use highwater_core::notices::Notices;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -94,6 +94,21 @@ impl Guard {
         Self { password, listens_at, guesses: Arc::default(), started: std::time::Instant::now() }
     }
 
+    pub(super) const fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    pub(super) const fn port(&self) -> u16 {
+        self.listens_at.port()
+    }
+
+    /// Where there is no password, none is right.
+    pub(super) fn check_password(&self, given: &str) -> Result<(), Denial> {
+        let is_right =
+            self.password.as_ref().is_some_and(|password| is_same(given.as_bytes(), password.as_bytes()));
+        if is_right { Ok(()) } else { Err(Denial::Password) }
+    }
+
     /// Logs a wrong password, and says how long the answer to a request with this verdict waits.
     pub(super) fn note_attempt(
         &self,
@@ -107,6 +122,12 @@ impl Guard {
         if !has_tried || (verdict.is_err() && !is_wrong) {
             return Duration::ZERO;
         }
+        self.note_guess(from, verdict)
+    }
+
+    /// The same for a password that was checked.
+    pub(super) fn note_guess(&self, from: IpAddr, verdict: &Result<(), Denial>) -> Duration {
+        let is_wrong = verdict.is_err();
         let now = Instant::ZERO + self.started.elapsed();
         let mut guesses = self.guesses.lock();
         if is_wrong && let Some(suppressed) = guesses.notices.are_due(now, from) {
@@ -119,8 +140,10 @@ impl Guard {
     }
 
     /// Whether whoever has connected may ask at all.
-    pub(super) async fn knows(&self, caller: Option<Caller>) -> Result<(), Denial> {
-        let Some(caller) = caller.filter(|_| self.password.is_none()) else { return Ok(()) };
+    pub(super) async fn knows(&self, caller: &Caller) -> Result<(), Denial> {
+        if self.has_password() {
+            return Ok(());
+        }
         match caller.service(self.listens_at.port()).await {
             Some(account) => {
                 Err(Denial::PassedOn(format!("it comes from the account of a service (user id {account})")))
@@ -135,10 +158,10 @@ impl Guard {
         if is_from_elsewhere(request.method(), headers) {
             return Err(Denial::Origin);
         }
-        if let Some(password) = &self.password {
-            let given = text(headers, header::AUTHORIZATION).and_then(given_password);
-            let is_right = given.is_some_and(|given| is_same(given.as_bytes(), password.as_bytes()));
-            return if is_right { Ok(()) } else { Err(Denial::Password) };
+        if self.has_password() {
+            let (HttpCredentials::Basic(_, given) | HttpCredentials::Bearer(given)) =
+                credentials(headers).ok_or(Denial::Password)?;
+            return self.check_password(&given);
         }
         if !self.listens_at.ip().is_loopback() {
             return Err(Denial::Unprotected);
@@ -185,14 +208,21 @@ fn names_this_machine(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost") || name.parse().is_ok_and(is_ours)
 }
 
-/// From `Basic` (any user) or `Bearer`.
-fn given_password(authorization: &str) -> Option<String> {
-    let (scheme, credentials) = authorization.split_once(' ')?;
+/// Whether the page or a browser asks, and not a script.
+pub(super) fn is_of_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(OF_THE_PAGE)
+        || text(headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
+}
+
+/// From `Basic` or `Bearer`.
+pub(super) fn credentials(headers: &HeaderMap) -> Option<HttpCredentials> {
+    let (scheme, credentials) = text(headers, header::AUTHORIZATION)?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(credentials.trim().to_owned());
+        return Some(HttpCredentials::Bearer(credentials.trim().to_owned()));
     }
     let decoded = from_base64(credentials.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
+    let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+    Some(HttpCredentials::Basic(user.to_owned(), password.to_owned()))
 }
 
 fn from_base64(text: &str) -> Option<Vec<u8>> {

@@ -71,6 +71,11 @@ impl Trends {
         }
     }
 
+    /// Takes over what others know of one group.
+    pub(super) fn copy(&mut self, from: &Self, group: &str) {
+        self.0.extend(from.0.get(group).map(|samples| (group.to_owned(), samples.clone())));
+    }
+
     fn late(&self, group: &ListedGroup) -> LateGroup {
         let before = self.0.get(&group.group).and_then(VecDeque::front);
         LateGroup {

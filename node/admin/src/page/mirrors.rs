@@ -6,7 +6,7 @@ use super::viewer::Viewer;
 use highwater_report::mirrors::{self, MirrorView};
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// So many topics of a mirror are shown: those that need the most attention.
 const TOPICS_MAX: usize = 200;
@@ -65,12 +65,22 @@ fn shown(mut mirror: MirrorView) -> Shown {
 }
 
 #[derive(Debug)]
-pub(super) struct Mirrors(pub(super) Seen<Result<Look, String>>);
+pub(super) struct Mirrors {
+    all: Seen<Result<Look, String>>,
+    viewer: Arc<Viewer>,
+}
+
+impl Mirrors {
+    pub(super) fn new(viewer: Arc<Viewer>) -> Self {
+        Self { all: viewer.mirrors.look(), viewer }
+    }
+}
 
 impl View for Mirrors {
     type Look = Look;
 
     async fn next(&mut self) -> Result<Look, String> {
-        next(&mut self.0).await.ok_or("the node stops")?.as_ref().clone()
+        let all = next(&mut self.all).await.ok_or("the node stops")?;
+        if self.viewer.shows_cluster() { all.as_ref().clone() } else { Ok(Look { mirrors: Vec::new() }) }
     }
 }

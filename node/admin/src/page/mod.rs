@@ -1,10 +1,11 @@
 //! The page: the cluster, its topics, records and groups in a browser.
 //!
 //! Everything comes from the binary. Each view is one address that answers with JSON, or with server-sent events for
-//! whoever asks for those, as the page does. Handlers ask the node's own state, and with the node's own client what only
-//! the cluster knows. What all browsers see is made once, and only while somebody looks.
+//! whoever asks for those, as the page does. Handlers ask the node's own state, and with a client that has the visitor's
+//! permissions what only the cluster knows. What many browsers see is made once while somebody looks, and filtered for each.
 
 mod account;
+mod actions;
 mod assets;
 mod cluster;
 mod decoding;
@@ -13,17 +14,24 @@ mod guard;
 mod late;
 mod letters;
 mod live;
+mod login;
+mod may;
 mod mirrors;
 mod overview;
 mod passed_on;
 mod records;
 mod schemas;
+mod search;
+mod sending;
+mod sessions;
 mod shared;
+mod starts;
 mod sums;
 mod together;
 mod topics;
 mod transactions;
 mod viewer;
+mod visitor;
 
 pub use account::Caller;
 pub use assets::{asset, secured};
@@ -31,18 +39,18 @@ pub use live::{View, json, refused, show};
 pub(super) use viewer::{Entrance, Viewer};
 
 use crate::Admin;
-use axum::extract::{ConnectInfo, FromRequestParts, Path, Query, Request, State};
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use axum::routing::{get, post};
-use axum::{Json, Router, middleware};
-use guard::{Denial, Guard};
-use highwater_net_tcp::contained;
+use axum::{Extension, Json, Router, middleware};
+use guard::Guard;
+use highwater_core::security::{Operation, Resource};
+use login::Logins;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use visitor::{Acting, Door, Looking, Visitor};
 
 /// How the page is offered.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +63,7 @@ pub struct PageSettings {
 
 /// The page's part of the admin port, which listens at `listens_at`.
 pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAddr) -> Router {
-    let mut routes = Router::new()
+    let routes = Router::new()
         .route("/", get(|| async { assets::asset("index.html") }))
         .route("/page/{name}", get(|Path(name): Path<String>| async move { assets::asset(&name) }))
         .route("/api/overview", get(overview))
@@ -72,45 +80,26 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/subject", get(subject))
         .route("/api/carried", get(carried))
         .route("/api/doors", get(doors))
-        .route("/api/about", get(move |looking| about(looking, settings.may_write)));
-    if settings.may_write {
-        routes = routes.route("/api/records", post(send)).route("/api/redrive", post(redrive));
-    }
-    guarded(routes.with_state(admin), settings.password, listens_at)
+        .route("/api/about", get(about))
+        .route("/api/may", get(may_on_subject))
+        .route("/api/records", post(send))
+        .route("/api/send-again", post(send_again))
+        .route("/api/redrive", post(redrive))
+        .merge(actions::routes())
+        .merge(search::routes());
+    let guard = Guard::new(settings.password, listens_at);
+    let logins = Logins::of(&admin, &guard);
+    let pages = routes.with_state(admin).merge(logins.clone().map(Logins::routes).unwrap_or_default());
+    behind(Door { guard, logins, may_write: settings.may_write }, pages)
 }
 
 /// Puts the guard in front of pages that a listener at this address serves.
 pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) -> Router {
-    let guard = Guard::new(password, listens_at);
-    together::together(pages)
-        .route_layer(middleware::from_fn(move |request, next| watch(guard.clone(), request, next)))
+    behind(Door { guard: Guard::new(password, listens_at), logins: None, may_write: false }, pages)
 }
 
-/// Lets in who may see the page. Nobody but its reader misses one that panics.
-async fn watch(guard: Guard, request: Request, next: Next) -> Response {
-    let caller = request.extensions().get::<ConnectInfo<Caller>>().map(|ConnectInfo(caller)| caller.clone());
-    let verdict = guard.check(&request);
-    if let Some(caller) = &caller {
-        let delay = guard.note_attempt(caller.address(), request.headers(), &verdict);
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-    }
-    let seen = match verdict {
-        Ok(()) => guard.knows(caller).await,
-        refused => refused,
-    };
-    match seen {
-        Ok(()) => contained("the web UI", next.run(request)).await,
-        Err(refusal) => {
-            let mut response = (refusal.status(), refusal.why()).into_response();
-            if refusal == Denial::Password {
-                let ask = header::HeaderValue::from_static("Basic realm=\"Highwater\", charset=\"UTF-8\"");
-                response.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
-            }
-            assets::secured(response)
-        }
-    }
+fn behind(door: Door, pages: Router) -> Router {
+    together::together(pages).route_layer(middleware::from_fn_with_state(door, visitor::watch))
 }
 
 /// What a view is of.
@@ -127,16 +116,9 @@ struct At {
     offset: i64,
 }
 
-/// The running node, which every view needs.
-struct Looking(Arc<Viewer>);
-
-impl FromRequestParts<Admin> for Looking {
-    type Rejection = Response;
-
-    async fn from_request_parts(_: &mut Parts, admin: &Admin) -> Result<Self, Response> {
-        let why = "the node is starting or stopping";
-        admin.viewer().map(Self).ok_or_else(|| live::refused(StatusCode::SERVICE_UNAVAILABLE, why))
-    }
+#[derive(Debug, Deserialize)]
+struct OfSubject {
+    subject: String,
 }
 
 /// The node behind the page.
@@ -144,29 +126,49 @@ impl FromRequestParts<Admin> for Looking {
 struct About {
     id: i32,
     version: &'static str,
+    /// `null` unless one of the cluster's users is there.
+    user: Option<String>,
+    may_log_in: bool,
+    may_log_out: bool,
     may_write: bool,
+    may: may::May,
     /// Where clients reach it.
     bootstrap: Option<String>,
     /// The address of somebody else's registry, if the page uses one.
     schema_registry: Option<String>,
 }
 
-async fn about(Looking(viewer): Looking, may_write: bool) -> Response {
+async fn about(
+    State(admin): State<Admin>,
+    Looking(viewer): Looking,
+    Extension(visitor): Extension<Visitor>,
+) -> Response {
     answer(viewer.node().map(|node| {
         let image = node.image();
         let endpoint = image.broker(node.id()).and_then(|broker| broker.endpoints.first());
         About {
             id: node.id().0,
             version: env!("CARGO_PKG_VERSION"),
-            may_write,
+            user: visitor.person.user().map(str::to_owned),
+            may_log_in: admin.doors().page_users.is_some(),
+            may_log_out: visitor.may_log_out,
+            may_write: visitor.may_write,
+            may: may::on_cluster(&viewer, &image),
             bootstrap: endpoint.map(|at| format!("{}:{}", at.host, at.port)),
             schema_registry: viewer.other_registry.as_ref().map(ToString::to_string),
         }
     }))
 }
 
+async fn may_on_subject(Looking(viewer): Looking, Query(of): Query<OfSubject>) -> Response {
+    live::json(&may::on_subject(&viewer, &of.subject))
+}
+
 /// Who gets in at which port of this node.
 async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response {
+    if !viewer.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
+        return live::json(&serde_json::json!({ "doors": [], "warnings": [] }));
+    }
     let doors = admin.doors();
     let ignored_acls = viewer.node().ok().and_then(|node| node.security().ignored_acls());
     let warnings = Vec::from_iter(doors.warning().into_iter().chain(ignored_acls));
@@ -174,10 +176,7 @@ async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response
 }
 
 async fn overview(Looking(viewer): Looking, headers: HeaderMap) -> Response {
-    match overview::Overview::new(&viewer) {
-        Ok(view) => live::show(&headers, view).await,
-        Err(why) => live::refused(StatusCode::SERVICE_UNAVAILABLE, &why),
-    }
+    live::show(&headers, overview::Overview::new(viewer)).await
 }
 
 async fn topics(
@@ -210,19 +209,23 @@ async fn group(Looking(viewer): Looking, Query(named): Query<Named>, headers: He
 }
 
 async fn transaction_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
-    live::show(&headers, transactions::Transactions(viewer.transactions.look())).await
+    live::show(&headers, transactions::Transactions::new(viewer)).await
 }
 
 async fn mirror_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
-    live::show(&headers, mirrors::Mirrors(viewer.mirrors.look())).await
+    live::show(&headers, mirrors::Mirrors::new(viewer)).await
 }
 
 /// The records there are, or for whoever takes events those to come.
 async fn record_list(
     Looking(viewer): Looking,
-    Query(asked): Query<records::Asked>,
+    asked: Result<Query<records::Asked>, QueryRejection>,
     headers: HeaderMap,
 ) -> Response {
+    let asked = match records::Asked::of_query(asked) {
+        Ok(asked) => asked,
+        Err(why) => return live::refused(StatusCode::BAD_REQUEST, &why.to_string()),
+    };
     if !live::wants_events(&headers) {
         return answer(records::find(&viewer, &asked).await);
     }
@@ -259,17 +262,21 @@ async fn carried(Looking(viewer): Looking, Query(named): Query<Named>) -> Respon
     answer(schemas::sample(&viewer, &named.name).await)
 }
 
-async fn redrive(Looking(viewer): Looking, Json(chosen): Json<letters::Chosen>) -> Response {
+async fn redrive(Acting(viewer): Acting, Json(chosen): Json<letters::Chosen>) -> Response {
     answer(letters::redrive(&viewer, chosen).await)
 }
 
-async fn send(Looking(viewer): Looking, Json(sent): Json<records::Sent>) -> Response {
-    answer(records::send(&viewer, sent).await)
+async fn send(Acting(viewer): Acting, Json(sent): Json<sending::Sent>) -> Response {
+    answer(sending::send(&viewer, sent).await)
 }
 
-fn answer(found: Result<impl Serialize, String>) -> Response {
+async fn send_again(Acting(viewer): Acting, Query(at): Query<At>) -> Response {
+    answer(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
+}
+
+fn answer(found: Result<impl Serialize, impl ToString>) -> Response {
     match found {
         Ok(found) => live::json(&found),
-        Err(why) => live::refused(StatusCode::BAD_REQUEST, &why),
+        Err(why) => live::refused(StatusCode::BAD_REQUEST, &why.to_string()),
     }
 }

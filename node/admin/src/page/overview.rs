@@ -1,21 +1,26 @@
 //! The first view: nodes, controller, rates, what is wrong, and which groups are late.
 
-use super::cluster::Snapshot;
+use super::cluster::{HISTORY_MAX, Point, Row, Snapshot};
 use super::groups::Groups;
 use super::late::Late;
 use super::live::View;
 use super::shared::{Seen, next};
+use super::sums::Sums;
 use super::viewer::Viewer;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerState, MetadataImage};
 use highwater_core::sorted::SortedSet;
 use serde::Serialize;
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct Overview {
-    node: BrokerId,
     cluster: Seen<Snapshot>,
     groups: Seen<Groups>,
+    viewer: Arc<Viewer>,
+    /// The chart of a person who sees only the rates of some topics.
+    own_history: VecDeque<Row>,
 }
 
 #[derive(Serialize)]
@@ -37,10 +42,9 @@ pub(super) struct Look {
     under_replicated: Option<usize>,
     offline: Option<usize>,
     records_per_second: f64,
-    produced_bytes_per_second: f64,
-    fetched_bytes_per_second: f64,
-    /// Time in milliseconds, then the three rates.
-    history: Vec<[f64; 4]>,
+    produced_bytes_per_second: Option<f64>,
+    fetched_bytes_per_second: Option<f64>,
+    history: Vec<Row>,
     #[serde(flatten)]
     late: Late,
 }
@@ -56,8 +60,8 @@ struct NodeLook {
     disk_total_bytes: Option<i64>,
     disk_available_bytes: Option<i64>,
     connections: Option<i64>,
-    produced_bytes_per_second: f64,
-    fetched_bytes_per_second: f64,
+    produced_bytes_per_second: Option<f64>,
+    fetched_bytes_per_second: Option<f64>,
     leads: Option<usize>,
     replicas: usize,
     /// Its replicas that are not in sync.
@@ -68,9 +72,50 @@ struct NodeLook {
 }
 
 impl Overview {
-    pub(super) fn new(viewer: &Viewer) -> Result<Self, String> {
-        let node = viewer.node()?.id();
-        Ok(Self { node, cluster: viewer.cluster.look(), groups: viewer.groups.look() })
+    pub(super) fn new(viewer: Arc<Viewer>) -> Self {
+        Self {
+            cluster: viewer.cluster.look(),
+            groups: viewer.groups.look(),
+            viewer,
+            own_history: VecDeque::new(),
+        }
+    }
+
+    /// Takes out what only DescribeLogDirs and DescribeQuorum tell.
+    fn hide_cluster(&mut self, look: &mut Look, cluster: &Snapshot) {
+        let shown = cluster
+            .image
+            .topics()
+            .filter(|topic| !topic.is_internal() && self.viewer.shows_topic(&topic.name));
+        let flows = shown.filter_map(|topic| cluster.flows.get(&topic.id));
+        look.records_per_second = flows.fold(0.0, |sum, flow| sum + flow.records_per_second);
+        look.produced_bytes_per_second = None;
+        look.fetched_bytes_per_second = None;
+        if let Some([time, ..]) = look.history.last() {
+            self.own_history.push_back([*time, Some(look.records_per_second), None, None]);
+        }
+        if self.own_history.len() > HISTORY_MAX {
+            self.own_history.pop_front();
+        }
+        look.history = self.own_history.iter().copied().collect();
+        look.nodes.retain(|node| node.roles.contains(&"broker"));
+        for node in &mut look.nodes {
+            let NodeLook { id, address, rack, state, answers, leads, replicas, behind, .. } =
+                std::mem::take(node);
+            let roles = vec!["broker"];
+            *node = NodeLook {
+                id,
+                address,
+                rack,
+                roles,
+                state,
+                answers,
+                leads,
+                replicas,
+                behind,
+                ..NodeLook::default()
+            };
+        }
     }
 }
 
@@ -80,12 +125,26 @@ impl View for Overview {
     async fn next(&mut self) -> Result<Look, String> {
         let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
         let groups = self.groups.borrow().clone();
-        Ok(look(self.node, &cluster, groups.as_deref()))
+        let groups = groups.map(|groups| groups.seen_by(&self.viewer));
+        let own_sums = self
+            .viewer
+            .is_restricted()
+            .then(|| Sums::of(&cluster.image, |topic| self.viewer.shows_topic(topic)));
+        let mut look = look(
+            self.viewer.node()?.id(),
+            &cluster,
+            own_sums.as_ref().unwrap_or(&cluster.sums),
+            groups.as_deref(),
+        );
+        if !self.viewer.shows_cluster() {
+            self.hide_cluster(&mut look, &cluster);
+        }
+        Ok(look)
     }
 }
 
-fn look(node: BrokerId, cluster: &Snapshot, groups: Option<&Groups>) -> Look {
-    let (image, sums) = (&cluster.image, &cluster.sums);
+fn look(node: BrokerId, cluster: &Snapshot, sums: &Sums, groups: Option<&Groups>) -> Look {
+    let image = &cluster.image;
     let ids: SortedSet<BrokerId> =
         image.brokers().map(|(id, _)| id).chain(cluster.voters.iter().copied()).collect();
     let is_current = cluster.stale.is_none();
@@ -99,7 +158,7 @@ fn look(node: BrokerId, cluster: &Snapshot, groups: Option<&Groups>) -> Look {
         }
     });
     let latest = cluster.history.back();
-    let rate = |of: fn(&super::cluster::Point) -> f64| latest.map_or(0.0, of);
+    let rate = |of: fn(&Point) -> f64| latest.map_or(0.0, of);
     Look {
         cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
         version: env!("CARGO_PKG_VERSION"),
@@ -113,9 +172,9 @@ fn look(node: BrokerId, cluster: &Snapshot, groups: Option<&Groups>) -> Look {
         under_replicated: is_current.then_some(sums.under_replicated),
         offline: is_current.then_some(sums.offline),
         records_per_second: rate(|point| point.records_per_second),
-        produced_bytes_per_second: rate(|point| point.produced_bytes_per_second),
-        fetched_bytes_per_second: rate(|point| point.fetched_bytes_per_second),
-        history: cluster.history.iter().map(super::cluster::Point::row).collect(),
+        produced_bytes_per_second: Some(rate(|point| point.produced_bytes_per_second)),
+        fetched_bytes_per_second: Some(rate(|point| point.fetched_bytes_per_second)),
+        history: cluster.history.iter().map(Point::row).collect(),
         late: groups.map(Late::of).unwrap_or_default(),
     }
 }
@@ -141,8 +200,8 @@ fn node_look(id: BrokerId, image: &MetadataImage, cluster: &Snapshot) -> NodeLoo
         disk_total_bytes: activity.and_then(|activity| activity.disk_total_bytes),
         disk_available_bytes: activity.and_then(|activity| activity.disk_available_bytes),
         connections: activity.and_then(|activity| activity.connections),
-        produced_bytes_per_second: activity.map_or(0.0, |activity| activity.produced_bytes_per_second),
-        fetched_bytes_per_second: activity.map_or(0.0, |activity| activity.fetched_bytes_per_second),
+        produced_bytes_per_second: Some(activity.map_or(0.0, |activity| activity.produced_bytes_per_second)),
+        fetched_bytes_per_second: Some(activity.map_or(0.0, |activity| activity.fetched_bytes_per_second)),
         store_trouble: activity.and_then(|activity| activity.store_trouble.clone()),
         ..NodeLook::default()
     }

@@ -28,9 +28,9 @@ pub(super) struct Replicas {
 }
 
 impl Sums {
-    pub(super) fn of(image: &MetadataImage) -> Self {
+    pub(super) fn of(image: &MetadataImage, shows: impl Fn(&str) -> bool) -> Self {
         let mut sums = Self::default();
-        for topic in image.topics() {
+        for topic in image.topics().filter(|topic| shows(&topic.name)) {
             if topic.is_internal() {
                 sums.internal_partitions += topic.partitions.len();
             } else {

@@ -3,12 +3,13 @@
 
 use super::assets::secured;
 use super::live;
-use axum::Router;
+use super::visitor::Visitor;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Query, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use futures_util::{StreamExt, stream};
 use highwater_net_tcp::contained;
 use std::convert::Infallible;
@@ -26,10 +27,13 @@ const REFUSAL_BYTES_MAX: usize = 64 << 10;
 /// Adds `/api/live?follow=topics%3Fcount%3D20&follow=…` to views that answer with events one by one.
 pub(super) fn together(views: Router) -> Router {
     let all = views.clone();
-    views.route("/api/live", get(|Query(asked): Query<Vec<(String, String)>>| async { merged(all, asked) }))
+    views.route(
+        "/api/live",
+        get(|Extension(visitor), Query(asked)| async move { merged(&all, &visitor, asked) }),
+    )
 }
 
-fn merged(views: Router, asked: Vec<(String, String)>) -> Response {
+fn merged(views: &Router, visitor: &Visitor, asked: Vec<(String, String)>) -> Response {
     let names: Vec<_> = asked.into_iter().filter(|(key, _)| key == "follow").map(|(_, name)| name).collect();
     if names.is_empty() || names.len() > VIEWS_MAX {
         let why = format!("follow= names 1 to {VIEWS_MAX} views, such as follow=overview");
@@ -37,12 +41,12 @@ fn merged(views: Router, asked: Vec<(String, String)>) -> Response {
     }
     let (events, reader) = mpsc::channel(names.len());
     for (id, name) in names.into_iter().enumerate() {
-        let (views, events) = (views.clone(), events.clone());
+        let (views, visitor, events) = (views.clone(), visitor.clone(), events.clone());
         tokio::spawn(contained("a view of the web UI", async move {
             tokio::select! {
                 biased;
                 () = events.closed() => {}
-                () = follow(views, id, &name, &events) => {}
+                () = follow(views, &visitor, id, &name, &events) => {}
             }
         }));
     }
@@ -54,10 +58,10 @@ fn merged(views: Router, asked: Vec<(String, String)>) -> Response {
 }
 
 /// Passes on what one view tells, for as long as somebody reads.
-async fn follow(mut views: Router, id: usize, name: &str, events: &mpsc::Sender<Bytes>) {
+async fn follow(mut views: Router, visitor: &Visitor, id: usize, name: &str, events: &mpsc::Sender<Bytes>) {
     let mut told = String::new();
     loop {
-        match open(&mut views, name).await {
+        match open(&mut views, visitor, name).await {
             Ok(body) => {
                 told.clear();
                 let mut parts = body.into_data_stream();
@@ -86,9 +90,10 @@ async fn follow(mut views: Router, id: usize, name: &str, events: &mpsc::Sender<
 }
 
 /// The events of one view, or why there are none.
-async fn open(views: &mut Router, name: &str) -> Result<Body, String> {
+async fn open(views: &mut Router, visitor: &Visitor, name: &str) -> Result<Body, String> {
     let request = Request::get(format!("/api/{name}")).header(header::ACCEPT, "text/event-stream");
-    let request = request.body(Body::empty()).map_err(|error| format!("{name}: {error}"))?;
+    let request =
+        request.extension(visitor.clone()).body(Body::empty()).map_err(|error| format!("{name}: {error}"))?;
     let Ok(answer) = views.call(request).await;
     if answer.status().is_success() {
         return Ok(answer.into_body());

@@ -3,10 +3,13 @@
 use super::cluster::{Flow, Snapshot};
 use super::groups::Groups;
 use super::live::View;
+use super::may::{self, May};
 use super::shared::{Seen, next};
+use super::starts::Starts;
 use super::viewer::Viewer;
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
+use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_report::groups::lag::Lag;
 use highwater_report::sought::Sought;
@@ -65,6 +68,8 @@ pub(super) struct Topics {
     window: Window,
     cluster: Seen<Snapshot>,
     groups: Seen<Groups>,
+    starts: Seen<Starts>,
+    viewer: Arc<Viewer>,
 }
 
 #[derive(Serialize)]
@@ -83,8 +88,9 @@ struct TopicRow {
     internal: bool,
     partitions: i32,
     replicas: usize,
+    records: Option<i64>,
     records_per_second: f64,
-    bytes: i64,
+    bytes: Option<i64>,
     under_replicated: usize,
     offline: usize,
     /// Only those that the topic itself sets.
@@ -101,8 +107,14 @@ struct ReadingGroup {
 }
 
 impl Topics {
-    pub(super) fn new(viewer: &Viewer, window: Window) -> Self {
-        Self { window, cluster: viewer.cluster.look(), groups: viewer.groups.look() }
+    pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
+        Self {
+            window,
+            cluster: viewer.cluster.look(),
+            groups: viewer.groups.look(),
+            starts: viewer.starts.look(),
+            viewer: viewer.clone(),
+        }
     }
 }
 
@@ -111,11 +123,17 @@ impl View for Topics {
 
     async fn next(&mut self) -> Result<TopicsLook, String> {
         let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+        let starts = Starts::latest(&mut self.starts).await;
+        let viewer = &*self.viewer;
+        let shows_sizes = viewer.shows_cluster();
         let groups = self.groups.borrow().clone();
+        let groups = groups.map(|groups| groups.seen_by(viewer));
         let readers = groups.as_deref().map(readers).unwrap_or_default();
         let none = Flow::default();
         let shown = |topic: &&Arc<Topic>| {
-            self.window.finds(&topic.name) && (self.window.internal || !topic.is_internal())
+            self.window.finds(&topic.name)
+                && (self.window.internal || !topic.is_internal())
+                && viewer.shows_topic(&topic.name)
         };
         let mut topics: Vec<_> = cluster.image.topics().filter(shown).collect();
         let flow = |topic: &Topic| cluster.flows.get(&topic.id).unwrap_or(&none);
@@ -124,7 +142,7 @@ impl View for Topics {
             Sort::Rate => {
                 topics.sort_by(|a, b| flow(b).records_per_second.total_cmp(&flow(a).records_per_second));
             }
-            Sort::Size => topics.sort_by_key(|topic| Reverse(flow(topic).bytes)),
+            Sort::Size => topics.sort_by_key(|topic| Reverse(shows_sizes.then_some(flow(topic).bytes))),
             Sort::Lag => {
                 let lag = |topic: &&Arc<Topic>| {
                     let readers = readers.get(&*topic.name);
@@ -143,10 +161,11 @@ impl View for Topics {
                 partitions: topic.partition_count(),
                 replicas: topic.partitions.values().map(|state| state.replicas.len()).max().unwrap_or(0),
                 records_per_second: flow(topic).records_per_second,
-                bytes: flow(topic).bytes,
+                records: starts.records(topic.id, flow(topic)),
+                bytes: shows_sizes.then_some(flow(topic).bytes),
                 under_replicated,
                 offline,
-                settings: settings(&cluster.image, topic),
+                settings: settings(viewer, &cluster.image, topic),
                 groups: readers.get(&*topic.name).cloned().unwrap_or_default(),
             }
         };
@@ -164,7 +183,10 @@ fn trouble(topic: &Topic) -> (usize, usize) {
     })
 }
 
-fn settings(image: &MetadataImage, topic: &Topic) -> SortedMap<String, String> {
+fn settings(viewer: &Viewer, image: &MetadataImage, topic: &Topic) -> SortedMap<String, String> {
+    if !viewer.allows(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
+        return SortedMap::new();
+    }
     let set = image.config(&ConfigResource::Topic(topic.id)).iter();
     set.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
@@ -189,6 +211,8 @@ pub(super) struct Partitions {
     window: Window,
     cluster: Seen<Snapshot>,
     groups: Seen<Groups>,
+    starts: Seen<Starts>,
+    viewer: Arc<Viewer>,
 }
 
 #[derive(Serialize)]
@@ -196,10 +220,12 @@ pub(super) struct PartitionsLook {
     stale_seconds: Option<f64>,
     topic: String,
     id: String,
+    may: May,
     /// The columns of the grid.
     nodes: Vec<i32>,
+    records: Option<i64>,
     records_per_second: f64,
-    bytes: i64,
+    bytes: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_store: Option<Stored>,
     settings: SortedMap<String, String>,
@@ -217,7 +243,7 @@ struct PartitionRow {
     replicas: Vec<i32>,
     isr: Vec<i32>,
     high_watermark: i64,
-    bytes: i64,
+    bytes: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_store: Option<Tiers>,
 }
@@ -250,8 +276,15 @@ impl Stored {
 }
 
 impl Partitions {
-    pub(super) fn new(viewer: &Viewer, topic: String, window: Window) -> Self {
-        Self { topic, window, cluster: viewer.cluster.look(), groups: viewer.groups.look() }
+    pub(super) fn new(viewer: &Arc<Viewer>, topic: String, window: Window) -> Self {
+        Self {
+            topic,
+            window,
+            cluster: viewer.cluster.look(),
+            groups: viewer.groups.look(),
+            starts: viewer.starts.look(),
+            viewer: viewer.clone(),
+        }
     }
 }
 
@@ -260,7 +293,12 @@ impl View for Partitions {
 
     async fn next(&mut self) -> Result<PartitionsLook, String> {
         let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+        let starts = Starts::latest(&mut self.starts).await;
+        let viewer = &*self.viewer;
+        let shows_sizes = viewer.shows_cluster();
         let groups = self.groups.borrow().clone();
+        let groups = groups.map(|groups| groups.seen_by(viewer));
+        viewer.require(Operation::Describe, Resource::topic(&self.topic))?;
         let image = &cluster.image;
         let topic = image.topic(&self.topic).ok_or_else(|| format!("there is no topic {}", self.topic))?;
         let none = Flow::default();
@@ -269,19 +307,25 @@ impl View for Partitions {
         let nodes: SortedSet<BrokerId> = image.brokers().map(|(id, _)| id).chain(of_topic).collect();
         let rows = topic.partitions.iter().collect();
         let readers = groups.as_deref().map(readers).unwrap_or_default();
+        let row = |partition| {
+            let row = partition_row(partition, flow);
+            if shows_sizes { row } else { PartitionRow { bytes: None, object_store: None, ..row } }
+        };
         Ok(PartitionsLook {
             stale_seconds: cluster.stale_seconds(),
             topic: self.topic.clone(),
             id: highwater_protocol::Uuid(topic.id.0).to_string(),
             nodes: nodes.into_iter().map(|id| id.0).collect(),
             records_per_second: flow.records_per_second,
-            bytes: flow.bytes,
-            object_store: Stored::of(image, topic, flow),
-            settings: settings(image, topic),
+            may: may::on_topic(viewer, &self.topic),
+            records: starts.records(topic.id, flow),
+            bytes: shows_sizes.then_some(flow.bytes),
+            object_store: if shows_sizes { Stored::of(image, topic, flow) } else { None },
+            settings: settings(viewer, image, topic),
             groups: readers.get(&*self.topic).cloned().unwrap_or_default(),
             total: topic.partitions.len(),
             from: self.window.from,
-            partitions: self.window.of(rows).into_iter().map(|row| partition_row(row, flow)).collect(),
+            partitions: self.window.of(rows).into_iter().map(row).collect(),
         })
     }
 }
@@ -297,7 +341,7 @@ fn partition_row((index, state): (&PartitionIndex, &PartitionState), flow: &Flow
         replicas: ids(&state.replicas),
         isr: ids(&state.isr),
         high_watermark,
-        bytes,
+        bytes: Some(bytes),
         object_store: flow.tiers.get(&index.0).copied(),
     }
 }

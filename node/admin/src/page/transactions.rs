@@ -3,13 +3,16 @@
 use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
+use highwater_core::security::{Operation, Resource, ResourceType};
 use highwater_report::transactions::holds::{self, Hold};
 use highwater_report::transactions::{Transaction, listing};
 use serde::Serialize;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// So many of the oldest are shown.
 const SHOWN_MAX: usize = 100;
+/// The most transactions whose partitions are asked. It is above [`SHOWN_MAX`], since people with ACLs see different ones.
+const ASKED_MAX: usize = 1000;
 
 /// The open transactions at one moment.
 #[derive(Clone, Debug, Serialize)]
@@ -24,22 +27,58 @@ pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, String>> {
     let client = viewer.upgrade()?.client();
     let looked = async {
         let client = client?;
-        let mut transactions = listing(&client, false).await.map_err(|error| error.to_string())?;
+        let transactions = listing(&client, false).await.map_err(|error| error.to_string())?;
         let total = transactions.len();
-        transactions.truncate(SHOWN_MAX);
-        let holds = holds::of(&client, &transactions).await.map_err(|error| error.to_string())?;
+        let holds = holds::of(&client, &transactions[..total.min(ASKED_MAX)])
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(Look { total, transactions, holds })
     };
     Some(looked.await)
 }
 
+impl Look {
+    /// What ListTransactions, DescribeTransactions and DescribeProducers would tell this person.
+    fn seen_by(&self, viewer: &Viewer) -> Self {
+        let is_shown = |it: &&Transaction| {
+            viewer.allows(Operation::Describe, Resource(ResourceType::TransactionalId, &it.transactional_id))
+        };
+        let shown = Vec::from_iter(self.transactions.iter().filter(is_shown));
+        let total = shown.len();
+        let mut transactions = Vec::from_iter(shown.into_iter().take(SHOWN_MAX).cloned());
+        for transaction in &mut transactions {
+            transaction.partitions.retain(|place| viewer.shows_topic(&place.topic));
+        }
+        let holds = self.holds.iter().filter(|hold| {
+            let is_of_shown = transactions
+                .iter()
+                .any(|it| it.producer_id == hold.producer_id && it.partitions.contains(&hold.place));
+            is_of_shown && viewer.allows(Operation::Read, Resource::topic(&hold.place.topic))
+        });
+        Self { total, holds: holds.cloned().collect(), transactions }
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct Transactions(pub(super) Seen<Result<Look, String>>);
+pub(super) struct Transactions {
+    all: Seen<Result<Look, String>>,
+    viewer: Arc<Viewer>,
+}
+
+impl Transactions {
+    pub(super) fn new(viewer: Arc<Viewer>) -> Self {
+        Self { all: viewer.transactions.look(), viewer }
+    }
+}
 
 impl View for Transactions {
     type Look = Look;
 
     async fn next(&mut self) -> Result<Look, String> {
-        next(&mut self.0).await.ok_or("the node stops")?.as_ref().clone()
+        let all = next(&mut self.all).await.ok_or("the node stops")?;
+        match &*all {
+            Ok(all) => Ok(all.seen_by(&self.viewer)),
+            Err(why) => Err(self.viewer.shown_trouble(why)),
+        }
     }
 }

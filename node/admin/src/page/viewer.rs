@@ -1,13 +1,21 @@
-//! What the page looks through: the node, its own client of the cluster, and what all browsers share.
+//! What the page looks through: the node, a client of the cluster, and what all browsers share.
+//!
+//! The node's own viewer makes the shared snapshots, with all permissions. Each person gets another, whose client the brokers
+//! treat as that person. The snapshots and the node's metadata are not filtered: a view checks each name that it takes from them.
 
 use super::cluster::{self, Snapshot};
 use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::shared::Shared;
+use super::starts::{self, Starts};
 use super::{mirrors, transactions};
+use highwater_broker::audit;
 use highwater_broker::node::Node;
+use highwater_broker::security::{Permissions, Person};
 use highwater_client::{ClientOptions, Cluster, ClusterOptions};
-use highwater_core::sync::Mutex;
+use highwater_core::coordinator::schemas::Subject;
+use highwater_core::security::{Acls, Operation, Resource};
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_platform::{InnerDial, Keys};
 use highwater_registry_client::{Registry, Remote};
 use highwater_report::client::{Client, Route};
@@ -24,8 +32,11 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 const CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The most people whose connections and cached schemas are kept between their requests.
+const PEOPLE_MAX: usize = 32;
+
 /// Where the page's client enters the cluster.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Entrance {
     /// Where the node listens for others, and for clients such as its own.
     PeerPort(SocketAddr),
@@ -39,14 +50,28 @@ pub(crate) struct Viewer {
     node: Weak<Node>,
     entrance: Entrance,
     pub(crate) keys: Arc<Keys>,
-    client: Mutex<Option<Client>>,
+    /// `None` for the node's own viewer.
+    person: Option<Person>,
+    permissions: Permissions,
+    /// The viewers of those who were here last, the latest at the end.
+    people: Mutex<Vec<Arc<Self>>>,
+    caches: Mutex<Caches>,
     /// It takes the place of the cluster's own schema registry.
     pub(super) other_registry: Option<Remote>,
-    schemas: Mutex<Option<Arc<Schemas>>>,
+    pub(super) starts: Arc<Shared<Starts>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
     pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
     pub(super) mirrors: Arc<Shared<Result<mirrors::Look, String>>>,
+}
+
+/// What remembers topics and schemas that a person was allowed to see.
+#[derive(Debug, Default)]
+struct Caches {
+    /// The ACLs of that time. The weak pointer keeps their address from being used again.
+    acls: Weak<Acls>,
+    client: Option<Client>,
+    schemas: Option<Arc<Schemas>>,
 }
 
 impl Viewer {
@@ -59,13 +84,20 @@ impl Viewer {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             let of_mirrors = me.clone();
+            let of_starts = me.clone();
             Self {
                 node: Arc::downgrade(node),
                 entrance,
                 keys,
-                client: Mutex::new(None),
+                person: None,
+                permissions: Permissions::default(),
+                people: Mutex::default(),
+                caches: Mutex::default(),
                 other_registry,
-                schemas: Mutex::new(None),
+                starts: Shared::new(
+                    CLUSTER_INTERVAL,
+                    Box::new(move |last| Box::pin(starts::look(of_starts.clone(), last))),
+                ),
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
                     Box::new(move |last| Box::pin(cluster::look(of_cluster.clone(), last))),
@@ -86,6 +118,88 @@ impl Viewer {
         })
     }
 
+    /// The viewer of a person, while the node runs.
+    pub(super) fn of(&self, person: &Person) -> Option<Arc<Self>> {
+        let node = self.node.upgrade()?;
+        let mut people = self.people.lock();
+        let viewer = match people.iter().position(|known| known.person.as_ref() == Some(person)) {
+            Some(at) => people.remove(at),
+            None => Arc::new(Self {
+                person: Some(person.clone()),
+                permissions: Permissions::of(person, node.security()),
+                people: Mutex::default(),
+                caches: Mutex::default(),
+                node: self.node.clone(),
+                entrance: self.entrance.clone(),
+                keys: self.keys.clone(),
+                other_registry: self.other_registry.clone(),
+                starts: self.starts.clone(),
+                cluster: self.cluster.clone(),
+                groups: self.groups.clone(),
+                transactions: self.transactions.clone(),
+                mirrors: self.mirrors.clone(),
+            }),
+        };
+        if people.len() >= PEOPLE_MAX {
+            people.remove(0);
+        }
+        people.push(viewer.clone());
+        Some(viewer)
+    }
+
+    /// Whether any ACL applies to the person.
+    pub(super) const fn is_restricted(&self) -> bool {
+        self.permissions.are_restricted()
+    }
+
+    /// Decides by the present ACLs. A denial is not logged, so use this to filter lists.
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.permissions.allow(operation, resource)
+    }
+
+    /// Checks a permission on something that the person has named. A denial is logged, and that of a change is audited.
+    pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), String> {
+        if self.allows(operation, resource) {
+            return Ok(());
+        }
+        self.permissions.report(operation, resource);
+        let person = self.person.as_ref().expect("the node's own viewer may do everything");
+        let lacks = format!("the {} permission on {resource}", operation.word());
+        if !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs) {
+            audit::denied_in_web_ui(person, &serde_json::json!({ "lacks": lacks }));
+        }
+        Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
+    }
+
+    /// Whether Metadata would list the topic.
+    pub(super) fn shows_topic(&self, topic: &str) -> bool {
+        self.allows(Operation::Describe, Resource::topic(topic))
+    }
+
+    /// Whether DescribeLogDirs, DescribeQuorum and the status of mirrors would be answered.
+    pub(super) fn shows_cluster(&self) -> bool {
+        self.allows(Operation::Describe, Resource::CLUSTER)
+    }
+
+    /// The cluster's own registry checks by itself. Another one knows only the node's login, so the same rule is applied here.
+    pub(super) fn shows_subject(&self, subject: &str) -> bool {
+        self.other_registry.is_none() || self.shows_topic(Subject::parse(subject).topic())
+    }
+
+    /// Why a shared snapshot could not be made, without the names that the reason may contain.
+    pub(super) fn shown_trouble(&self, why: &str) -> String {
+        if self.is_restricted() { "a broker does not answer" } else { why }.to_owned()
+    }
+
+    fn caches(&self, node: &Node) -> MutexGuard<'_, Caches> {
+        let acls = Arc::downgrade(&node.image().security().acls);
+        let mut caches = self.caches.lock();
+        if self.is_restricted() && !caches.acls.ptr_eq(&acls) {
+            *caches = Caches { acls, ..Caches::default() };
+        }
+        caches
+    }
+
     /// The node, while it runs.
     pub(crate) fn node(&self) -> Result<Arc<Node>, String> {
         self.node.upgrade().ok_or_else(|| "the node stops".to_owned())
@@ -97,18 +211,28 @@ impl Viewer {
             Some(remote) => Registry::at(remote.clone()),
             None => Registry::of_cluster(self.client()?),
         };
-        Ok(self.schemas.lock().get_or_insert_with(|| Arc::new(Schemas::new(registry))).clone())
+        Ok(self
+            .caches(&*self.node()?)
+            .schemas
+            .get_or_insert_with(|| Arc::new(Schemas::new(registry)))
+            .clone())
     }
 
-    /// The node's own client of its cluster. It connects when it is first used.
+    /// A client with the person's permissions. It connects when it is first used.
     pub(crate) fn client(&self) -> Result<Client, String> {
-        let mut known = self.client.lock();
-        if let Some(client) = &*known {
+        let mut caches = self.caches(&*self.node()?);
+        if let Some(client) = &caches.client {
             return Ok(client.clone());
         }
+        Ok(caches.client.insert(self.new_client()?).clone())
+    }
+
+    /// The same with connections of its own.
+    pub(super) fn new_client(&self) -> Result<Client, String> {
         let (bootstrap, route) = match &self.entrance {
             Entrance::PeerPort(port) => {
-                let dial = InnerDial::new(self.node()?.view().clone(), *port, self.keys.clone());
+                let dial = InnerDial::new(self.node()?.view().clone(), *port, self.keys.clone())
+                    .on_behalf_of(self.person.clone());
                 (dial.bootstrap().to_string(), Route::Inner(Arc::new(dial)))
             }
             Entrance::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
@@ -120,9 +244,6 @@ impl Viewer {
             ..ClientOptions::default()
         };
         let options = ClusterOptions { client, call_max: CALL_MAX, ..ClusterOptions::default() };
-        let client = Cluster::new(route, &bootstrap, options);
-        let client = client.map_err(|error| format!("{bootstrap}: {error}"))?;
-        *known = Some(client.clone());
-        Ok(client)
+        Cluster::new(route, &bootstrap, options).map_err(|error| format!("{bootstrap}: {error}"))
     }
 }

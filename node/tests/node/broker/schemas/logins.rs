@@ -72,6 +72,19 @@ async fn users_log_in_with_their_passwords_and_keep_their_rights_on_every_node()
     over_kafka(&dial(dir, "client-billing"), port, "GET /subjects", &Value::Null).await.unwrap_err();
     second.says("SchemaRegistry came without authentication");
 
+    let references = json!([{ "name": "R", "subject": "payroll-value", "version": 1 }]);
+    admin
+        .send("POST /subjects/orders-key/versions", &json!({ "schema": "[\"R\"]", "references": references }))
+        .await;
+    as_admin("acl allow -u ada -o describe-configs --cluster");
+    let export = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .args(["schema", "export", "--config", "ada.properties", "-b", &broker.address().to_string()])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    has(String::from_utf8_lossy(&export.stderr), "it references payroll-value");
+    assert_eq!(export.status.code(), Some(1));
+
     as_admin("user remove ada");
     assert_eq!(ada.get("/subjects").await.0, 401);
 }
@@ -98,6 +111,28 @@ async fn a_listener_that_requires_a_certificate_and_a_password_makes_the_registr
     assert!(status == 401 && refusal.to_string().contains("No certificate came"), "{refusal}");
     assert_eq!(https("client-billing").get("/config").await.0, 401);
     assert_eq!(https("client-billing").with(&login).get("/config").await.0, 200);
+}
+
+#[tokio::test]
+async fn the_web_ui_requires_both_too_and_a_port_that_requests_no_certificate_says_that_it_admits_nobody() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = secured(dir.path())
+        .args(["--admin", "127.0.0.1:0"])
+        .set("highwater.admin.tls=true")
+        .set("highwater.admin.password=")
+        .set("listener.name.sasl_ssl.ssl.client.auth=required")
+        .set("listener.name.admin.ssl.client.auth=requested")
+        .set("listener.name.schemas.ssl.client.auth=none")
+        .start();
+    let password = std::fs::read_to_string(dir.path().join("admin.password")).unwrap();
+    let login = basic("admin", password.trim());
+    let https = |user, port| Http::over(dial(dir.path(), user), broker.told(port).unwrap());
+    assert_eq!(https("admin", "admin").with(&login).get("/api/about").await.0, 403);
+    assert_eq!(https("client-billing", "admin").get("/api/about").await.0, 403);
+    assert_eq!(https("client-billing", "admin").with(&login).get("/api/about").await.1["user"], "User:admin");
+
+    has(https("client-billing", "schemas").with(&login).get("/config").await.1, "admits nobody");
+    broker.says("with TLS: nobody, until it requests the certificates");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod commands;
 mod logins;
 mod nodes;
+mod web_ui;
 
 #[track_caller]
 fn has(text: &str, parts: &[&str]) {

@@ -1,0 +1,58 @@
+//! What the UI is told of a person's ACLs, so that it offers only what will work. The brokers decide again for each request.
+
+use super::viewer::Viewer;
+use highwater_core::coordinator::schemas::Subject;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::security::Operation::{
+    self, Alter, AlterConfigs, Create, Delete, DescribeConfigs, Read, Write,
+};
+use highwater_core::security::{Resource, ResourceType};
+use highwater_core::sorted::SortedMap;
+
+/// Whether each action is allowed.
+pub(super) type May = SortedMap<&'static str, bool>;
+
+pub(super) fn on_cluster(viewer: &Viewer, image: &MetadataImage) -> May {
+    // No topic has a blank in its name, so this stands for the names that no other rule knows.
+    const FRESH: &str = " ";
+    let creates = |name: &str| viewer.allows(Create, Resource::topic(name));
+    let mut rules = image.security().acls.iter().filter(|acl| {
+        acl.resource_type == ResourceType::Topic && matches!(acl.operation, Create | Operation::All)
+    });
+    let creates_some = viewer.allows(Create, Resource::CLUSTER)
+        || creates(FRESH)
+        || rules.any(|acl| creates(&acl.name) || creates(&format!("{}{FRESH}", acl.name)));
+    May::from_iter([("create_topic", creates_some), ("see_cluster", viewer.shows_cluster())])
+}
+
+pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> May {
+    let actions = [
+        ("read", Read),
+        ("write", Write),
+        ("delete", Delete),
+        ("alter", Alter),
+        ("describe_configs", DescribeConfigs),
+        ("alter_configs", AlterConfigs),
+    ];
+    let mut may = on(viewer, Resource::topic(topic), &actions);
+    // The permission on the cluster deletes a topic, but does not empty one.
+    may.insert(
+        "delete_topic",
+        viewer.allows(Delete, Resource::topic(topic)) || viewer.allows(Delete, Resource::CLUSTER),
+    );
+    may
+}
+
+pub(super) fn on_group(viewer: &Viewer, group: &str) -> May {
+    on(viewer, Resource::group(group), &[("reset", Read), ("delete", Delete)])
+}
+
+pub(super) fn on_subject(viewer: &Viewer, subject: &str) -> May {
+    let subject = Subject::parse(subject);
+    let resource = if subject.is_context() { Resource::CLUSTER } else { Resource::topic(subject.topic()) };
+    on(viewer, resource, &[("register", Write), ("set_level", AlterConfigs)])
+}
+
+fn on(viewer: &Viewer, resource: Resource<'_>, actions: &[(&'static str, Operation)]) -> May {
+    actions.iter().map(|(action, operation)| (*action, viewer.allows(*operation, resource))).collect()
+}

@@ -1,0 +1,91 @@
+//! Who has logged in with a browser. Sessions are in this node's memory alone, and keep no password.
+
+use axum::http::{HeaderMap, header};
+use highwater_broker::runtime::clock::Clock;
+use highwater_broker::security::{HttpLogin, Identity};
+use highwater_client::random_text;
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Beyond these, the oldest session ends. So one user who logs in again and again ends only its own.
+const SESSIONS_PER_USER_MAX: usize = 20;
+const SESSIONS_MAX: usize = 10_000;
+
+/// What the name of a session's cookie begins with.
+pub(super) const COOKIE_PREFIX: &str = "highwater-";
+
+/// One login.
+#[derive(Debug)]
+pub(super) struct Session {
+    /// `None` for the admin password.
+    login: Option<HttpLogin>,
+    /// The user of the browser's certificate. A listener may require one as well as a password.
+    certified: Option<String>,
+    began: Instant,
+    is_ended: AtomicBool,
+}
+
+impl Session {
+    pub(super) fn new(login: Option<HttpLogin>, certified: Option<String>) -> Arc<Self> {
+        Arc::new(Self { login, certified, began: Instant::now(), is_ended: AtomicBool::new(false) })
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        self.user().map_or(Identity::Admin, |principal| Identity::User(principal.to_owned()))
+    }
+
+    fn user(&self) -> Option<&str> {
+        self.login.as_ref().map(|login| &*login.principal)
+    }
+
+    pub(super) fn holds(&self) -> bool {
+        let has_account = self.login.as_ref().is_none_or(|login| login.holds(Clock::wall()));
+        has_account && !self.is_ended.load(Relaxed) && self.began.elapsed() < LIFETIME
+    }
+
+    pub(super) fn end(&self) {
+        self.is_ended.store(true, Relaxed);
+    }
+}
+
+/// The sessions by the values of their cookies.
+#[derive(Default)]
+pub(super) struct Sessions(Mutex<SortedMap<String, Arc<Session>>>);
+
+impl Sessions {
+    /// Returns the value for its cookie.
+    pub(super) fn keep(&self, session: Arc<Session>) -> String {
+        let mut all = self.0.lock();
+        all.retain(|_, other| other.holds());
+        let own = || all.values().filter(|other| other.user() == session.user());
+        let oldest = if own().count() >= SESSIONS_PER_USER_MAX {
+            own().min_by_key(|other| other.began)
+        } else if all.len() >= SESSIONS_MAX {
+            all.values().min_by_key(|other| other.began)
+        } else {
+            None
+        };
+        if let Some(oldest) = oldest {
+            oldest.end();
+        }
+        let value = random_text();
+        all.insert(value.clone(), session);
+        value
+    }
+
+    /// The session of a request. A browser also sends the cookies of other nodes on the same host.
+    pub(super) fn find(&self, headers: &HeaderMap, certified: Option<&str>) -> Option<Arc<Session>> {
+        let all = self.0.lock();
+        let lines = headers.get_all(header::COOKIE);
+        let cookies = lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let pairs = cookies.filter_map(|cookie| {
+            str::from_utf8(cookie).ok()?.trim().strip_prefix(COOKIE_PREFIX)?.split_once('=')
+        });
+        let mut named = pairs.filter_map(|(_, value)| all.get(value));
+        named.find(|session| session.holds() && session.certified.as_deref() == certified).cloned()
+    }
+}

@@ -1,0 +1,335 @@
+//! For random ACLs, the UI shows and allows just what Kafka's protocol does. No rule is written down here: the same user asks both.
+
+use super::super::super::client::produce_request;
+use super::*;
+use highwater_core::batch::{Builder, Codec};
+use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_core::random::SplitMix64;
+use highwater_core::security::{Acl, AclFilter, CLUSTER_NAME, Operation, Pattern, Permission, ResourceType};
+use highwater_protocol::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Each is a topic, a group that has read both topics, and an open transaction.
+const NAMES: [&str; 2] = ["a1", "b1"];
+/// A topic and a group that are deleted.
+const SPARE: &str = "a2";
+/// `HIGHWATER_ACL_SEEDS` asks for more.
+const SEEDS: u64 = 18;
+
+fn pick<T: Copy>(random: &mut SplitMix64, among: &[T]) -> T {
+    among[(random.next_u64() % among.len() as u64) as usize]
+}
+
+fn random_acl(random: &mut SplitMix64) -> Acl {
+    use Operation::*;
+    use ResourceType::{Cluster, Group, Topic, TransactionalId};
+    let resource_type = pick(random, &[Topic, Topic, Topic, Group, Group, Cluster, TransactionalId]);
+    let name = if resource_type == Cluster { CLUSTER_NAME } else { pick(random, &["a1", "b1", "a", "*"]) };
+    Acl {
+        resource_type,
+        pattern: if name == "a" { Pattern::Prefixed } else { Pattern::Literal },
+        name: name.to_owned(),
+        principal: pick(random, &["User:ada", "User:ada", "User:ada", "User:*", "User:bob"]).to_owned(),
+        host: pick(random, &["*", "*", "*", "127.0.0.1", "127.0.0.2"]).to_owned(),
+        operation: pick(
+            random,
+            &[All, Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+        ),
+        permission: if random.next_u64().is_multiple_of(6) { Permission::Deny } else { Permission::Allow },
+    }
+}
+
+fn passes(code: ErrorCode) -> bool {
+    !code.name().ends_with("AUTHORIZATION_FAILED")
+}
+
+fn row<'a>(rows: &'a Value, key: &str, name: &str) -> &'a Value {
+    rows.as_array().and_then(|rows| rows.iter().find(|row| row[key] == name)).unwrap_or(&Value::Null)
+}
+
+async fn registry(client: &Client, method: &str, target: String, body: Value) -> bool {
+    let request = SchemaRegistryRequest { method: method.into(), target, body: body.to_string().into() };
+    client.connection.schema_registry(&request).await.unwrap().status == 200
+}
+
+async fn fill(root: &Client) {
+    for key_type in [0, 1] {
+        let request = FindCoordinatorRequest {
+            coordinator_keys: vec!["any".to_owned()],
+            key_type,
+            ..Default::default()
+        };
+        patiently("a coordinator", || async {
+            accept(ask(root, request.clone()).await.coordinators[0].error_code)
+        })
+        .await;
+    }
+    for name in NAMES {
+        root.create_topic(name, 1, &[("retention.ms", "-1")]).await;
+        root.append(name, 0, &[b"first"]).await.unwrap();
+        for group in NAMES {
+            patiently("a commit", || reset(root, group, name)).await;
+        }
+        assert!(
+            registry(root, "POST", format!("/subjects/{name}/versions"), json!({ "schema": "\"int\"" }))
+                .await
+        );
+        let transactional_id = Some(name.to_owned());
+        let init = InitProducerIdRequest {
+            transactional_id: transactional_id.clone(),
+            transaction_timeout_ms: 900_000,
+            ..Default::default()
+        };
+        let producer = patiently("an epoch", || async {
+            let answer = ask(root, init.clone()).await;
+            accept(answer.error_code).map(|()| answer)
+        })
+        .await;
+        let (id, epoch) = (ProducerId(producer.producer_id), ProducerEpoch(producer.producer_epoch));
+        let mut batch = Builder::new(Codec::None).idempotent(id, epoch, Sequence(0)).transactional();
+        batch.push(highwater_broker::runtime::clock::Clock::wall(), None, Some(b"open"), &[]);
+        let request =
+            ProduceRequest { transactional_id, ..produce_request(name, 0, batch.build().bytes().clone()) };
+        root.send_in(&request, 12).await.unwrap();
+    }
+}
+
+struct Comparison {
+    root: Client,
+    ada: Client,
+    tab: Tab,
+    seed: u64,
+    /// What the protocol has answered to each question.
+    verdicts: BTreeMap<&'static str, BTreeSet<bool>>,
+    differences: Vec<String>,
+}
+
+impl Comparison {
+    fn note(&mut self, what: &'static str, by_protocol: bool, by_ui: bool, evidence: &Value) {
+        self.verdicts.entry(what).or_default().insert(by_protocol);
+        if by_protocol != by_ui {
+            self.differences.push(format!(
+                "seed {}, {what}: the protocol says {by_protocol}, the UI {evidence}",
+                self.seed
+            ));
+        }
+    }
+
+    fn shown(&mut self, what: &'static str, by_protocol: bool, value: &Value) {
+        self.note(what, by_protocol, !value.is_null() && *value != false, value);
+    }
+
+    fn viewed(&mut self, what: &'static str, by_protocol: bool, view: &str) -> Value {
+        let (status, answer) = self.tab.get(view);
+        self.note(what, by_protocol, status == 200, &answer);
+        answer
+    }
+
+    fn acted(&mut self, action: &'static str, by_protocol: bool, fields: Value) {
+        let (status, answer) = self.tab.act(action, fields);
+        self.note(action, by_protocol, status == 200, &answer);
+    }
+
+    async fn shows_sizes(&self) -> bool {
+        passes(ask(&self.ada, DescribeLogDirsRequest::default()).await.error_code)
+    }
+
+    async fn cluster(&mut self) {
+        let overview = self.tab.get("overview").1;
+        // The snapshot may still have the spare topic of the seed before.
+        let listed = self.ada.topics().await.keys().filter(|name| NAMES.contains(&name.as_str())).count();
+        until("the overview counts the listed topics", || {
+            let spare = usize::from(self.tab.get(&format!("topic?name={SPARE}")).0 == 200);
+            self.tab.get("overview").1["topics"] == listed + spare
+        });
+        self.shown("disks", self.shows_sizes().await, &overview["nodes"][0]["disk_total_bytes"]);
+        self.shown(
+            "listeners",
+            self.ada.broker_config("1", "listeners").await.is_some(),
+            &self.tab.get("doors").1["doors"][0],
+        );
+        self.viewed("acls", passes(ask(&self.ada, AclFilter::everything()).await.error_code), "acls");
+        self.viewed(
+            "users",
+            passes(ask(&self.ada, DescribeUserScramCredentialsRequest::default()).await.error_code),
+            "users",
+        );
+    }
+
+    /// The UI finds a topic before it reads or writes, as every client does. An ACL can deny just that.
+    async fn topic(&mut self, name: &str) {
+        let is_listed = self.ada.topics().await.contains_key(name);
+        let has_settings = self.ada.topic_config(name, "retention.ms").await.is_some();
+        let reads = is_listed && passes(self.ada.fetch(name, 0, 0).await.error_code);
+        let writes = is_listed && self.ada.append(name, 0, &[b"more"]).await.is_ok();
+        let list = self.tab.get("topics").1;
+        let page = self.viewed("topic", is_listed, &format!("topic?name={name}"));
+        for view in [row(&list["topics"], "name", name), &page] {
+            self.shown("partitions", is_listed, &view["partitions"]);
+            self.shown("own settings", is_listed && has_settings, &view["settings"]["retention.ms"]);
+            self.shown("size", is_listed && self.shows_sizes().await, &view["bytes"]);
+        }
+        self.shown("may read", reads, &page["may"]["read"]);
+        self.shown("may write", writes, &page["may"]["write"]);
+        self.viewed("settings", has_settings, &format!("settings?name={name}"));
+        self.viewed("record", reads, &format!("record?topic={name}&partition=0&offset=0"));
+        self.viewed("records", reads, &format!("records?topic={name}"));
+        let sample = self.tab.get(&format!("carried?name={name}")).1;
+        self.note("carried", reads, sample["records"].as_u64() > Some(0), &sample);
+        let found = self.tab.get(&format!("search?topic={name}&export=jsonl")).1;
+        self.note("export", reads, found.to_string().contains("first"), &found);
+        let (status, sent) = self.tab.send("POST /api/records", &json!({ "topic": name, "value": "more" }));
+        self.note("send", writes, status == 200, &sent);
+    }
+
+    async fn group(&mut self, name: &str) {
+        let is_listed =
+            ask(&self.ada, ListGroupsRequest::default()).await.groups.iter().any(|it| it.group_id == name);
+        let group = OffsetFetchRequestGroup { group_id: name.to_owned(), topics: None, ..Default::default() };
+        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+        let offsets = self.ada.send_in(&request, 8).await.unwrap().groups.remove(0);
+        let (groups, topics) = (self.tab.get("groups").1, self.tab.get("topics").1);
+        let listed = row(&groups["groups"], "group", name);
+        self.shown("listed group", is_listed, listed);
+        let page = self.viewed("group", passes(offsets.error_code), &format!("group?name={name}"));
+        for topic in NAMES {
+            let has_offset = offsets.topics.iter().any(|it| it.name == topic);
+            self.shown("lag", has_offset, row(&listed["topics"], "topic", topic));
+            self.shown("offset", has_offset, row(&page["partitions"], "topic", topic));
+            self.shown(
+                "reader",
+                has_offset,
+                row(&row(&topics["topics"], "name", topic)["groups"], "group", name),
+            );
+            let resets = has_offset && reset(&self.ada, name, topic).await.is_ok();
+            self.acted(
+                "reset-offsets",
+                resets,
+                json!({ "group": name, "topic": topic, "to": "to-earliest" }),
+            );
+        }
+    }
+
+    async fn transaction(&mut self, name: &str) {
+        let request = DescribeTransactionsRequest { transactional_ids: vec![name.to_owned()] };
+        let described = ask(&self.ada, request).await.transaction_states.remove(0);
+        let topic =
+            DescribeProducersRequestTopicRequest { name: name.to_owned(), partition_indexes: vec![0] };
+        let producers = ask(&self.ada, DescribeProducersRequest { topics: vec![topic] }).await;
+        let page = self.tab.get("transactions").1;
+        let listed = row(&page["transactions"], "transactional_id", name);
+        let has_topic = !described.topics.is_empty();
+        self.shown("transaction", passes(described.error_code), listed);
+        self.shown("its partition", has_topic, &listed["partitions"][0]);
+        self.shown(
+            "hold",
+            has_topic && passes(producers.topics[0].partitions[0].error_code),
+            row(&page["holds"], "topic", name),
+        );
+    }
+
+    async fn subject(&mut self, name: &str) {
+        let versions = format!("/subjects/{name}/versions");
+        let reads = registry(&self.ada, "GET", versions.clone(), Value::Null).await;
+        let registers = registry(&self.ada, "POST", versions, json!({ "schema": "\"int\"" })).await;
+        let sets =
+            registry(&self.ada, "PUT", format!("/config/{name}"), json!({ "compatibility": "FULL" })).await;
+        self.shown("listed subject", reads, row(&self.tab.get("subjects").1["subjects"], "subject", name));
+        self.viewed("subject", reads, &format!("subject?name={name}"));
+        let may = self.tab.get(&format!("may?subject={name}")).1;
+        self.shown("may register", registers, &may["register"]);
+        self.shown("may set a level", sets, &may["set_level"]);
+        self.acted(
+            "register-schema",
+            reads && registers,
+            json!({ "subject": name, "type": "AVRO", "schema": "\"int\"" }),
+        );
+        self.acted("set-level", sets, json!({ "subject": name, "level": "FULL" }));
+    }
+
+    /// The UI has to make each change. The protocol only has to get past the ACLs.
+    async fn changes(&mut self) {
+        let (ada, name) = (self.ada.clone(), || SPARE.to_owned());
+        let fields = json!({ "topic": SPARE, "group": SPARE, "confirm": SPARE, "partitions": 2, "settings": [["retention.ms", "-1"]] });
+        let topics = vec![CreatableTopic {
+            name: name(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        }];
+        let creation = CreateTopicsRequest { topics, ..Default::default() };
+        let tried = ask(&ada, CreateTopicsRequest { validate_only: true, ..creation.clone() }).await;
+        self.acted("create-topic", passes(tried.topics[0].error_code), json!({ "topic": SPARE }));
+        ask(&self.root, creation).await;
+        reset(&self.root, SPARE, SPARE).await.unwrap();
+        let is_listed = ada.topics().await.contains_key(SPARE);
+
+        let resources =
+            vec![AlterConfigsResource { resource_type: 2, resource_name: name(), configs: Vec::new() }];
+        let tried = ask(&ada, AlterConfigsRequest { resources, validate_only: true }).await;
+        self.acted("alter-topic", passes(tried.responses[0].error_code), fields.clone());
+        let topics = vec![CreatePartitionsTopic { name: name(), count: 2, assignments: None }];
+        let tried =
+            ask(&ada, CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: true }).await;
+        self.acted("add-partitions", passes(tried.results[0].error_code), fields.clone());
+        self.root.append(SPARE, 0, &[b"doomed"]).await.unwrap();
+        let topics =
+            vec![DeleteRecordsTopic { name: name(), partitions: vec![DeleteRecordsPartition::default()] }];
+        let tried = ask(&ada, DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await;
+        self.acted(
+            "empty-topic",
+            is_listed && passes(tried.topics[0].partitions[0].error_code),
+            fields.clone(),
+        );
+
+        let (status, answer) = self.tab.act("delete-group", fields.clone());
+        let found =
+            ask(&ada, FindCoordinatorRequest { coordinator_keys: vec![name()], ..Default::default() }).await;
+        let tried = ask(&ada, DeleteGroupsRequest { groups_names: vec![name()] }).await;
+        let deletes = passes(found.coordinators[0].error_code) && passes(tried.results[0].error_code);
+        self.note("delete-group", deletes, status == 200, &answer);
+        let deletion =
+            DeleteTopicsRequest { topic_names: vec![name()], timeout_ms: 30_000, ..Default::default() };
+        let (status, answer) = self.tab.act("delete-topic", fields);
+        let tried = ada.send_in(&deletion, 5).await.unwrap();
+        self.note("delete-topic", passes(tried.responses[0].error_code), status == 200, &answer);
+        self.root.send_in(&deletion, 5).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
+    let broker = serve().start();
+    let root = connect(&broker, "root").await;
+    fill(&root).await;
+    let admin = Tab::of(&broker, "");
+    until("the records are counted", || admin.get("topic?name=a1").1["records"] == 2);
+    let (ada, tab) = (connect(&broker, "ada").await, Tab::of(&broker, "ada"));
+    let mut both = Comparison {
+        root: root.clone(),
+        ada,
+        tab,
+        seed: 0,
+        verdicts: BTreeMap::new(),
+        differences: Vec::new(),
+    };
+    for seed in 0..std::env::var("HIGHWATER_ACL_SEEDS").map_or(SEEDS, |count| count.parse().unwrap()) {
+        let mut random = SplitMix64::new(seed);
+        let acls = Vec::from_iter((0..pick(&mut random, &[6, 15, 30])).map(|_| random_acl(&mut random)));
+        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::creation).collect() }).await;
+        both.seed = seed;
+        both.cluster().await;
+        for name in NAMES {
+            both.topic(name).await;
+            both.group(name).await;
+            both.transaction(name).await;
+            both.subject(name).await;
+        }
+        both.changes().await;
+        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::only).collect() }).await;
+    }
+    broker.stop_cleanly();
+    assert!(both.differences.is_empty(), "{}", both.differences.join("\n"));
+    both.verdicts.retain(|_, verdicts| verdicts.len() < 2);
+    assert!(both.verdicts.is_empty(), "these were never allowed, or never denied: {:?}", both.verdicts);
+}

@@ -1,0 +1,90 @@
+//! Who gets in, and for how long.
+
+use super::*;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_broker::security::{Identity, Person};
+use highwater_core::security::scram::Hash;
+
+#[test]
+fn people_log_in_as_users_and_the_admin_password_keeps_its_meaning() {
+    let broker = serve().start();
+    let stranger = Tab::of_stranger(&broker);
+    for view in ["about", "topics", "live?follow=topics", "acls", "search?topic=t"] {
+        let (status, refusal) = stranger.get(view);
+        assert_eq!((status, &refusal["login"]), (401, &json!(true)), "{view}");
+    }
+    has(&stranger.whole("GET /", &Value::Null), &["401", "www-authenticate: Basic"]);
+    assert_eq!(stranger.with("User-Agent: Mozilla/5.0").send("GET /", &Value::Null).0, 200, "for the form");
+    for wrong in [json!({ "user": "root", "password": "ada-pw" }), json!({})] {
+        assert_eq!(stranger.send("POST /api/login", &wrong).0, 401);
+    }
+
+    let create = |tab: &Tab| tab.act("create-topic", json!({ "topic": "orders" })).0;
+    let (root, admin) = (Tab::of(&broker, "root"), Tab::of(&broker, ""));
+    for elsewhere in ["Origin: http://127.0.0.1:1", "Sec-Fetch-Site: same-site"] {
+        assert_eq!(create(&root.with(elsewhere)), 403);
+        assert_eq!(root.with(elsewhere).send("POST /api/logout", &json!({})).0, 403);
+    }
+    assert_eq!([create(&admin), create(&root)], [403, 200], "only the admin password needs --admin-write");
+    broker.says(r#"action=WebUI outcome=denied user="WebUI:admin""#);
+    let basic = |pair: &str| stranger.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair)));
+    assert_eq!(basic("ada:-pw").get("topics").1["total"], 1);
+    assert_eq!(basic("ada:ada-pw").get("topics").1["total"], 0);
+    assert_eq!(root.get("about").1["user"], "User:root");
+
+    let tabs = Vec::from_iter((0..21).map(|_| Tab::of(&broker, "ada")));
+    assert_eq!(
+        [&tabs[0], &tabs[1], &root].map(|tab| tab.get("about").0),
+        [401, 200, 200],
+        "a user has 20 sessions"
+    );
+    assert_eq!(root.send("POST /api/logout", &json!({})).0, 200);
+    assert_eq!(root.get("about").0, 401);
+}
+
+#[tokio::test]
+async fn an_open_stream_follows_the_acls_and_ends_with_its_user() {
+    let broker = serve().start();
+    let root = connect(&broker, "root").await;
+    root.create_topic("orders", 1, &[]).await;
+    let eve = ScramCredentialUpsertion {
+        name: "eve".to_owned(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: "pepper".into(),
+        salted_password: Hash::Sha256.salted_password(b"eve-pw", b"pepper", 4096).into(),
+    };
+    ask(&root, AlterUserScramCredentialsRequest { upsertions: vec![eve], deletions: Vec::new() }).await;
+    run(&broker, "root", "acl allow -u eve -o read --topic orders");
+    let tab = Tab::of(&broker, "eve");
+    let (mut topics, mut records) = (tab.follow("topics"), tab.follow("records%3Ftopic%3Dorders"));
+    assert!(topics.any(|line| line.contains("orders")));
+
+    run(&broker, "root", "acl deny -u eve -o all --topic orders");
+    root.append("orders", 0, &[b"too late"]).await.unwrap();
+    assert!(topics.any(|line| line.contains(r#""total":0"#)));
+    run(&broker, "root", "user remove eve");
+    assert!(!topics.any(|line| line.contains("orders")));
+    assert!(!records.any(|line| line.contains("too late")));
+    assert_eq!(tab.get("about").0, 401);
+    broker.says(r#""name":"eve","mechanism":"SCRAM-SHA-256","iterations":4096,"salt":"[hidden]","salted_password":"[hidden]""#);
+}
+
+#[test]
+fn only_a_node_can_name_a_person_and_only_once() {
+    let broker = Serve::ephemeral().start();
+    let names = |stream: &mut TcpStream, identity| {
+        stream.write_all(&Person { identity, host: [127, 0, 0, 1].into() }.introduction()).unwrap();
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).unwrap();
+        let mut answer = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut answer).unwrap();
+        Person::is_accepted(answer)
+    };
+    assert!(!names(&mut TcpStream::connect(broker.address()).unwrap(), Identity::Admin));
+    let mut node = TcpStream::connect(broker.told("peer").unwrap()).unwrap();
+    node.write_all(b"KFK1").unwrap();
+    node.read_exact(&mut [0; 4]).unwrap();
+    assert!(names(&mut node, Identity::User("User:ada".to_owned())));
+    assert!(!names(&mut node, Identity::Admin));
+}
