@@ -159,6 +159,11 @@ impl Catalog {
         self.next_ids.get(context).copied().unwrap_or(1)
     }
 
+    /// The highest id of each context that has ever had one.
+    pub fn max_ids(&self) -> impl Iterator<Item = (&str, i64)> {
+        self.next_ids.iter().map(|(context, next)| (&**context, next - 1))
+    }
+
     /// The versions that have an id, in the order of their subjects.
     pub fn uses<'a>(&'a self, id: &'a SchemaId) -> impl Iterator<Item = Use> + 'a {
         self.uses_from(id, "".into())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use highwater_protocol::ErrorCode;
 
-use super::catalog::Meaning;
+use super::catalog::{Fingerprint, Meaning};
 use super::{
     Basis, Catalog, InvalidSubject, Mode, SchemaId, Settings, StoredSchema, Subject, Version, records,
 };
@@ -248,7 +248,11 @@ impl Registration {
             let means_no_other = match catalog.meaning(&self.subject.id(wanted)) {
                 None => true,
                 Some(Meaning::Stored(stored)) => *stored == self.schema,
-                Some(Meaning::Retired(fingerprint)) => *fingerprint == records::fingerprint(&self.schema),
+                Some(Meaning::Retired(retired)) => {
+                    let of_earlier_releases = records::fingerprint(&self.schema, &[]);
+                    [fingerprint(catalog, &self.subject.context, &self.schema), of_earlier_releases]
+                        .contains(retired)
+                }
             };
             if !guard!(SchemaIdMeansOne, means_no_other) {
                 return Err(SchemaRefusal::IdTaken(wanted));
@@ -280,6 +284,14 @@ impl Registration {
         }
         Ok(next)
     }
+}
+
+fn fingerprint(catalog: &Catalog, context: &str, schema: &StoredSchema) -> Fingerprint {
+    let referenced = schema
+        .references
+        .iter()
+        .filter_map(|to| catalog.version(&Subject::parse_in(context, &to.subject), to.version));
+    records::fingerprint(schema, &Vec::from_iter(referenced.map(|version| version.id)))
 }
 
 fn check_writable(catalog: &Catalog, scope: &Subject) -> Result<(), SchemaRefusal> {
@@ -340,7 +352,9 @@ fn delete(catalog: &Catalog, subject: &Subject, going: &[(i32, Version)], is_per
     let records = if is_permanent {
         let ids: SortedSet<SchemaId> = going.iter().map(|(_, version)| subject.id(version.id)).collect();
         let unused = ids.iter().filter(|id| !has_lasting_use(id));
-        let retired = unused.filter_map(|id| Some(records::retired(id, catalog.schema(id)?)));
+        let retired = unused.filter_map(|id| {
+            Some(records::retired(id, fingerprint(catalog, &id.context, catalog.schema(id)?)))
+        });
         removals(catalog, subject, &numbers).into_iter().chain(retired).collect()
     } else {
         let hide = |(number, version): &(i32, Version)| {

@@ -49,8 +49,8 @@ pub(super) fn schema(id: &SchemaId, schema: &StoredSchema) -> Record {
 }
 
 /// Takes the place of a schema that is deleted for good, so that no import gives its id another meaning.
-pub(super) fn retired(id: &SchemaId, schema: &StoredSchema) -> Record {
-    let value = [&[RETIRED], &fingerprint(schema)[..]].concat();
+pub(super) fn retired(id: &SchemaId, fingerprint: Fingerprint) -> Record {
+    let value = [&[RETIRED], &fingerprint[..]].concat();
     Record { key: key(SCHEMA, &(&*id.context, id.number)), value: Some(value.into()) }
 }
 
@@ -72,8 +72,12 @@ pub(super) fn mode(scope: &Subject, mode: Option<Mode>) -> Record {
 }
 
 /// Half of the SHA-256 of all that makes a schema. The GUID would not do: it is an MD5, and leaves the kind out.
-pub(super) fn fingerprint(schema: &StoredSchema) -> Fingerprint {
-    let digest = ring::digest::digest(&ring::digest::SHA256, &value(schema));
+///
+/// `referenced` are the ids that its references lead to. A subject that is deleted for good can come back with other schemas.
+pub(super) fn fingerprint(schema: &StoredSchema, referenced: &[i32]) -> Fingerprint {
+    let mut bytes = value(schema).to_vec();
+    bytes.extend(referenced.iter().flat_map(|id| id.to_be_bytes()));
+    let digest = ring::digest::digest(&ring::digest::SHA256, &bytes);
     *digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
