@@ -142,6 +142,14 @@ impl Schema {
         }))
     }
 
+    /// The text that `normalize=true` stored in earlier releases, where that may be another.
+    pub fn former_normal_text(&self) -> Option<String> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.former_normal_text(),
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+        }
+    }
+
     /// Protobuf's descriptor in Base64, for `format=serialized`. The other kinds have none.
     pub fn serialized(&self) -> Option<String> {
         match &self.0 {
@@ -212,6 +220,22 @@ impl Schema {
             Parsed::Avro(schema) => schema.decode(payload),
             Parsed::Protobuf(schema) => schema.decode(payload),
             Parsed::Json(schema) => schema.decode(payload),
+        }
+    }
+
+    /// The Protobuf message of a record, unless it is the file's first. Its JSON does not tell.
+    pub fn other_message(&self, payload: &[u8]) -> Option<&str> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.other_message(payload),
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+        }
+    }
+
+    /// The fields that may have been proto2 groups in a descriptor. They are written so only with `"@group": true`.
+    pub fn possible_groups(&self) -> Vec<String> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.possible_groups(),
+            Parsed::Avro(_) | Parsed::Json(_) => Vec::new(),
         }
     }
 

@@ -25,6 +25,8 @@ pub struct AvroSchema {
     root: TypeId,
     /// The top-level types of the references. The text names them and does not define them.
     referenced: BTreeSet<TypeId>,
+    /// The name of each reference, and the id behind its last type.
+    origins: Vec<(String, TypeId)>,
     text: String,
 }
 
@@ -48,17 +50,24 @@ impl AvroSchema {
     fn parse_once(text: &str, references: &[Source<'_>]) -> Result<AvroSchema, Invalid> {
         let mut parser = parse::Parser::default();
         let mut referenced = BTreeSet::new();
+        let mut origins = Vec::new();
         for source in references {
             referenced
                 .insert(parser.document(source.text).map_err(|invalid| invalid.in_reference(source.name))?);
+            origins.push((source.name.to_owned(), parser.next_id()));
         }
         let root = parser.document(text)?;
-        AvroSchema::new(parser.finish(), root, referenced)
+        AvroSchema::new(parser.finish(), root, referenced, origins)
     }
 
-    fn new(types: Types, root: TypeId, referenced: BTreeSet<TypeId>) -> Result<AvroSchema, Invalid> {
+    fn new(
+        types: Types,
+        root: TypeId,
+        referenced: BTreeSet<TypeId>,
+        origins: Vec<(String, TypeId)>,
+    ) -> Result<AvroSchema, Invalid> {
         let text = print::text(&types, root, &referenced)?;
-        Ok(AvroSchema { types, root, referenced, text })
+        Ok(AvroSchema { types, root, referenced, origins, text })
     }
 
     /// The text as Confluent stores it.
@@ -67,7 +76,7 @@ impl AvroSchema {
     }
 
     pub(crate) fn validate(&self) -> Result<(), Invalid> {
-        validate::strictly(&self.types)
+        validate::strictly(&self.types, &self.origins)
     }
 
     pub(crate) fn top_level_fields(&self) -> Vec<String> {
@@ -77,7 +86,12 @@ impl AvroSchema {
 
     /// Sorts attributes and aliases.
     pub fn normalized(&self) -> Result<AvroSchema, Invalid> {
-        AvroSchema::new(normalize::normalized(&self.types), self.root, self.referenced.clone())
+        AvroSchema::new(
+            normalize::normalized(&self.types),
+            self.root,
+            self.referenced.clone(),
+            self.origins.clone(),
+        )
     }
 
     /// The text on several lines.

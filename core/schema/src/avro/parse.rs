@@ -43,6 +43,11 @@ impl Parser {
         Ok(root)
     }
 
+    /// The id that the next text's first type gets.
+    pub(super) fn next_id(&self) -> TypeId {
+        self.types.0.len()
+    }
+
     pub(super) fn finish(self) -> Types {
         assert!(self.awaited.is_empty(), "no placeholder outlives its document");
         self.types

@@ -5,13 +5,24 @@ use crate::json::{Json, Number, Value};
 use crate::limits::{Budget, Exhausted};
 use crate::{Invalid, Position};
 
-pub(super) fn strictly(types: &Types) -> Result<(), Invalid> {
+/// `origins` has the name of each reference, and the id behind its last type.
+pub(super) fn strictly(types: &Types, origins: &[(String, TypeId)]) -> Result<(), Invalid> {
     let mut budget = Budget::default();
-    for checked in &types.0 {
-        check_names(checked)?;
-        let Shape::Record(record) = &checked.shape else { continue };
+    for (id, checked) in types.0.iter().enumerate() {
+        check_names(checked).and_then(|()| check_defaults(types, checked, &mut budget)).map_err(
+            |invalid| match origins.iter().find(|(_, end)| id < *end) {
+                Some((name, _)) => invalid.in_reference(name),
+                None => invalid,
+            },
+        )?;
+    }
+    Ok(())
+}
+
+fn check_defaults(types: &Types, checked: &Type, budget: &mut Budget) -> Result<(), Invalid> {
+    if let Shape::Record(record) = &checked.shape {
         for field in &record.fields {
-            if let Some(default) = invalid_default(types, field, &mut budget)? {
+            if let Some(default) = invalid_default(types, field, budget)? {
                 let (value, expected) = (default.describe(), types.describe(field.type_id));
                 let message =
                     format!("the default of `{}` is {value}, which is not of type {expected}", field.name);

@@ -15,7 +15,7 @@ use super::ast::Scalar;
 use super::types::{Field, MessageId, Type, Types};
 use super::well_known::{self, WellKnown};
 use super::wire::{Malformed, Raw, Reader, WireType, unzigzag};
-use super::{RECORD_DEPTH_MAX, prepend};
+use super::{RECORD_DEPTH_MAX, groups, prepend};
 use crate::Undecodable;
 use crate::json::{shortened, write_string};
 use crate::limits::RECORD_BYTES_MAX;
@@ -184,7 +184,7 @@ impl<'a> Decoder<'a> {
     /// Without values, this writes the zero of the field's type.
     fn field(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
         if !field.is_repeated() {
-            return self.value(field.value_type, values);
+            return self.marked_value(field, values);
         }
         if self.map(field.value_type, values)? {
             return Ok(());
@@ -193,9 +193,7 @@ impl<'a> Decoder<'a> {
         let mut count = 0;
         let mut item = |decoder: &mut Self, value: Raw<'a>| {
             decoder.separate()?;
-            decoder
-                .value(field.value_type, &[value])
-                .map_err(|error| within(&format!("[{count}]"), error))?;
+            decoder.marked_value(field, &[value]).map_err(|error| within(&format!("[{count}]"), error))?;
             count += 1;
             Ok::<(), Undecodable>(())
         };
@@ -251,6 +249,21 @@ impl<'a> Decoder<'a> {
             Type::Scalar(scalar) => Ok(integer(scalar, bits(key)).to_string()),
             Type::Enum(_) | Type::Message(_) => unreachable!("the linker allows only scalars as keys"),
         }
+    }
+
+    /// Marks a group that the schema takes for a message.
+    fn marked_value(&mut self, field: &Field, values: &[Raw<'a>]) -> Result<(), Undecodable> {
+        if let Some(Raw::Group(_)) = values.last()
+            && let Some(id) = groups::markable(self.types, field)
+        {
+            self.enter()?;
+            self.put(format_args!("{{\"{}\":true", groups::MARK));
+            self.members(&self.content(id, values)?)?;
+            self.out.push('}');
+            self.depth -= 1;
+            return Ok(());
+        }
+        self.value(field.value_type, values)
     }
 
     /// Of several values of a scalar, the last one counts.

@@ -10,7 +10,7 @@ use super::ast::{NUMBER_MAX, Scalar};
 use super::types::{EnumType, Field, MessageId, MessageType, Type, Types};
 use super::well_known::{self, WellKnown};
 use super::wire::{self, Raw, WireType, Writer, zigzag};
-use super::{RECORD_DEPTH_MAX, prepend};
+use super::{RECORD_DEPTH_MAX, groups, prepend};
 use crate::Unencodable;
 use crate::json::{self, Json, Value, shortened};
 use crate::limits::{Budget, RECORD_BYTES_MAX};
@@ -38,12 +38,14 @@ fn expected(what: &str, found: &Json) -> Unencodable {
 enum Encoded {
     Number(Raw<'static>),
     Bytes(Vec<u8>),
+    Group(Vec<u8>),
 }
 
 impl Encoded {
     fn raw(&self) -> Raw<'_> {
         match self {
             Self::Number(raw) => *raw,
+            Self::Group(bytes) => Raw::Group(bytes),
             Self::Bytes(bytes) => Raw::Bytes(bytes),
         }
     }
@@ -60,11 +62,16 @@ impl<'a> Encoder<'a> {
         self.budget.spend(comparisons).map_err(|_| Unencodable::new("the value is too large for its schema"))
     }
 
-    fn message(&mut self, id: MessageId, json: &Json) -> Result<Vec<u8>, Unencodable> {
+    fn enter(&mut self) -> Result<(), Unencodable> {
         self.depth += 1;
         if self.depth > RECORD_DEPTH_MAX {
             return Err(Unencodable::new(format!("messages are nested more than {RECORD_DEPTH_MAX} deep")));
         }
+        Ok(())
+    }
+
+    fn message(&mut self, id: MessageId, json: &Json) -> Result<Vec<u8>, Unencodable> {
+        self.enter()?;
         let message = self.types.message(id);
         let mut out = Writer::default();
         if !self.own_form(&mut out, message, json)? {
@@ -141,7 +148,7 @@ impl<'a> Encoder<'a> {
 
     fn field(&mut self, out: &mut Writer, field: &Field, json: &Json) -> Result<(), Unencodable> {
         if !field.is_repeated() {
-            write(out, field, &self.value(field.value_type, json)?);
+            write(out, field, &self.marked_value(field, json)?);
             return Ok(());
         }
         let entry = self.types.map_entry(field.value_type);
@@ -161,7 +168,7 @@ impl<'a> Encoder<'a> {
         let mut packed = Writer::default();
         for (index, item) in json.as_array().ok_or_else(|| expected(what, json))?.iter().enumerate() {
             let encoded =
-                self.value(field.value_type, item).map_err(|error| within(&format!("[{index}]"), error))?;
+                self.marked_value(field, item).map_err(|error| within(&format!("[{index}]"), error))?;
             if field.is_packed {
                 packed.value(encoded.raw());
             } else if entry.is_some() {
@@ -175,6 +182,21 @@ impl<'a> Encoder<'a> {
             out.message(field.number, &packed);
         }
         Ok(())
+    }
+
+    /// Makes a group of a message that is marked as one.
+    fn marked_value(&mut self, field: &Field, json: &Json) -> Result<Encoded, Unencodable> {
+        if let Some(id) = groups::markable(self.types, field)
+            && let Some(object) = json.as_object()
+            && json.get(groups::MARK).and_then(Json::as_bool) == Some(true)
+        {
+            self.enter()?;
+            let mut group = Writer::default();
+            self.members(&mut group, id, &mut object.iter().filter(|(key, _)| *key != groups::MARK))?;
+            self.depth -= 1;
+            return Ok(Encoded::Group(group.0));
+        }
+        self.value(field.value_type, json)
     }
 
     fn value(&mut self, of: Type, json: &Json) -> Result<Encoded, Unencodable> {

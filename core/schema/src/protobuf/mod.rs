@@ -19,6 +19,7 @@ mod decode;
 mod descriptor;
 mod encode;
 mod features;
+mod groups;
 mod indexes;
 mod link;
 mod normalize;
@@ -42,6 +43,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
 use self::ast::{File, ImportKind, Mistake};
+use self::normalize::Groups;
 use self::types::{MessageId, Types};
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Direction, Finding, Invalid, Position, Source, Undecodable, Unencodable};
@@ -121,9 +123,18 @@ impl ProtobufSchema {
     /// As in Confluent, `default` and `json_name` are sorted among a field's options, although `parse` puts them
     /// last. So the normal text is not always the text that parsing it gives.
     pub fn normalized(&self) -> Result<ProtobufSchema, Invalid> {
+        self.normalized_with(Groups::Ignored)
+    }
+
+    pub(crate) fn former_normal_text(&self) -> Option<String> {
+        let may_differ = self.text.contains(" oneof ") && self.text.contains(" group ");
+        if may_differ { Some(self.normalized_with(Groups::Counted).ok()?.text) } else { None }
+    }
+
+    fn normalized_with(&self, groups: Groups) -> Result<ProtobufSchema, Invalid> {
         let invalid = |mistake: Mistake| Invalid::new(format!("in its normal form, {}", mistake.message));
         let mut file = self.file();
-        normalize::normalize(&mut file, &self.types).map_err(invalid)?;
+        normalize::normalize(&mut file, &self.types, groups).map_err(invalid)?;
         let text = print::print(&file).map_err(invalid)?;
         let document = Document { file: parse::parse(&text).map_err(invalid)?, text: None };
         let below = self.types.below.clone().expect("the built-in types lie below every schema");
@@ -154,6 +165,16 @@ impl ProtobufSchema {
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         let (message, bytes) = indexes::read(self, payload)?;
         decode::decode(&self.types, message, bytes)
+    }
+
+    pub(crate) fn other_message(&self, payload: &[u8]) -> Option<&str> {
+        let (message, _) = indexes::read(self, payload).ok()?;
+        (self.record_messages().first() != Some(&message))
+            .then(|| self.types.message(message).name.full.as_str())
+    }
+
+    pub(crate) fn possible_groups(&self) -> Vec<String> {
+        groups::possible(&self.file())
     }
 
     /// Turns JSON into message indexes and a message. Without a name, it is the file's first message.

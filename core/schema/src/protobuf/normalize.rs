@@ -13,9 +13,18 @@ use super::types::{Type, Types, search, search_steps};
 use super::{print, too_large};
 use crate::limits::{Budget, SCHEMA_BYTES_MAX};
 
+/// Whether groups count as the fields of a oneof, when empty oneofs are dropped and the others are sorted.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Groups {
+    /// As in Confluent's registry.
+    Ignored,
+    /// As in our earlier releases.
+    Counted,
+}
+
 /// `types` are those that were linked from `file`.
-pub(super) fn normalize(file: &mut File, types: &Types) -> Result<(), Mistake> {
-    let mut normalizer = Normalizer { types, written: 0, budget: Budget::default() };
+pub(super) fn normalize(file: &mut File, types: &Types, groups: Groups) -> Result<(), Mistake> {
+    let mut normalizer = Normalizer { types, groups, written: 0, budget: Budget::default() };
     let scope = file.package.clone();
     if file.syntax == Some(Syntax::Proto2) {
         file.syntax = None;
@@ -38,6 +47,7 @@ pub(super) fn normalize(file: &mut File, types: &Types) -> Result<(), Mistake> {
 
 struct Normalizer<'a> {
     types: &'a Types,
+    groups: Groups,
     /// The bytes of the names and numbers written so far. They can be far longer than those that they replace.
     written: usize,
     budget: Budget,
@@ -91,15 +101,16 @@ impl Normalizer<'_> {
         sort_reserved(&mut message.reserved);
         self.options(scope, &mut message.options)?;
         self.fields(scope, &mut message.fields)?;
-        // Confluent does not count groups as the fields of a oneof, here and in the order below.
-        message.oneofs.retain(|oneof| !oneof.fields.iter().all(Field::is_group));
+        let groups = self.groups;
+        let counts = |field: &Field| groups == Groups::Counted || !field.is_group();
+        message.oneofs.retain(|oneof| oneof.fields.iter().any(counts));
         for oneof in &mut message.oneofs {
             self.options(scope, &mut oneof.options)?;
             self.fields(scope, &mut oneof.fields)?;
         }
-        message.oneofs.sort_by_key(|oneof| {
-            oneof.fields.iter().find(|field| !field.is_group()).map(|field| field.number)
-        });
+        message
+            .oneofs
+            .sort_by_key(|oneof| oneof.fields.iter().find(|field| counts(field)).map(|field| field.number));
         for mut statement in take(&mut message.extensions) {
             self.options(scope, &mut statement.options)?;
             for range in statement.ranges {

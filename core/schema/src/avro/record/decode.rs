@@ -1,7 +1,7 @@
 //! Turns a binary record into JSON, in one pass and without a tree of values.
 
-use super::wire::{Malformed, Reader};
-use super::{scalar, union};
+use super::wire::{Malformed, Reader, write_bytes};
+use super::{is_bare, scalar, union};
 use crate::Undecodable;
 use crate::avro::model::{Primitive, Record, Shape, TypeId, Types};
 use crate::avro::path::Path;
@@ -14,6 +14,13 @@ const JSON_BYTES_FREE: usize = 1 << 20;
 const JSON_BYTES_PER_BYTE: usize = 256;
 
 pub(in crate::avro) fn decode(types: &Types, root: TypeId, payload: &[u8]) -> Result<String, Undecodable> {
+    let mut with_length = Vec::new();
+    let payload = if is_bare(&types[root]) {
+        write_bytes(&mut with_length, payload);
+        &with_length[..]
+    } else {
+        payload
+    };
     let bytes_max = payload
         .len()
         .saturating_mul(JSON_BYTES_PER_BYTE)

@@ -1,7 +1,7 @@
 //! Turns JSON into a binary record.
 
-use super::wire::{write_bytes, write_count};
-use super::{scalar, union};
+use super::wire::{Reader, write_bytes, write_count};
+use super::{is_bare, scalar, union};
 use crate::Unencodable;
 use crate::avro::listed;
 use crate::avro::logical::Logical;
@@ -42,6 +42,11 @@ pub(in crate::avro) fn encode(
         written = branches[index];
     }
     encoder.value(written, &json, &Path::Root)?;
+    if is_bare(&types[root])
+        && let Ok(bytes) = Reader(&encoder.out).bytes()
+    {
+        return Ok(bytes.to_vec());
+    }
     Ok(encoder.out)
 }
 

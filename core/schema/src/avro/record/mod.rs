@@ -23,3 +23,10 @@ mod wire;
 
 pub(super) use decode::decode;
 pub(super) use encode::encode;
+
+use super::model::{Primitive, Shape, Type};
+
+/// Confluent's serializers write no length if the whole schema is `bytes`.
+const fn is_bare(root: &Type) -> bool {
+    matches!(root.shape, Shape::Primitive(Primitive::Bytes))
+}

@@ -37,6 +37,10 @@ fn encode_takes_back_what_decode_prints() {
         for _ in 0..5 {
             let mut bytes = Vec::new();
             writer.write(random, &mut bytes);
+            if matches!(writer, Type::Logical("bytes", _)) {
+                // The model writes plain Avro. A whole record of bytes lacks the length.
+                bytes.remove(0);
+            }
             let json = schema.decode(&bytes).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             let encoded =
                 schema.encode(&json, None).unwrap_or_else(|error| panic!("seed {seed}: {error} in {json}"));

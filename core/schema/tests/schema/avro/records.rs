@@ -27,7 +27,7 @@ fn plain_types() {
     assert_both_ways("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "-9223372036854775808");
     assert_both_ways("'float'", &0.1f32.to_le_bytes(), "0.1");
     assert_both_ways("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'");
-    assert_both_ways("'bytes'", b"\x08a\"\0\xff", r"'a\'\u0000\u00FF'");
+    assert_both_ways("'bytes'", b"a\"\0\xff", r"'a\'\u0000\u00FF'");
     assert_both_ways("{'type':'map','values':'boolean'}", b"\x02\x04\xc3\xa9\x01\0", "{'é':true}");
     let array_with_block_sizes =
         parse("{'type':'array','items':'int'}").decode(b"\x03\x04\x02\x04\x02\x06\0");
@@ -36,16 +36,16 @@ fn plain_types() {
 
 #[test]
 fn logical_types() {
-    assert_both_ways(DECIMAL, b"\x04\x04\xce", "'12.30'");
-    assert_both_ways(DECIMAL, b"\x02\x80", "'-1.28'");
-    assert_both_ways(DECIMAL, b"\x04\x00\x80", "'1.28'");
-    assert_both_ways(DECIMAL, b"\x02\x00", "'0.00'");
+    assert_both_ways(DECIMAL, b"\x04\xce", "'12.30'");
+    assert_both_ways(DECIMAL, b"\x80", "'-1.28'");
+    assert_both_ways(DECIMAL, b"\x00\x80", "'1.28'");
+    assert_both_ways(DECIMAL, b"\x00", "'0.00'");
     assert_both_ways(
         "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','precision':4}",
         b"\xff\xff\xfe",
         "'-2'",
     );
-    assert_both_ways(&logical("bytes", "big-decimal"), b"\x06\x02\x0f\x02", "'1.5'");
+    assert_both_ways(&logical("bytes", "big-decimal"), b"\x02\x0f\x02", "'1.5'");
     assert_both_ways(&logical("int", "date"), b"\x01", "'1969-12-31'");
     assert_both_ways(&logical("int", "date"), b"\xc0\x82\xe6\x02", "'9999-12-31'");
     assert_both_ways(&logical("int", "time-millis"), b"\x02", "'00:00:00.001'");
@@ -127,7 +127,7 @@ fn encode_takes_what_people_type() {
     assert_encodes(EVENTS, "{'Cancelled': {'id': 1}}", b"\x02\x02");
     assert_eq!(parse(EVENTS).encode("{\"id\": 1}", Some("Cancelled")).unwrap(), b"\x02\x02");
     assert_encodes("'int'", "5.0", b"\x0a");
-    assert_encodes(DECIMAL, "12.3", b"\x04\x04\xce");
+    assert_encodes(DECIMAL, "12.3", b"\x04\xce");
     assert_encodes(&logical("long", "timestamp-millis"), "'1970-01-01 02:00:00.001+02:00'", b"\x02");
     assert_encodes(&logical("long", "timestamp-millis"), "1", b"\x02");
     let optional =
@@ -180,4 +180,11 @@ fn wrong_bytes_name_their_field() {
     ] {
         assert_eq!(schema.decode(bytes).unwrap_err().to_string(), quoted(error));
     }
+}
+
+#[test]
+fn bytes_have_a_length_unless_they_are_the_whole_record() {
+    assert_both_ways("'bytes'", b"\x04ab", r"'\u0004ab'");
+    assert_both_ways("'bytes'", b"", "''");
+    assert_both_ways(&holding("'bytes'"), b"\x04ab", "{'a':'ab'}");
 }
