@@ -51,6 +51,13 @@ impl Asked {
             .paged(ids.map(|id| Object::new().text("context", &id.context).value("id", id.number).finish()))
     }
 
+    /// For exports: `fetchMaxId` needs a schema, and all of a context may be deleted for good.
+    pub(crate) fn max_ids(&self) -> Result<Response, Problem> {
+        self.demand_on_cluster(Operation::DescribeConfigs)?;
+        let ids = self.catalog.max_ids().fold(Object::new(), |ids, (context, max)| ids.value(context, max));
+        Ok(Response::ok(ids.finish()))
+    }
+
     fn describe(&self, found: &Found<'_>) -> Result<Response, Problem> {
         let Found { id, through, .. } = found;
         let version = self.find_version(&through.subject, Which::Number(through.version), true)?;

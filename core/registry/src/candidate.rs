@@ -16,6 +16,8 @@ pub(crate) const ADDITIONS: [&str; 4] =
 pub(crate) struct Candidate {
     pub(crate) parsed: Schema,
     pub(crate) references: Vec<Reference>,
+    /// See [`Schema::former_normal_text`].
+    pub(crate) former_text: Option<String>,
 }
 
 /// What a version has beside its schema.
@@ -62,13 +64,15 @@ impl Asked {
         // An import is a copy, which the settings of its target must not change.
         let is_set = submitted.id.is_none()
             && contracts::flag(&self.catalog.settings(subject), "normalize") == Some(true);
+        let mut former_text = None;
         if is_set || self.request.flag("normalize") {
+            former_text = parsed.former_normal_text();
             parsed = parsed.normalized()?;
             references
                 .sort_by(|a, b| (&a.subject, a.version, &a.name).cmp(&(&b.subject, b.version, &b.name)));
             references.dedup();
         }
-        Ok(Candidate { parsed, references })
+        Ok(Candidate { parsed, references, former_text })
     }
 
     pub(crate) fn latest_schema(&self, subject: &Subject) -> Result<Option<&StoredSchema>, Problem> {

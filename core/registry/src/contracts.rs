@@ -31,6 +31,10 @@ pub(crate) fn version(metadata: Option<&Json>) -> Option<&str> {
     property(metadata, VERSION_PROPERTY)
 }
 
+pub(crate) fn is_numbered(schema: &StoredSchema) -> bool {
+    version(stored(schema.metadata.as_ref()).as_ref()).is_some()
+}
+
 /// All rules of a rule set, each with the name of its list.
 pub(crate) fn rules(rule_set: Option<&Json>) -> impl Iterator<Item = (&'static str, &Json)> {
     let of_list =

@@ -19,6 +19,7 @@ pub(crate) struct Search<'a> {
     parsed: &'a Schema,
     contract: &'a Contract,
     wanted: StoredSchema,
+    former_text: Option<&'a str>,
     bytes_left: usize,
 }
 
@@ -33,7 +34,9 @@ impl Asked {
         let mut forms = vec![Contract::as_sent(&submitted), self.completed(subject, &submitted)?];
         forms.dedup();
         for contract in &forms {
-            if let Some(found) = self.search(subject, &candidate, contract).newest(with_deleted)? {
+            if let Some(found) =
+                self.search(subject, &candidate, contract).newest(&submitted, with_deleted)?
+            {
                 return self.describe_version(subject, found);
             }
         }
@@ -53,6 +56,7 @@ impl Asked {
             parsed: &candidate.parsed,
             contract,
             wanted,
+            former_text: candidate.former_text.as_deref(),
             bytes_left: SEARCH_BYTES_MAX,
         }
     }
@@ -60,11 +64,27 @@ impl Asked {
 
 impl Search<'_> {
     /// An equal version comes before all that are only equivalent.
-    pub(crate) fn newest(mut self, with_deleted: bool) -> Result<Option<(i32, Version)>, Problem> {
+    pub(crate) fn newest(
+        mut self,
+        submitted: &Submitted,
+        with_deleted: bool,
+    ) -> Result<Option<(i32, Version)>, Problem> {
         let catalog = &self.asked.catalog;
         let subject = self.subject;
         let counts = |found: &(i32, Version)| with_deleted || !found.1.is_deleted;
-        if let Some(equal) = catalog.find(subject, &self.wanted).filter(counts) {
+        // Inherited metadata are the latest version's with its number, so that one is equal.
+        let inherits = submitted.metadata.is_none() && self.contract.metadata.is_some();
+        if inherits
+            && self.asked.latest_schema(subject)?.is_some_and(contracts::is_numbered)
+            && let Some(latest) = self.first(self.asked.find_version(subject, Which::Latest, false).ok())?
+        {
+            return Ok(Some(latest));
+        }
+        let former = self
+            .former_text
+            .map(|text| self.contract.stored(self.parsed.kind(), text, &self.wanted.references));
+        let mut spellings = former.iter().chain(std::iter::once(&self.wanted));
+        if let Some(equal) = spellings.find_map(|schema| catalog.find(subject, schema).filter(counts)) {
             return Ok(Some(equal));
         }
         let version = |number| Some((number, catalog.version(subject, number)?)).filter(counts);

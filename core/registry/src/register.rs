@@ -65,7 +65,7 @@ impl Asked {
         Registration::check_mode(basis.mode, submitted.id.is_some()).map_err(refused)?;
         validation::rules(submitted.rule_set.as_ref())?;
         self.validate(&subject, &candidate, &basis.settings)?;
-        let inherits_numbering = submitted.metadata.is_none() && latest.is_some_and(is_numbered);
+        let inherits_numbering = submitted.metadata.is_none() && latest.is_some_and(contracts::is_numbered);
         let asks_for_number =
             submitted.version != 0 || contracts::version(contract.metadata.as_ref()).is_some();
         if (inherits_numbering || asks_for_number)
@@ -137,9 +137,9 @@ impl Asked {
         for contract in forms {
             let search = self.search(subject, candidate, contract);
             let found = match submitted.version {
-                0 => search.newest(false)?,
+                0 => search.newest(submitted, false)?,
                 // What has to be completed first asks for a version with a number.
-                -1 if *contract != as_sent && !is_numbered(latest) => None,
+                -1 if *contract != as_sent && !contracts::is_numbered(latest) => None,
                 -1 => search.version(Which::Latest)?,
                 number if submitted.id.is_some() => search.version(Which::Number(number))?,
                 // A number alone asks for a new version, on the condition that nobody else has added it.
@@ -198,8 +198,4 @@ impl Asked {
         }
         earlier
     }
-}
-
-fn is_numbered(schema: &StoredSchema) -> bool {
-    contracts::version(contracts::stored(schema.metadata.as_ref()).as_ref()).is_some()
 }

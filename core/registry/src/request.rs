@@ -35,6 +35,7 @@ pub(crate) enum Route {
     /// An answer that no state decides.
     Fixed(String),
     ClusterId,
+    MaxIds,
     Schema(i32),
     SchemaText(i32),
     SubjectsOfId(i32),
@@ -225,6 +226,7 @@ fn route(method: &str, segments: &[&str], context: &str) -> Result<Option<Route>
             return Err(Problem::new(Code::NoSuchRoute, message));
         }
         ("GET", ["v1", "metadata", "id"]) => Route::ClusterId,
+        ("GET", ["v1", "metadata", "maxIds"]) => Route::MaxIds,
         ("GET", ["v1", "metadata", "version"]) => Route::Fixed(
             Object::new().text("version", env!("CARGO_PKG_VERSION")).text("commitId", "unknown").finish(),
         ),

@@ -1,7 +1,7 @@
 //! `/config` and `/mode`, of a subject or of a whole context.
 
 use crate::body::{Body, wrong_type};
-use crate::output::Object;
+use crate::output::{Object, array, string};
 use crate::task::Asked;
 use crate::{Code, Problem, Proposal, Response, contracts, validation};
 use highwater_core::coordinator::schemas::{Change, Compatibility, Mode, Settings, Subject};
@@ -39,7 +39,7 @@ impl Asked {
         self.demand_to_read(scope)?;
         let in_force = self.catalog.settings(scope);
         if self.takes_inherited(scope) {
-            return Ok(Response::ok(describe(&in_force)));
+            return Ok(self.show_settings(scope, &in_force));
         }
         let not_set = || {
             Problem::new(
@@ -48,7 +48,22 @@ impl Asked {
             )
         };
         let own = self.catalog.own_settings(scope).ok_or_else(not_set)?;
-        Ok(Response::ok(describe(&Settings { level: in_force.level, others: own.others.clone() })))
+        Ok(self.show_settings(scope, &Settings { level: in_force.level, others: own.others.clone() }))
+    }
+
+    fn show_settings(&self, scope: &Subject, shown: &Settings) -> Response {
+        let own = self.catalog.own_settings(scope).cloned().unwrap_or_default();
+        let others = shown.others.keys().map(String::as_str).filter(|name| !own.others.contains_key(*name));
+        let object = self.naming_inherited(others.chain(own.level.is_none().then_some("compatibilityLevel")));
+        Response::ok(describe(object, shown))
+    }
+
+    /// Begins a response. An import asks which of its fields are inherited, so that they are inherited in the copy, too.
+    fn naming_inherited<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Object {
+        if !self.request.flag("listInherited") {
+            return Object::new();
+        }
+        Object::new().value("inherited", array(names.into_iter().map(string)))
     }
 
     pub(crate) fn update_settings(&self, scope: &Subject) -> Result<Proposal, Problem> {
@@ -78,14 +93,16 @@ impl Asked {
         let subjects = self.cleared_with(scope, self.catalog.scopes_with_settings())?;
         Ok(Proposal::clear(
             Change::DeleteSettings(scope.clone(), subjects),
-            describe(&self.catalog.settings(scope)),
+            describe(Object::new(), &self.catalog.settings(scope)),
         ))
     }
 
     pub(crate) fn mode(&self, scope: &Subject) -> Result<Response, Problem> {
         self.demand_to_read(scope)?;
         let not_set = || Problem::new(Code::NoMode, format!("Subject '{scope}' has no mode of its own."));
-        Ok(Response::ok(describe_mode(Some(self.shown_mode(scope).ok_or_else(not_set)?))))
+        let mode = self.shown_mode(scope).ok_or_else(not_set)?;
+        let object = self.naming_inherited(self.catalog.own_mode(scope).is_none().then_some("mode"));
+        Ok(Response::ok(object.text("mode", mode.name()).finish()))
     }
 
     fn shown_mode(&self, scope: &Subject) -> Option<Mode> {
@@ -220,8 +237,8 @@ fn with_others(object: Object, settings: &Settings) -> String {
     settings.others.iter().fold(object, |object, (name, json)| object.value(name, json)).finish()
 }
 
-fn describe(settings: &Settings) -> String {
-    with_others(Object::new().text("compatibilityLevel", settings.level.unwrap_or_default().name()), settings)
+fn describe(object: Object, settings: &Settings) -> String {
+    with_others(object.text("compatibilityLevel", settings.level.unwrap_or_default().name()), settings)
 }
 
 /// The response to a change names the level as the request does.

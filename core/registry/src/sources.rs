@@ -1,6 +1,7 @@
 //! Follows references, and parses a schema together with all that it uses.
 
 use crate::Problem;
+use crate::request::Route;
 use crate::task::Asked;
 use highwater_core::coordinator::schemas::{Catalog, Reference, StoredSchema, Subject};
 use highwater_core::security::Operation;
@@ -9,6 +10,9 @@ use highwater_schema::json::shortened;
 use highwater_schema::{Schema, Source, limits};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// How many versions a request may search for readable ones that import its references.
+const IMPORTERS_MAX: usize = 1_000_000;
 
 /// The direct and indirect references of one schema.
 struct Sources<'a> {
@@ -80,9 +84,10 @@ impl Asked {
         references: &[Reference],
     ) -> Result<Vec<Reference>, Problem> {
         let mut references = references.to_vec();
+        let mut tries = IMPORTERS_MAX;
         for reference in &mut references {
             let subject = Subject::parse_in(context, &reference.subject);
-            self.demand(Operation::Describe, &subject)?;
+            self.demand_reference(&subject, reference.version, &mut tries)?;
             let versions = self.catalog.versions(&subject).ok_or_else(|| missing(reference))?;
             if reference.version == -1 {
                 reference.version = versions.latest(false).ok_or_else(|| missing(reference))?.0;
@@ -100,11 +105,12 @@ impl Asked {
     ) -> Result<Vec<Source<'a>>, Problem> {
         // The parser skips a second reference of one name. This walk must not: whoever registers may read all that it reaches.
         let mut seen = BTreeSet::new();
+        let mut tries = IMPORTERS_MAX;
         let mut waiting = vec![(Arc::<str>::from(context), references)];
         while let Some((context, references)) = waiting.pop() {
             for reference in references {
                 let subject = Subject::parse_in(&context, &reference.subject);
-                self.demand(Operation::Describe, &subject)?;
+                self.demand_reference(&subject, reference.version, &mut tries)?;
                 if let Some(version) = self.catalog.version(&subject, reference.version)
                     && seen.insert(subject.id(version.id))
                 {
@@ -115,10 +121,24 @@ impl Asked {
         sources_of(&self.catalog, context, references)
     }
 
+    /// A look-up or a check stores nothing, so it may use each version that the client can read.
+    fn demand_reference(&self, subject: &Subject, number: i32, tries: &mut usize) -> Result<(), Problem> {
+        let only_reads = matches!(self.request.route, Route::LookUp(_) | Route::Check(..));
+        if only_reads && !self.shows(subject) && self.has_readable_importer(subject, number, tries) {
+            return Ok(());
+        }
+        self.demand(Operation::Describe, subject)
+    }
+
     /// Whether a schema that the client may read references this version, directly or not.
     ///
     /// That gives nobody a way to other schemas: to register a reference, one needs the right on its subject.
     pub(crate) fn is_imported_by_readable(&self, subject: &Subject, number: i32) -> bool {
+        let mut tries = IMPORTERS_MAX;
+        self.has_readable_importer(subject, number, &mut tries)
+    }
+
+    fn has_readable_importer(&self, subject: &Subject, number: i32, tries: &mut usize) -> bool {
         let mut seen = BTreeSet::new();
         let mut waiting = vec![(subject.clone(), number)];
         while let Some((subject, number)) = waiting.pop() {
@@ -127,6 +147,10 @@ impl Asked {
                 if self.shows(&found.subject) {
                     return true;
                 }
+                if *tries == 0 {
+                    return false;
+                }
+                *tries -= 1;
                 waiting.push((found.subject, found.version));
             }
         }

@@ -145,6 +145,7 @@ impl Asked {
         Ok(match &self.request.route {
             Route::Fixed(body) => Response::ok(body).into(),
             Route::ClusterId => Request::cluster_response(None).into(),
+            Route::MaxIds => self.max_ids()?.into(),
             Route::Schema(id) => self.schema_by_id(*id)?.into(),
             Route::SchemaText(id) => self.text_by_id(*id)?.into(),
             Route::SubjectsOfId(id) => self.subjects_of_id(*id)?.into(),

@@ -67,6 +67,7 @@ fn a_serializer_need_not_know_the_metadata_or_the_number() {
         assert_eq!(registry.found(&with_property(bare.clone(), "owner", "bob")), None);
         let next = with(bare.clone(), &json!({ "version": -1 }));
         assert_eq!([(); 2].map(|()| registry.register("s", &next)), [(2, 2); 2]);
+        assert_eq!((registry.found(&bare), registry.register("s", &bare)), (Some(2), (2, 2)));
         assert_eq!(registry.found(&owned), Some(1), "the equal one comes first");
         registry.send("DELETE /subjects/s/versions/1", &Value::Null);
         assert_eq!([&bare, &owned].map(|body| registry.found(body)), [Some(2); 2]);
@@ -115,4 +116,16 @@ fn a_look_up_compares_only_the_versions_that_resemble_the_schema() {
     registry.send("DELETE /subjects/s/versions/70", &Value::Null);
     registry.send("DELETE /subjects/s/versions/70?permanent=true", &Value::Null);
     assert!(alike(&registry).is_empty());
+}
+
+#[test]
+fn the_normal_form_of_an_earlier_release_is_found() {
+    let mut registry = Registry::new();
+    let with_group =
+        |fields: &str| protobuf(&format!("message M {{ oneof o {{ group G = 1 {{ {fields} }} }} }}"));
+    registry.register("s", &with_group("optional int32 a = 2; optional int32 b = 3;"));
+    let unsorted = with_group("optional int32 b = 3; optional int32 a = 2;");
+    for route in ["s", "s/versions"] {
+        assert_eq!(registry.send(&format!("POST /subjects/{route}?normalize=true"), &unsorted)["id"], 1);
+    }
 }

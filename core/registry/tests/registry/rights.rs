@@ -131,3 +131,19 @@ fn clearing_a_context_needs_the_right_on_each_subject() {
     registry.has_rights(&["alter-configs cluster"]);
     assert_eq!(registry.code("DELETE /mode?recursive=true"), FORBIDDEN);
 }
+
+#[test]
+fn a_reader_may_look_up_and_check_with_the_imports_that_it_can_read() {
+    let mut registry = registry();
+    registry.register("place", &record("Place", &json!([{ "name": "code", "type": "int", "default": 0 }])));
+    registry.has_rights(&["describe rider", "write mine"]);
+    for line in ["POST /subjects/rider", "POST /compatibility/subjects/rider/versions"] {
+        registry.send(line, &rider("place", 1));
+        assert_eq!(
+            [2, 9, -1].map(|version| registry.refusal(line, &rider("place", version)).0),
+            [FORBIDDEN; 3]
+        );
+    }
+    assert_eq!(registry.refusal("POST /subjects/mine/versions", &rider("place", 1)).0, FORBIDDEN);
+    assert_eq!(registry.code("GET /v1/metadata/maxIds"), FORBIDDEN);
+}

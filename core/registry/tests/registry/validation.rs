@@ -94,3 +94,29 @@ fn a_rule_that_no_client_could_run_is_refused() {
         assert_eq!(registry.refusal("PUT /config", &json!({ "defaultRuleSet": rules })).0, 42210, "{fault}");
     }
 }
+
+#[test]
+fn a_bad_default_is_blamed_on_the_reference_that_has_it() {
+    let mut registry = Registry::new();
+    registry.send("PUT /config/place", &json!({ "validateNewSchemas": false }));
+    registry.register("place", &record("Place", &json!([{ "name": "x", "type": "int", "default": null }])));
+    let (_, message) = registry.refusal("POST /subjects/rider/versions", &rider("place", 1));
+    assert!(message.contains("in the reference `Place`"), "{message}");
+}
+
+#[test]
+fn a_deleted_id_comes_back_only_if_its_references_mean_the_same() {
+    for (place_id, fields, status) in [(1, json!([]), 200), (3, json!([{ "name": "x", "type": "int" }]), 422)]
+    {
+        let mut registry = Registry::new();
+        registry.register("place", &record("Place", &json!([])));
+        registry.register("rider", &rider("place", 1));
+        for target in ["rider", "rider?permanent=true", "place", "place?permanent=true"] {
+            registry.send(&format!("DELETE /subjects/{target}"), &Value::Null);
+        }
+        registry.send("PUT /mode", &json!({ "mode": "IMPORT" }));
+        registry.register("place", &with(record("Place", &fields), &json!({ "id": place_id })));
+        let body = with(rider("place", 1), &json!({ "id": 2 })).to_string();
+        assert_eq!(registry.exchange("POST /subjects/rider/versions", body.as_bytes()).status, status);
+    }
+}
