@@ -8,7 +8,7 @@ use highwater_schema::frame::SchemaId;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -69,12 +69,12 @@ pub async fn in_parallel<T>(
     Ok(results)
 }
 
-fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// `/config` or `/mode`, for a subject or a context. The empty scope is the whole registry.
-fn scoped(route: &str, scope: &str) -> String {
+pub(crate) fn scoped(route: &str, scope: &str) -> String {
     if scope.is_empty() { route.to_owned() } else { format!("{route}/{}", escaped(scope)) }
 }
 
@@ -82,8 +82,13 @@ fn body(definition: &Definition) -> Value {
     serde_json::to_value(definition).expect("a definition has only text as keys")
 }
 
+/// The subject that these settings make their subject stand for.
+pub(crate) fn alias(config: Option<&Config>) -> Option<&str> {
+    config?.get("alias")?.as_str().filter(|alias| !alias.is_empty())
+}
+
 /// `None` in the place of a 404.
-fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+pub(crate) fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),
         other => other.map(Some),
@@ -139,11 +144,55 @@ impl Registry {
         }
     }
 
-    /// The highest id that a context has ever had, if the registry tells. It does so only beside a schema that it has.
+    /// The highest id that a context has ever had, if the registry tells. Confluent's does so only beside a schema that it has.
     pub(crate) async fn max_id(&self, context: &str, known_id: i32) -> Option<i32> {
         let scope = if context.is_empty() { String::new() } else { format!("&subject={}", escaped(context)) };
-        let found: Value = self.get(format!("/schemas/ids/{known_id}?fetchMaxId=true{scope}")).await.ok()?;
-        found["maxId"].as_i64()?.try_into().ok()
+        match self.get::<Value>(format!("/schemas/ids/{known_id}?fetchMaxId=true{scope}")).await {
+            Ok(found) => found["maxId"].as_i64()?.try_into().ok(),
+            Err(_) => self.max_ids().await.ok()?.remove(context),
+        }
+    }
+
+    /// The same for all contexts, by their prefixes. Only Highwater has this route.
+    pub(crate) async fn max_ids(&self) -> Result<BTreeMap<String, i32>, RegistryError> {
+        match self.get::<BTreeMap<String, i32>>("/v1/metadata/maxIds".to_owned()).await {
+            Ok(ids) => {
+                Ok(ids.into_iter().map(|(name, max)| (subject::prefix_of_context(&name), max)).collect())
+            }
+            Err(RegistryError::Refused { status: ..429 | 501, .. } | RegistryError::Garbled(_)) => {
+                Ok(BTreeMap::new())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A subject's own versions, by number. All routes below `/subjects` would follow its alias.
+    pub(crate) async fn own_versions(
+        &self,
+        subject: &str,
+        deleted: Deleted,
+    ) -> Result<BTreeMap<i32, Version>, RegistryError> {
+        /// So many of the longest schemas fit into one answer.
+        const PAGE_VERSIONS: usize = 4;
+        #[derive(Deserialize)]
+        struct Row {
+            subject: String,
+            #[serde(flatten)]
+            version: Version,
+        }
+        let target =
+            format!("/schemas?subjectPrefix={}&{}&limit={PAGE_VERSIONS}", escaped(subject), deleted.query());
+        let mut versions = BTreeMap::new();
+        loop {
+            let known = versions.len();
+            let page: Vec<Row> = self.get(format!("{target}&offset={known}")).await?;
+            // The subject comes before all others that begin with its name.
+            let own = page.into_iter().filter(|row| row.subject == subject);
+            versions.extend(own.map(|row| (row.version.version, row.version)));
+            if versions.len() == known {
+                return Ok(versions);
+            }
+        }
     }
 
     /// The numbers of a subject's versions, in order; none if there is no such subject.
@@ -329,6 +378,14 @@ impl Registry {
         }
         let name = name.as_ref().and_then(Value::as_str).unwrap_or_default();
         name.parse().map_err(|_| RegistryError::Garbled(format!("{self} names the unknown level '{name}'")))
+    }
+
+    /// The level that a subject's next version must meet. For an alias, it is that of the subject that gets the version.
+    pub async fn level_of_versions(&self, name: &str) -> Result<Level, RegistryError> {
+        match alias(self.config(name).await?.as_ref()) {
+            Some(alias) => self.level(&subject::referenced(name, alias)).await,
+            None => self.level(name).await,
+        }
     }
 
     /// Changes the settings that `config` has. `None` removes all of the scope's own.

@@ -2,10 +2,11 @@
 
 use super::gap::is_floor;
 use super::plan::IMPORT;
-use crate::{Config, Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
+use super::settings::Settings;
+use crate::{Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
 use highwater_schema::frame::SchemaId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of the file that [`Contents`] is written as.
 const FORMAT: u32 = 1;
@@ -25,15 +26,6 @@ pub struct Contents {
     /// Records may still carry it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) max_ids: BTreeMap<String, i32>,
-}
-
-/// What a subject, a context or a registry has set for itself.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Settings {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) config: Option<Config>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) mode: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -74,7 +66,11 @@ impl Contents {
     ) -> Result<Self, RegistryError> {
         let names = registry.subjects(Deleted::Included).await?;
         let mut contents = Self::read_subjects(registry, &names, known, progress).await?;
-        for (context, highest) in contents.highest_ids() {
+        let mut highest_ids = contents.highest_ids();
+        for context in registry.max_ids().await?.into_keys() {
+            highest_ids.entry(context).or_default();
+        }
+        for (context, highest) in highest_ids {
             let max = registry.max_id(&context, highest).await.unwrap_or(highest);
             // No record carries the id that ends a gap. An id that has a schema is only newer than the reading.
             if max > highest
@@ -95,7 +91,28 @@ impl Contents {
     ) -> Result<Self, RegistryError> {
         let mut names = target.subjects(Deleted::Included).await?;
         names.retain(|name| source.subjects.contains_key(name));
-        Self::read_subjects(target, &names, known, &|_, _| {}).await
+        let mut present = Self::read_subjects(target, &names, known, &|_, _| {}).await?;
+        // No list has an alias without versions.
+        let absent =
+            Vec::from_iter(source.subjects.keys().filter(|name| !present.subjects.contains_key(*name)));
+        let mut readings = Vec::new();
+        for name in &absent {
+            readings.push(async move {
+                match target.config(name).await {
+                    // A refusal comes again when the subject is written, and is told then.
+                    Err(error) if !error.concerns_all_calls() => Ok(None),
+                    answer => answer,
+                }
+            });
+        }
+        let configs = in_parallel(readings).await?;
+        for (name, config) in absent.into_iter().zip(configs) {
+            let settings = Settings { config, ..Settings::default() };
+            if settings.alias().is_some() {
+                present.subjects.insert(name.clone(), Subject { settings, versions: Vec::new() });
+            }
+        }
+        Ok(present)
     }
 
     async fn read_subjects(
@@ -105,12 +122,12 @@ impl Contents {
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Self, RegistryError> {
         const SUBJECTS_PER_REPORT: usize = 64;
-        let mut contents = Self { global: Some(settings(registry, "").await?), ..Self::default() };
+        let mut contents = Self { global: Some(Settings::read(registry, "").await?), ..Self::default() };
         for context in registry.contexts().await? {
-            let settings = settings(registry, &context).await?;
+            let settings = Settings::read(registry, &context).await?;
             contents.contexts.insert(context, settings);
         }
-        match settings(registry, GLOBAL_CONTEXT).await {
+        match Settings::read(registry, GLOBAL_CONTEXT).await {
             Ok(settings) if settings != Settings::default() => {
                 contents.contexts.insert(GLOBAL_CONTEXT.to_owned(), settings);
             }
@@ -159,6 +176,15 @@ impl Contents {
     /// How many versions it has, deleted ones included.
     pub fn version_count(&self) -> usize {
         self.subjects.values().map(|subject| subject.versions.len()).sum()
+    }
+
+    /// The subjects that its schemas reference, and that it lacks.
+    pub fn missing_subjects(&self) -> BTreeSet<String> {
+        let uses = self
+            .subjects
+            .iter()
+            .flat_map(|(name, it)| it.versions.iter().flat_map(|it| it.definition.uses(name)));
+        uses.map(|(used, _)| used).filter(|used| !self.subjects.contains_key(used)).collect()
     }
 
     /// The mode of the whole registry.
@@ -220,7 +246,9 @@ impl Contents {
         self.global = None;
         self.contexts.retain(|prefix, _| !target.contexts.contains_key(prefix));
         for (name, subject) in &mut self.subjects {
-            let Some(present) = target.subjects.get(name) else { continue };
+            let Some(present) = target.subjects.get(name).filter(|it| !it.versions.is_empty()) else {
+                continue;
+            };
             // An import that was interrupted has left this mode, and has not got to the settings.
             if present.settings.mode.as_deref() != Some(IMPORT) {
                 subject.settings.clone_from(&present.settings);
@@ -237,8 +265,11 @@ impl Contents {
     }
 }
 
-async fn settings(registry: &Registry, scope: &str) -> Result<Settings, RegistryError> {
-    Ok(Settings { config: registry.config(scope).await?, mode: registry.mode(scope).await? })
+/// A subject that has become an alias keeps its versions, and records carry their ids.
+async fn versions_behind_alias(registry: &Registry, name: &str) -> Result<Vec<Version>, RegistryError> {
+    let all = registry.own_versions(name, Deleted::Included).await?;
+    let live = registry.own_versions(name, Deleted::Hidden).await?;
+    Ok(all.into_values().map(|it| Version { deleted: !live.contains_key(&it.version), ..it }).collect())
 }
 
 async fn read_subject(
@@ -246,6 +277,10 @@ async fn read_subject(
     name: &str,
     known: Option<&Subject>,
 ) -> Result<Subject, RegistryError> {
+    let settings = Settings::read(registry, name).await?;
+    if settings.alias().is_some() {
+        return Ok(Subject { settings, versions: versions_behind_alias(registry, name).await? });
+    }
     // In this order, a version that is registered meanwhile does not look deleted.
     let numbers = registry.versions(name, Deleted::Included).await?;
     let live = registry.versions(name, Deleted::Hidden).await?;
@@ -274,5 +309,5 @@ async fn read_subject(
         versions.push(Version { deleted: live.binary_search(&number).is_err(), ..version });
     }
     versions.reverse();
-    Ok(Subject { settings: settings(registry, name).await?, versions })
+    Ok(Subject { settings, versions })
 }

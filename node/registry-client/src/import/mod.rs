@@ -8,6 +8,7 @@ mod gap;
 mod mirror;
 mod pass;
 mod plan;
+mod settings;
 
 pub use contents::Contents;
 pub use mirror::open_registry;
@@ -42,6 +43,9 @@ pub struct Changes {
     pub deleted: u64,
     /// Subjects and contexts whose level or other settings were changed. The whole registry counts as one.
     pub configured: u64,
+    /// A line for each setting or mode in which the target differed from the source, with both values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
     /// Subjects that were not copied whole, each with the reason.
     pub failed: BTreeMap<String, String>,
     /// For each context, by its prefix, in which ids of the source were not copied: new schemas get ids above this one.

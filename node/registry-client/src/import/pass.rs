@@ -3,7 +3,8 @@
 //! A preview makes the same checks and leaves out the writes, so that it promises no more than a run does.
 
 use super::gap::{Gaps, floor_above};
-use super::plan::{IMPORT, Plan, Step, is_same_schema};
+use super::plan::{IMPORT, Plan, Step, is_same_schema, no_alias};
+use super::settings::differences;
 use super::{Changes, Contents};
 use crate::{Definition, Deleted, Registry, RegistryError, Version, subject};
 use highwater_core::coordinator::schemas::Subject;
@@ -61,6 +62,7 @@ impl<'a> Pass<'a> {
         for (name, why) in conflicts {
             self.fail(name, why);
         }
+        self.compare_settings();
         self.compare_present_guids();
         // The settings come last. They may open the target for producers, or close it for us, so the gaps come before them.
         let (versions, settings) =
@@ -97,13 +99,14 @@ impl<'a> Pass<'a> {
                 Step::Register(..) => self.changes.registered += 1,
                 Step::Delete(..) => self.changes.deleted += 1,
                 Step::Config(..) => self.changes.configured += 1,
-                Step::Open(_) | Step::Mode(..) => {}
+                Step::Open(_) | Step::Unalias(_) | Step::Mode(..) => {}
             },
             Err(error) if error.concerns_all_calls() => return Err(error),
             Err(error) => {
                 let (scope, what) = match step {
                     Step::Register(name, it) => (name, format!("version {} (id {})", it.version, it.id)),
                     Step::Delete(name, number) => (name, format!("deleting version {number}")),
+                    Step::Unalias(name) => (name, "its alias".to_owned()),
                     Step::Config(scope, _) => (scope, "its level".to_owned()),
                     Step::Open(scope) | Step::Mode(scope, _) => (scope, "its mode".to_owned()),
                 };
@@ -129,7 +132,8 @@ impl<'a> Pass<'a> {
             _ if self.effect == Effect::Preview => Ok(()),
             Step::Open(scope) => self.target.set_mode(scope, Some(IMPORT)).await,
             Step::Delete(name, number) => self.target.delete(name, Some(number)).await.map(drop),
-            Step::Config(scope, config) => self.target.set_config(scope, config).await,
+            Step::Unalias(name) => self.target.set_config(name, Some(&no_alias())).await,
+            Step::Config(scope, ref config) => self.target.set_config(scope, config.as_ref()).await,
             Step::Mode(scope, mode) => self.target.set_mode(scope, mode).await,
         }
     }
@@ -232,6 +236,18 @@ impl<'a> Pass<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Users rely on the settings that the target has, so each that differs is named.
+    fn compare_settings(&mut self) {
+        let scopes = self.present.contexts.keys().chain(self.present.subjects.keys()).map(String::as_str);
+        for scope in std::iter::once("").chain(scopes) {
+            if !self.changes.failed.contains_key(scope)
+                && let Some((wanted, present)) = self.source.settings(scope).zip(self.present.settings(scope))
+            {
+                self.changes.settings.extend(differences(scope, wanted, present));
+            }
+        }
     }
 
     fn compare_present_guids(&mut self) {

@@ -1,40 +1,37 @@
 //! The steps that make a target hold what a source holds. The plan follows from the two alone, so an import that was interrupted
 //! needs no notes to go on.
 
-use super::contents::{Contents, GLOBAL_CONTEXT, Settings, Subject};
+use super::contents::{Contents, GLOBAL_CONTEXT, Subject};
+use super::settings::{MODE, NO_SETTINGS};
 use crate::{Config, Definition, Version, subject};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const IMPORT: &str = "IMPORT";
 const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
-const NO_SETTINGS: Settings = Settings { config: None, mode: None };
 
 /// One change of the target. A scope is a subject, a context, or empty for the whole registry.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step<'a> {
     /// Sets the mode `IMPORT`, which a later step replaces.
     Open(&'a str),
+    /// Lifts an alias, which would lead versions to another subject. A later step sets it again.
+    Unalias(&'a str),
     Register(&'a str, &'a Version),
     Delete(&'a str, i32),
-    Config(&'a str, Option<&'a Config>),
+    Config(&'a str, Option<Config>),
     Mode(&'a str, Option<&'a str>),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Plan<'a> {
     pub(super) steps: Vec<Step<'a>>,
-    /// Subjects that have a version of their own where the source has another, with the reason. No step touches them.
+    /// Subjects that mean something else in the target, with the reason. No step touches them.
     pub(super) conflicts: BTreeMap<&'a str, String>,
 }
 
 impl<'a> Plan<'a> {
     pub(super) fn of(source: &'a Contents, target: &'a Contents) -> Self {
-        let mut plan = Self::default();
-        for name in source.subjects.keys() {
-            if let Some(why) = conflict(source, target, name) {
-                plan.conflicts.insert(name, why);
-            }
-        }
+        let mut plan = Self { steps: Vec::new(), conflicts: conflicts(source, target) };
         plan.add_versions(source, target);
         plan.add_settings(source, target);
         plan
@@ -83,35 +80,53 @@ impl<'a> Plan<'a> {
         }
         let subjects = source.subjects.iter().filter(|(name, _)| !self.conflicts.contains_key(name.as_str()));
         let subjects = subjects.map(|(name, subject)| (name.as_str(), &subject.settings));
-        // An older target would take the global context for an ordinary one.
-        let is_known = |prefix: &str| prefix != GLOBAL_CONTEXT || target.contexts.contains_key(prefix);
         let contexts = source.contexts.iter().map(|(prefix, settings)| (prefix.as_str(), settings));
-        let contexts = contexts.filter(|(prefix, _)| is_known(prefix));
-        // The whole registry comes last, because its mode may forbid all other steps.
+        let contexts = contexts.filter(|(prefix, _)| *prefix != GLOBAL_CONTEXT);
         let global = ("", source.global.as_ref().unwrap_or(&NO_SETTINGS));
-        // A context answers with what it inherits, too. Once that changes, its present answer means nothing.
-        let inherited = source.contexts.get(GLOBAL_CONTEXT).zip(target.contexts.get(GLOBAL_CONTEXT));
-        let changes_inherited = inherited.is_some_and(|(wanted, present)| wanted != present);
+        // An older target would take the global context for an ordinary one.
+        let widest = source.contexts.get(GLOBAL_CONTEXT).zip(target.contexts.get(GLOBAL_CONTEXT));
+        let changes_inherited = widest.is_some_and(|(wanted, present)| {
+            wanted.config != present.config || (wanted.mode.is_some() && wanted.mode != present.mode)
+        });
+        let widest = widest.map(|(wanted, _)| (GLOBAL_CONTEXT, wanted));
 
         let (mut opening, mut closing) = (Vec::new(), Vec::new());
-        for (scope, wanted) in subjects.chain(contexts).chain([global]) {
+        // Wider scopes come later, because their modes may forbid all other steps.
+        for (scope, wanted) in subjects.chain(contexts).chain([global]).chain(widest) {
             let is_subject = !subject::split(scope).1.is_empty();
-            let present = settings_of(target, scope).unwrap_or(&NO_SETTINGS);
-            let certain = if changes_inherited && !is_subject { &NO_SETTINGS } else { present };
-            let configs = config_steps(scope, wanted, certain);
-            let has_changes = !configs.is_empty() || changed.contains(scope);
+            let present = target.settings(scope).unwrap_or(&NO_SETTINGS);
+            let is_exact = wanted.inherited.is_some() && target.tells_inherited();
+            // A context answers with what it inherits, too. Once that changes, its present answer means nothing.
+            let certain = if changes_inherited && !is_subject && !is_exact { &NO_SETTINGS } else { present };
+            let has_inherited = |name: &str| is_exact && present.inherits(name);
+            let wants_inherited = |name: &str| {
+                is_exact && (source.hands_down(scope, name) || (wanted == present && wanted.inherits(name)))
+            };
+            let has_version_steps = imported.contains(scope) || changed.contains(scope);
+            let mut old = certain.own_config(has_inherited);
+            if has_version_steps && present.alias().is_some() {
+                opening.push(Step::Unalias(scope));
+                old.extend(no_alias());
+            }
+            let configs = config_steps(scope, wanted.own_config(wants_inherited), &old);
+            let has_changes = !configs.is_empty() || has_version_steps;
             let are_others_changed = !opening.is_empty() || !closing.is_empty();
-            let blocks_others =
-                scope.is_empty() && target.mode() == Some(READONLY_OVERRIDE) && are_others_changed;
+            let blocks_others = matches!(scope, "" | GLOBAL_CONTEXT)
+                && present.mode.as_deref() == Some(READONLY_OVERRIDE)
+                && are_others_changed;
             let is_opened =
                 imported.contains(scope) || (has_changes && is_read_only(target, scope)) || blocks_others;
             if is_opened {
                 opening.push(Step::Open(scope));
             }
             closing.extend(configs);
-            // A context or a registry always has a mode. If the source tells none, the target keeps its own.
-            let mode = wanted.mode.as_deref().or(if is_subject { None } else { present.mode.as_deref() });
-            if is_opened || mode != certain.mode.as_deref() {
+            let old_mode = if has_inherited(MODE) { None } else { certain.mode.as_deref() };
+            // If the source tells no mode of a context or a registry, the target keeps its own.
+            let keeps_mode = wanted.mode.is_none() && !is_subject;
+            let (chosen, is_inherited) =
+                if keeps_mode { (present, present.inherits(MODE)) } else { (wanted, wants_inherited(MODE)) };
+            let mode = if is_inherited { None } else { chosen.mode.as_deref() };
+            if is_opened || (!keeps_mode && mode != old_mode) {
                 closing.push(Step::Mode(scope, mode));
             }
         }
@@ -121,32 +136,28 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn config_steps<'a>(scope: &'a str, wanted: &'a Settings, present: &Settings) -> Vec<Step<'a>> {
+/// The setting that lifts an alias. Older registries skip a null.
+pub(super) fn no_alias() -> Config {
+    Config::from_iter([("alias".to_owned(), "".into())])
+}
+
+fn config_steps<'a>(scope: &'a str, new: Config, old: &Config) -> Vec<Step<'a>> {
     let mut steps = Vec::new();
-    let none = Config::new();
-    let [new, old] = [wanted, present].map(|settings| settings.config.as_ref().unwrap_or(&none));
     // Registries add defaults to what they answer for a whole context, so only a subject's surplus is removed.
     let has_surplus = !subject::split(scope).1.is_empty() && old.keys().any(|name| !new.contains_key(name));
     if has_surplus {
         steps.push(Step::Config(scope, None));
     }
-    let differs = new.iter().any(|(name, value)| old.get(name) != Some(value));
+    let differs = new.iter().any(|(name, value)| old.get(name).unwrap_or(&serde_json::Value::Null) != value);
     if differs || (has_surplus && !new.is_empty()) {
-        steps.push(Step::Config(scope, wanted.config.as_ref()));
+        steps.push(Step::Config(scope, Some(new)));
     }
     steps
 }
 
-fn settings_of<'a>(contents: &'a Contents, scope: &str) -> Option<&'a Settings> {
-    if scope.is_empty() {
-        return contents.global.as_ref();
-    }
-    contents.contexts.get(scope).or_else(|| contents.subjects.get(scope).map(|subject| &subject.settings))
-}
-
 fn is_read_only(target: &Contents, scope: &str) -> bool {
     let mut inherited = [scope, subject::split(scope).0, "", GLOBAL_CONTEXT].into_iter();
-    let mode = inherited.find_map(|scope| settings_of(target, scope)?.mode.as_deref());
+    let mode = inherited.find_map(|scope| target.settings(scope)?.mode.as_deref());
     mode.is_some_and(|mode| mode.starts_with("READONLY"))
 }
 
@@ -154,18 +165,38 @@ fn has_later_twin(subject: &Subject, version: &Version) -> bool {
     subject.versions.iter().any(|other| other.id == version.id && other.version > version.version)
 }
 
-/// Why the target's subject of this name is not a part of the source's.
-fn conflict(source: &Contents, target: &Contents, name: &str) -> Option<String> {
-    let present = target.subjects.get(name)?;
-    source.subjects[name].versions.iter().find_map(|wanted| {
-        let Version { version, id, .. } = *wanted;
-        let there = present.version(version)?;
-        if there.id != id {
-            return Some(format!("version {version} has id {} here, and id {id} in the source", there.id));
+/// Why subjects of the target are not a part of the source's.
+fn conflicts<'a>(source: &'a Contents, target: &Contents) -> BTreeMap<&'a str, String> {
+    let mut conflicts = BTreeMap::new();
+    let mut differing = BTreeSet::new();
+    for (name, wanted) in references_first(source) {
+        let Some(present) = target.subjects.get(name) else { continue };
+        if present.versions.is_empty()
+            && let Some(alias) = present.settings.alias()
+            && source.subjects[name].settings.alias() != Some(alias)
+        {
+            conflicts.insert(
+                name,
+                format!("it is an alias of {alias} here: remove that with DELETE /config/{name}"),
+            );
         }
-        let is_same = is_same_schema(name, (source, &wanted.definition), (target, &there.definition));
-        (!is_same).then(|| format!("version {version} (id {id}) is another schema here than in the source"))
-    })
+        let Version { version, id, .. } = *wanted;
+        let Some(there) = present.version(version) else { continue };
+        let why = if there.id != id {
+            format!("version {version} has id {} here, and id {id} in the source", there.id)
+        } else if !is_same_schema(name, (source, &wanted.definition), (target, &there.definition)) {
+            format!("version {version} (id {id}) is another schema here than in the source")
+        } else if let Some((used, _)) =
+            wanted.definition.uses(name).iter().find(|used| differing.contains(*used))
+        {
+            format!("version {version} uses {used}, which differs from the source's")
+        } else {
+            continue;
+        };
+        differing.insert((name.to_owned(), version));
+        conflicts.entry(name).or_insert(why);
+    }
+    conflicts
 }
 
 /// Registries print one schema in different ways, so texts that differ are compared as we print them.
@@ -243,6 +274,7 @@ mod tests {
         let plan = Plan::of(source, target);
         let steps = plan.steps.iter().map(|step| match step {
             Step::Open(scope) => format!("open {scope}"),
+            Step::Unalias(name) => format!("unalias {name}"),
             Step::Register(name, it) => format!("add {name}{}", it.version),
             Step::Delete(name, number) => format!("delete {name}{number}"),
             Step::Config(scope, config) => format!("config {scope} {}", json!(config)),

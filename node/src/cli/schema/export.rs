@@ -27,7 +27,15 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
         writeln!(out, "{}", contents.to_json())?;
         out.flush()?;
         note(format!("exported {}{}", size(&contents), at(&registry)));
-        Ok(())
+        let missing = Vec::from_iter(contents.missing_subjects());
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::new(format!(
+            "the export cannot be restored by itself: it references {}, which the registry does not list\n  \
+             export as a user who may describe those subjects",
+            missing.join(", ")
+        )))
     })
 }
 

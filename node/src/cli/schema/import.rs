@@ -156,6 +156,7 @@ async fn follow(
     note(format!("following {source}; Ctrl-C ends it"));
     let mut trouble = failures(&changes);
     let mut told = String::new();
+    let mut told_settings = changes.settings;
     let mut pause = FOLLOW_PAUSE;
     loop {
         if trouble != told {
@@ -167,7 +168,15 @@ async fn follow(
         trouble = match Contents::read(source, &known, &|_, _| {}).await {
             Ok(contents) => {
                 known = contents;
-                catch_up(args, &mut import, &placed(args, known.clone())?, &target, output).await?
+                catch_up(
+                    args,
+                    &mut import,
+                    &mut told_settings,
+                    &placed(args, known.clone())?,
+                    &target,
+                    output,
+                )
+                .await?
             }
             Err(error) => format!("waiting: {error}"),
         };
@@ -179,6 +188,7 @@ async fn follow(
 async fn catch_up(
     args: &ImportArgs,
     import: &mut Import,
+    told_settings: &mut Vec<String>,
     contents: &Contents,
     target: &Registry,
     output: Output,
@@ -189,10 +199,19 @@ async fn catch_up(
                 || !changes.new_ids_above.is_empty()
             {
                 tell(args, contents, &changes, target, output)?;
+            } else if changes.settings != *told_settings {
+                tell_settings(&changes);
             }
+            told_settings.clone_from(&changes.settings);
             Ok(failures(&changes))
         }
         Err(error) => Ok(format!("waiting: {error}")),
+    }
+}
+
+fn tell_settings(changes: &Changes) {
+    for line in &changes.settings {
+        note(line);
     }
 }
 
@@ -203,6 +222,7 @@ fn tell(
     target: &Registry,
     output: Output,
 ) -> Result<(), CliError> {
+    tell_settings(changes);
     for (context, floor) in &changes.new_ids_above {
         let place = if context.is_empty() { String::new() } else { format!(" in {context}") };
         let get = if args.dry_run { "would get" } else { "get" };

@@ -2,6 +2,7 @@
 
 use super::harness::{Broker, command};
 use super::schemas::{Background, ITEM, TIP, broker, order, register, url};
+use highwater_registry_client::{Registry, Remote};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -141,9 +142,12 @@ fn an_id_that_the_source_has_deleted_permanently_is_not_assigned_again() {
     register(&source, "kept", "\"int\"");
     register(&source, "gone", "\"long\"");
     source.run("schema delete gone --permanent").ok();
+    register(&source, ":.emptied:gone", "\"long\"");
+    source.run("schema delete :.emptied:gone --permanent").ok();
     target
         .run_with("schema import --from -", export(&source).to_string().as_bytes())
         .tells(0, &["ids above"]);
+    assert_eq!(register(&target, ":.emptied:new", "\"float\"")["id"], 200_001);
     assert_eq!(register(&target, "new", "\"float\"")["id"], 200_001);
 }
 
@@ -166,4 +170,83 @@ fn a_dry_run_finds_each_id_and_guid_with_two_meanings() {
         assert_eq!(failed, ["guid-differs", "guid-taken", "id-taken", "id-twice"]);
         assert_eq!(done["registered"], registered);
     }
+}
+
+fn configure(broker: &Broker, scope: &str, config: &Value) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let registry = Registry::at(Remote::new(url(broker), &Default::default()).unwrap());
+        registry.set_config(scope, config.as_object()).await.unwrap();
+    });
+}
+
+#[test]
+fn an_alias_hides_no_versions_from_an_import() {
+    let (source, target) = (broker(), broker());
+    let import = format!("schema import --from {}", url(&source));
+    register(&source, "old-renamed", "\"int\"");
+    for round in 0..2 {
+        configure(&source, "old", &json!({ "alias": null, "compatibility": "NONE" }));
+        for size in 1..=3 {
+            register(
+                &source,
+                "old",
+                &json!({ "type": "fixed", "name": "F", "size": 3 * round + size }).to_string(),
+            );
+        }
+        source.run(&format!("schema delete old {}", round + 1)).ok();
+        configure(&source, "old", &json!({ "alias": "old-renamed" }));
+        target.run(&import).ok();
+    }
+    let copy = export(&target);
+    assert_eq!(copy, export(&source));
+    assert_eq!(copy["subjects"]["old"]["versions"][5]["id"], 7);
+    assert_eq!(copy["subjects"]["old"]["versions"][1]["deleted"], true);
+    assert_eq!(target.run_with("schema check old - --json", b"\"long\"").json()["level"], "BACKWARD");
+
+    configure(&target, "taken", &json!({ "alias": "other" }));
+    let done = import_as_previewed(&target, &json!({ "taken": { "id": 1, "schema": "\"int\"" } }));
+    assert!(done["failed"]["taken"].as_str().unwrap().contains("alias of other"));
+}
+
+#[test]
+fn inherited_settings_stay_inherited_and_replaced_ones_are_named() {
+    let (source, target) = (broker(), broker());
+    for (subject, config) in
+        [("heir", json!({ "normalize": true })), ("own", json!({ "compatibility": "NONE" }))]
+    {
+        register(&source, subject, "\"int\"");
+        configure(&source, subject, &config);
+    }
+    configure(&source, ":.__GLOBAL:", &json!({ "compatibility": "NONE" }));
+    configure(&target, "", &json!({ "compatibility": "FORWARD", "compatibilityGroup": "g" }));
+    target.run("schema mode --set READONLY_OVERRIDE").ok();
+    for flag in [" --dry-run", ""] {
+        target.run(&format!("schema import --from {}{flag}", url(&source))).tells(
+            0,
+            &[
+                "FORWARD -> NONE",
+                "READONLY_OVERRIDE -> READWRITE",
+                "compatibilityGroup of the whole registry stays g",
+            ],
+        );
+    }
+    configure(&target, ":.__GLOBAL:", &json!({ "compatibility": "FULL" }));
+    target.run("schema mode :.__GLOBAL: --set READONLY").ok();
+    let copy = export(&target);
+    assert_eq!(
+        ["heir", "own"].map(|name| &copy["subjects"][name]["config"]["compatibilityLevel"]),
+        ["FULL", "NONE"]
+    );
+    assert_eq!(copy["global"]["mode"], "READONLY");
+}
+
+#[test]
+fn a_subject_differs_if_what_it_references_does() {
+    let target = broker();
+    let references = json!([{ "name": "Place", "subject": "place", "version": 1 }]);
+    let mut versions = json!({ "place": { "id": 1, "schema": PLACE } });
+    versions["a"] = json!({ "id": 2, "schema": r#"["Place"]"#, "references": references });
+    import_as_previewed(&target, &versions);
+    versions["place"]["schema"] = PLACE.replace("city", "town").into();
+    assert!(import_as_previewed(&target, &versions)["failed"]["a"].is_string());
 }
