@@ -7,7 +7,9 @@ use clap::Args;
 use highwater_client::ConsumedRecord;
 use highwater_core::config::ConfigMap;
 use highwater_core::sorted::SortedSet;
-use highwater_registry_client::{DecodedRecord, Decoder, Part, Registry, RegistryError, Remote, URL_SETTING};
+use highwater_registry_client::{
+    Decoded, DecodedRecord, Decoder, Part, Registry, RegistryError, Remote, URL_SETTING,
+};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use std::future::Future;
@@ -148,6 +150,10 @@ pub struct Decoding {
     told: Vec<Arc<str>>,
     /// The topics and parts for which a guess was told.
     guessed: SortedSet<(Arc<str>, Part)>,
+    /// Those for which several contexts were told.
+    ambiguous: SortedSet<(Arc<str>, Part)>,
+    /// Whether a Protobuf message was told that is not its file's first.
+    has_told_message: bool,
 }
 
 impl Decoding {
@@ -160,7 +166,14 @@ impl Decoding {
     }
 
     fn with(decoder: Decoder) -> Self {
-        Self { decoder, advice: None, told: Vec::new(), guessed: SortedSet::new() }
+        Self {
+            decoder,
+            advice: None,
+            told: Vec::new(),
+            guessed: SortedSet::new(),
+            ambiguous: SortedSet::new(),
+            has_told_message: false,
+        }
     }
 
     /// The same with a line that follows the first reason.
@@ -180,20 +193,45 @@ impl Decoding {
             }
         }
         for (part, it) in decoded.parts() {
-            if it.is_guess && self.guessed.insert((topic.clone(), part)) {
-                let ConsumedRecord { lane, offset, .. } = record;
-                note(format!(
-                    "the JSON for the {} of {}-{} at {offset} is a guess: its bytes fit schema {}, which was not found in {}\n  \
-                     --raw prints the bytes; --json marks each further guess",
-                    part.name(),
-                    lane.topic,
-                    lane.partition,
-                    it.id,
-                    part.subject(topic)
-                ));
-            }
+            self.tell_doubts(record, topic, part, it);
         }
         decoded
+    }
+
+    /// Says once what the JSON does not show.
+    fn tell_doubts(&mut self, record: &ConsumedRecord, topic: &Arc<str>, part: Part, it: &Decoded) {
+        let ConsumedRecord { lane, offset, .. } = record;
+        let place = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
+        if !it.candidates.is_empty() {
+            if self.ambiguous.insert((topic.clone(), part)) {
+                note(format!(
+                    "the schema for {} is a guess: schema {} differs between {}, and the first was used\n  \
+                     {FLAG} URL/contexts/NAME chooses a context",
+                    place(),
+                    it.id,
+                    it.candidates.join(" and ")
+                ));
+            }
+        } else if it.is_guess && self.guessed.insert((topic.clone(), part)) {
+            note(format!(
+                "the JSON for {} is a guess: its bytes fit schema {}, which was not found in {}\n  \
+                 --raw prints the bytes; --json marks each further guess",
+                place(),
+                it.id,
+                part.subject(topic)
+            ));
+        }
+        if !self.has_told_message
+            && it.json.is_ok()
+            && let Some(message) = &it.message
+        {
+            self.has_told_message = true;
+            note(format!(
+                "{} is the Protobuf message {message}, but `produce --schema` writes the file's first unless --message names another\n  \
+                 --json names the message of each such record; --raw prints the bytes",
+                place()
+            ));
+        }
     }
 
     fn tell(&mut self, record: &ConsumedRecord, part: &str, reason: &Arc<str>) {

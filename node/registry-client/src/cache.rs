@@ -32,6 +32,8 @@ pub(crate) struct Known {
     pub(crate) schema: Arc<Schema>,
     /// Whether it is known to belong to that part of that topic.
     pub(crate) belongs: bool,
+    /// See [`Decoded::candidates`](crate::Decoded::candidates).
+    pub(crate) candidates: Arc<[String]>,
 }
 
 /// A schema, or why there is none.
@@ -120,7 +122,11 @@ mod tests {
     }
 
     fn schema() -> Known {
-        Known { schema: Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap()), belongs: true }
+        Known {
+            schema: Arc::new(Schema::parse(Kind::Avro, "\"int\"", &[]).unwrap()),
+            belongs: true,
+            candidates: Arc::default(),
+        }
     }
 
     #[test]

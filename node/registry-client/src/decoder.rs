@@ -1,15 +1,15 @@
 //! Turns keys and values that name a schema into JSON.
 
 use crate::cache::{Answer, Cache, Key, Known};
-use crate::{Registry, RegistryError, Unregistered, subject};
+use crate::{Registry, RegistryError, Unregistered};
 use highwater_client::ConsumedRecord;
 use highwater_core::sync::Mutex;
-use highwater_schema::Kind;
-use highwater_schema::frame::{self, SchemaId};
+use highwater_report::record::{Part, RecordJson};
+use highwater_schema::frame::SchemaId;
+use highwater_schema::{Kind, Schema};
 use serde::ser::{Error, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,14 +23,6 @@ pub struct Decoder {
     asking: tokio::sync::Mutex<()>,
 }
 
-/// The two parts of a record that can have a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Part {
-    Key,
-    Value,
-}
-
 /// What has become of a key or value that names a schema.
 #[derive(Clone, Debug)]
 pub struct Decoded {
@@ -40,8 +32,13 @@ pub struct Decoded {
     pub kind: Option<Kind>,
     /// One line of JSON, or why it stays bytes.
     pub json: Result<String, Arc<str>>,
-    /// Whether the JSON may mislead: the bytes begin with an id and fit its schema, but that is not one of the topic's.
+    /// Whether the JSON may mislead: the bytes begin with an id and fit its schema, but that is not one of the topic's,
+    /// or there are `candidates`.
     pub is_guess: bool,
+    /// Subjects of the topic whose contexts give the id different meanings. The first was used.
+    pub candidates: Arc<[String]>,
+    /// The Protobuf message, unless it is the file's first.
+    pub message: Option<String>,
 }
 
 /// What has become of a record. A part that names no schema is `None`.
@@ -51,43 +48,6 @@ pub struct Decoded {
 pub struct DecodedRecord {
     pub key: Option<Decoded>,
     pub value: Option<Decoded>,
-}
-
-impl Part {
-    /// `key` or `value`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
-    }
-
-    /// The subject that serializers use for this part unless they are told otherwise.
-    pub fn subject(self, topic: &str) -> String {
-        format!("{topic}-{}", self.name())
-    }
-
-    /// The header that names this part's schema.
-    #[inline]
-    fn header(self, record: &ConsumedRecord) -> Option<&[u8]> {
-        let name = match self {
-            Self::Key => frame::KEY_HEADER,
-            Self::Value => frame::VALUE_HEADER,
-        };
-        record.headers.iter().rev().find(|it| it.key == name.as_bytes())?.value.as_deref()
-    }
-
-    /// The schema that this part of a record names, and the bytes for it.
-    #[inline]
-    pub fn split(self, record: &ConsumedRecord) -> Option<(SchemaId, Cow<'_, [u8]>)> {
-        let bytes = match self {
-            Self::Key => record.key.as_deref()?,
-            Self::Value => record.value.as_deref()?,
-        };
-        let (id, payload) = frame::split_record(self.header(record), bytes)?;
-        // Every small number of eight bytes begins so, and registries count from 1.
-        if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
-    }
 }
 
 impl Decoder {
@@ -122,14 +82,33 @@ impl Decoder {
     async fn decode_part(&self, record: &ConsumedRecord, part: Part, topic: &Arc<str>) -> Option<Decoded> {
         let (id, payload) = part.split(record)?;
         Some(match self.schema(Key { name: id, part, topic: topic.clone() }).await {
-            Ok(Known { schema, belongs }) => {
+            Ok(Known { schema, belongs, candidates }) => {
                 let misfit = |why| format!("the bytes do not fit schema {id}: {why}").into();
                 let json = schema.decode(&payload).map_err(misfit);
-                let is_guess = json.is_ok() && !belongs && part.header(record).is_none();
-                Decoded { id, kind: Some(schema.kind()), json, is_guess }
+                let may_be_chance = !belongs && part.header(record).is_none();
+                let is_guess = json.is_ok() && (may_be_chance || !candidates.is_empty());
+                let message = schema.other_message(&payload).map(str::to_owned);
+                Decoded { id, kind: Some(schema.kind()), json, is_guess, candidates, message }
             }
-            Err(reason) => Decoded { id, kind: None, json: Err(reason), is_guess: false },
+            Err(reason) => Decoded {
+                id,
+                kind: None,
+                json: Err(reason),
+                is_guess: false,
+                candidates: Arc::default(),
+                message: None,
+            },
         })
+    }
+
+    /// The schema that this part of the topic's records means by `id`, or why there is none.
+    pub async fn schema_of(
+        &self,
+        id: SchemaId,
+        part: Part,
+        topic: Arc<str>,
+    ) -> Result<Arc<Schema>, Arc<str>> {
+        self.schema(Key { name: id, part, topic }).await.map(|known| known.schema)
     }
 
     async fn schema(&self, key: Key) -> Answer {
@@ -168,10 +147,21 @@ impl Decoder {
 
 async fn fetch(registry: &Registry, key: &Key) -> Result<(Known, usize), RegistryError> {
     let usual_subject = key.part.subject(&key.topic);
-    let found = registry.named(key.name, &usual_subject).await?;
+    let mut found = registry.named(key.name, &usual_subject).await?;
+    // A registry without a leader serves only schemas by id, as some proxies do. Then its own choice stands.
+    let meanings = registry.meanings(key, &found).await.unwrap_or_default();
+    let candidates = if meanings.len() > 1 {
+        meanings.iter().map(|(subject, _)| subject.clone()).collect()
+    } else {
+        Arc::default()
+    };
+    if let Some((subject, definition)) = meanings.into_iter().next() {
+        found.subject = Some(subject);
+        found.definition = definition;
+    }
     let home = found.subject.as_ref().unwrap_or(&usual_subject);
     let (schema, text_bytes) = registry.parse_with_size(home, &found.definition, Unregistered::new()).await?;
-    let is_own = |name: &str| frame::is_subject_of(subject::split(name).1, &key.topic, key.part == Part::Key);
+    let is_own = |name: &str| key.has_subject(name);
     let belongs = match key.name {
         // No bytes begin with a registered GUID by chance.
         SchemaId::Guid(_) => true,
@@ -182,11 +172,11 @@ async fn fetch(registry: &Registry, key: &Key) -> Result<(Known, usize), Registr
             places.iter().any(|place| is_own(&place.subject))
         }
     };
-    Ok((Known { schema, belongs }, text_bytes))
+    Ok((Known { schema, belongs, candidates }, text_bytes))
 }
 
 impl Decoded {
-    /// Its schema as JSON: `id` or `guid`, `type` if that is known, and `is_guess` if it is one.
+    /// Its schema as JSON: `id` or `guid`, and where they apply `type`, `message`, `candidates` and `is_guess`.
     pub fn schema(&self) -> serde_json::Value {
         let mut schema = match self.id {
             SchemaId::Id(id) => serde_json::json!({ "id": id }),
@@ -194,6 +184,12 @@ impl Decoded {
         };
         if let Some(kind) = self.kind {
             schema["type"] = kind.to_string().into();
+        }
+        if let Some(message) = &self.message {
+            schema["message"] = message.as_str().into();
+        }
+        if !self.candidates.is_empty() {
+            schema["candidates"] = self.candidates.to_vec().into();
         }
         if self.is_guess {
             schema["is_guess"] = true.into();
@@ -203,6 +199,18 @@ impl Decoded {
 }
 
 impl DecodedRecord {
+    /// The record as JSON. `key` and `value` are its bytes, and what a schema makes of them stands beside them.
+    pub fn beside<'a>(&'a self, record: &'a ConsumedRecord) -> impl Serialize + 'a {
+        #[derive(Serialize)]
+        struct WithSchemas<'a> {
+            #[serde(flatten)]
+            record: RecordJson<'a>,
+            #[serde(flatten)]
+            decoded: &'a DecodedRecord,
+        }
+        WithSchemas { record: RecordJson::new(record), decoded: self }
+    }
+
     /// The parts that name a schema.
     pub fn parts(&self) -> impl Iterator<Item = (Part, &Decoded)> {
         let parts = [(Part::Key, &self.key), (Part::Value, &self.value)];

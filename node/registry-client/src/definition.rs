@@ -127,8 +127,24 @@ impl Registry {
         &self,
         subject: &str,
         definition: &Definition,
-        mut unregistered: Unregistered,
+        unregistered: Unregistered,
     ) -> Result<(Arc<Schema>, usize), RegistryError> {
+        let used = self.used_by(subject, definition, unregistered).await?;
+        let bytes = definition.schema.len() + used.values().map(|it| it.schema.len()).sum::<usize>();
+        let subject = subject.to_owned();
+        let definition = definition.clone();
+        let parse =
+            move || definition.parse(&subject, &|subject, version| used.get(&(subject.to_owned(), version)));
+        Ok((Arc::new(self.on_thread(parse).await??), bytes))
+    }
+
+    /// All that a schema of `subject` uses, directly or not, by subject and version.
+    pub(crate) async fn used_by(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        mut unregistered: Unregistered,
+    ) -> Result<BTreeMap<(String, i32), Definition>, RegistryError> {
         let mut used: BTreeMap<(String, i32), Definition> = BTreeMap::new();
         let mut wanted = definition.uses(subject);
         while let Some(place) = wanted.pop() {
@@ -154,11 +170,6 @@ impl Registry {
                 Err(error) => return Err(error),
             }
         }
-        let bytes = definition.schema.len() + used.values().map(|it| it.schema.len()).sum::<usize>();
-        let subject = subject.to_owned();
-        let definition = definition.clone();
-        let parse =
-            move || definition.parse(&subject, &|subject, version| used.get(&(subject.to_owned(), version)));
-        Ok((Arc::new(self.on_thread(parse).await??), bytes))
+        Ok(used)
     }
 }

@@ -76,7 +76,7 @@ impl Detail {
         let version = registry.version(subject, number, Deleted::Included).await?;
         let mut detail = Self {
             subject: subject.to_owned(),
-            level: registry.level(subject).await?.to_string(),
+            level: registry.level_of_versions(subject).await?.to_string(),
             deleted_versions: all.iter().copied().filter(|it| versions.binary_search(it).is_err()).collect(),
             versions,
             version: version.version,

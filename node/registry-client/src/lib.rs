@@ -5,7 +5,8 @@
 //! | call the REST API | [`Registry`] |
 //! | show records as JSON | [`Decoder`] |
 //! | show subjects | [`summary`], [`detail`] |
-//! | judge a change | [`review`] |
+//! | judge a change | [`review`], [`verdict`] |
+//! | change a subject | [`register`], [`level`] |
 //! | copy a registry | [`import`] |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -14,22 +15,30 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod cache;
+mod contexts;
 mod decoder;
 mod definition;
 pub mod detail;
 mod differences;
+pub mod draft;
+mod encoder;
 mod error;
 pub mod import;
+pub mod level;
+pub mod register;
 mod registry;
 mod remote;
 pub mod review;
 mod routes;
 pub mod subject;
 pub mod summary;
+pub mod verdict;
 
-pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
+pub use decoder::{Decoded, DecodedRecord, Decoder};
 pub use definition::{Definition, Reference, Unregistered, Version};
+pub use encoder::{Encoder, Encoders};
 pub use error::RegistryError;
+pub use highwater_report::record::Part;
 pub use registry::Registry;
 pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};
 pub use routes::{Config, Deleted, SubjectVersion, in_parallel};

@@ -1,6 +1,6 @@
 //! A schema in a file: its text, its type and its references.
 
-use super::import_path::Imports;
+use super::import_path::{Imported, Imports, own_first};
 use clap::Args;
 use highwater_broker::config::text::{self, Legacy};
 use highwater_registry_client::{Deleted, Reference, Registry, subject};
@@ -33,6 +33,15 @@ pub(super) struct SchemaFile {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) text: String,
+}
+
+/// An old and a new file, parsed.
+pub(super) struct Pair {
+    pub(super) schemas: [Arc<Schema>; 2],
+    /// The imports that differ, each with its old file's path.
+    pub(super) changed: Vec<(String, [Arc<Schema>; 2])>,
+    /// The imports that both take from one file.
+    pub(super) shared: Vec<String>,
 }
 
 fn parse_kind(text: &str) -> Result<Kind, String> {
@@ -122,8 +131,12 @@ impl FileArgs {
 
     /// What the file imports from the import path. `--reference` takes precedence.
     pub(super) fn imports(&self, file: &SchemaFile) -> Result<Imports, CliError> {
+        self.imports_from(file, &self.import_path)
+    }
+
+    fn imports_from(&self, file: &SchemaFile, directories: &[PathBuf]) -> Result<Imports, CliError> {
         let given = Vec::from_iter(self.references.iter().map(|(name, _)| name.as_str()));
-        Imports::find(file, &self.import_path, &given)
+        Imports::find(file, directories, &given)
     }
 
     /// Those of `--reference` for a schema of `subject`, with their versions.
@@ -147,7 +160,7 @@ impl FileArgs {
     }
 
     /// Parses files without a registry. References then name files, each behind those that it uses.
-    pub(super) fn parse_alone(&self, files: [&SchemaFile; 2]) -> Result<[Arc<Schema>; 2], CliError> {
+    pub(super) fn parse_alone(&self, files: [&SchemaFile; 2]) -> Result<Pair, CliError> {
         let mut texts = Vec::new();
         for (name, path) in &self.references {
             let text = read_text(Path::new(path));
@@ -156,14 +169,35 @@ impl FileArgs {
                 text.map_err(|error| error.context("between two files, a reference is NAME=FILE"))?,
             ));
         }
-        let [first, second] = files.map(|file| {
-            let imports = self.imports(file)?;
+        let parse = |file: &SchemaFile, imports: &[Imported]| {
             let given = texts.iter().map(|(name, text)| Source { name, text });
-            let found = imports.files.iter().map(|it| Source { name: &it.name, text: &it.file.text });
+            let found = imports.iter().map(|it| Source { name: &it.name, text: &it.file.text });
             let sources = Vec::from_iter(given.chain(found));
-            Schema::parse(file.kind, &file.text, &sources).map_err(|why| file.invalid(&why.to_string()))
-        });
-        Ok([Arc::new(first?), Arc::new(second?)])
+            Schema::parse(file.kind, &file.text, &sources)
+                .map(Arc::new)
+                .map_err(|why| file.invalid(&why.to_string()))
+        };
+        let [old, new] = files;
+        let of_old = self.imports_from(old, &own_first(&self.import_path, old, new))?.files;
+        let of_new = self.imports_from(new, &own_first(&self.import_path, new, old))?.files;
+        let mut pair = Pair {
+            schemas: [parse(old, &of_old)?, parse(new, &of_new)?],
+            changed: Vec::new(),
+            shared: Vec::new(),
+        };
+        for (place, after) in of_new.iter().enumerate() {
+            let Some(old_place) = of_old.iter().position(|it| it.name == after.name) else { continue };
+            let before = &of_old[old_place].file;
+            if before.name == after.file.name {
+                pair.shared.push(after.name.clone());
+            } else if before.text != after.file.text {
+                pair.changed.push((
+                    before.name.clone(),
+                    [parse(before, &of_old[..old_place])?, parse(&after.file, &of_new[..place])?],
+                ));
+            }
+        }
+        Ok(pair)
     }
 }
 

@@ -46,6 +46,22 @@ impl Imports {
     }
 }
 
+/// The import path for one of two checkouts: directories that lie nearer to `file` than to `other` come first, and the other's last.
+pub(super) fn own_first(directories: &[PathBuf], file: &SchemaFile, other: &SchemaFile) -> Vec<PathBuf> {
+    let nearness = |directory: &Path, file: &SchemaFile| {
+        let [directory, file] =
+            [directory, Path::new(&file.name)].map(|path| path.canonicalize().unwrap_or_default());
+        directory.components().zip(file.components()).take_while(|(one, other)| one == other).count()
+    };
+    let mut directories = directories.to_vec();
+    // A pipe lies in no checkout.
+    if [file, other].iter().all(|it| Path::new(&it.name).is_file()) {
+        directories
+            .sort_by_cached_key(|directory| nearness(directory, other).cmp(&nearness(directory, file)));
+    }
+    directories
+}
+
 struct Search<'a> {
     directories: &'a [PathBuf],
     given: &'a [&'a str],

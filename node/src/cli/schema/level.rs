@@ -3,12 +3,11 @@
 use super::{TargetArgs, at};
 use clap::Args;
 use highwater_cli_common::Output;
-use highwater_registry_client::{Config, Registry, RegistryError, subject};
+use highwater_registry_client::level::{level_of, parse_level, set_level};
+use highwater_registry_client::{Registry, RegistryError, subject};
 use highwater_report::CliError;
 use highwater_schema::Level;
 use serde_json::json;
-
-const LEVEL: &str = "compatibilityLevel";
 
 /// Flags of `highwater schema level`.
 #[derive(Debug, Args)]
@@ -51,14 +50,6 @@ pub(in crate::cli) struct ModeArgs {
     target: TargetArgs,
 }
 
-/// Takes `full-transitive` for `FULL_TRANSITIVE`.
-pub(super) fn parse_level(text: &str) -> Result<Level, String> {
-    text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
-        "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them"
-            .to_owned()
-    })
-}
-
 /// Shows or sets a level.
 pub(super) fn run(args: &LevelArgs, output: Output) -> Result<(), CliError> {
     let scope = args.subject.as_deref().unwrap_or_default();
@@ -78,21 +69,14 @@ pub(super) fn run(args: &LevelArgs, output: Output) -> Result<(), CliError> {
 
 /// Makes the change, and returns the level with whether it is the scope's own.
 async fn level(args: &LevelArgs, scope: &str, registry: &Registry) -> Result<(Level, bool), RegistryError> {
-    if let Some(level) = args.set {
-        let config = Config::from_iter([(LEVEL.to_owned(), level.to_string().into())]);
-        registry.set_config(scope, Some(&config)).await?;
-    } else if args.unset
-        && let Some(mut others) = registry.config(scope).await?
-    {
-        // The API removes all of a subject's settings or none.
-        registry.set_config(scope, None).await?;
-        others.remove(LEVEL);
-        if !others.is_empty() {
-            registry.set_config(scope, Some(&others)).await?;
-        }
+    if args.set.is_some() || args.unset {
+        set_level(registry, scope, args.set).await?;
     }
-    let is_own = registry.config(scope).await?.is_some_and(|config| config.contains_key(LEVEL));
-    Ok((registry.level(scope).await?, is_own))
+    match args.set {
+        // A user may be allowed to set a level, and not to read it.
+        Some(level) => Ok((level, true)),
+        None => level_of(registry, scope).await,
+    }
 }
 
 /// Shows or sets a mode.

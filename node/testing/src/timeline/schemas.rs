@@ -87,6 +87,11 @@ impl Schemas {
                     beginning(json.as_bytes()),
                     part.id
                 ),
+                Ok(json) if self.is_ambiguous(topic, &part) => format!(
+                    "{} (a guess: schema {} differs between contexts)",
+                    beginning(json.as_bytes()),
+                    part.id
+                ),
                 Ok(json) => beginning(json.as_bytes()),
                 Err(why) => format!("{bytes} (not decoded: {})", printable(&why)),
             });
@@ -94,8 +99,35 @@ impl Schemas {
     }
 
     fn belongs(&self, topic: &str, part: &Encoded) -> bool {
-        let (Some(id), Some(catalog)) = (self.find(topic, part), &self.catalog) else { return false };
-        catalog.uses(&id).any(|found| frame::is_subject_of(&found.subject.name, topic, part.is_key))
+        !self.own_ids(topic, part).is_empty()
+    }
+
+    /// What the part's id or GUID stands for in each context in which a subject of the topic has it.
+    fn own_ids(&self, topic: &str, part: &Encoded) -> Vec<schemas::SchemaId> {
+        let Some(catalog) = &self.catalog else { return Vec::new() };
+        let contexts = std::iter::successors(Some(Arc::<str>::from(Subject::DEFAULT_CONTEXT)), |last| {
+            catalog.context_after(last)
+        });
+        let mut ids = match part.id {
+            SchemaId::Guid(guid) => Vec::from_iter(catalog.ids_of_guid(guid).cloned()),
+            SchemaId::Id(number) => contexts.map(|context| schemas::SchemaId { context, number }).collect(),
+        };
+        ids.retain(|id| {
+            catalog.uses(id).any(|found| frame::is_subject_of(&found.subject.name, topic, part.is_key))
+        });
+        ids
+    }
+
+    fn is_ambiguous(&self, topic: &str, part: &Encoded) -> bool {
+        let Some(catalog) = &self.catalog else { return false };
+        let texts = |id: &schemas::SchemaId| {
+            let stored = catalog.schema(id)?;
+            Some((
+                &stored.text,
+                Vec::from_iter(sources(catalog, &id.context, stored).iter().map(|it| it.text)),
+            ))
+        };
+        self.own_ids(topic, part).windows(2).any(|pair| texts(&pair[0]) != texts(&pair[1]))
     }
 
     fn json(&mut self, topic: &str, part: &Encoded) -> Result<String, String> {
@@ -110,16 +142,10 @@ impl Schemas {
     /// An id is that of a context in which the topic's subject has it, or else that of the default context.
     fn find(&self, topic: &str, part: &Encoded) -> Option<schemas::SchemaId> {
         let catalog = self.catalog.as_ref()?;
-        let number = match part.id {
-            SchemaId::Guid(guid) => return catalog.ids_of_guid(guid).next().cloned(),
-            SchemaId::Id(number) => number,
-        };
-        let usual = Subject::parse(&format!("{topic}-{}", if part.is_key { "key" } else { "value" }));
-        let contexts = std::iter::successors(Some(usual.context.clone()), |last| catalog.context_after(last));
-        let mut ids = contexts.map(|context| Subject::new(&context, &usual.name).id(number));
-        let id = ids
-            .find(|id| catalog.uses_in(id, &usual.name).next().is_some())
-            .unwrap_or_else(|| usual.id(number));
+        let id = self.own_ids(topic, part).into_iter().next().or_else(|| match part.id {
+            SchemaId::Guid(guid) => catalog.ids_of_guid(guid).next().cloned(),
+            SchemaId::Id(number) => Some(Subject::parse("").id(number)),
+        })?;
         catalog.schema(&id).map(|_| id)
     }
 }

@@ -352,6 +352,11 @@ fn a_schema_of_another_topic_is_called_a_guess() {
 
     run("schema register counts-key -", b"\"long\"").ok();
     assert_eq!(run("consume counts --json", b"").err, "");
+
+    run("schema register :.other:counts-value -", b"\"int\"").ok();
+    run("produce counts -K |", b"\0\0\0\0\x01\x02|\0\0\0\0\x01\x02").ok();
+    let is_doubted = |value: &String| value.contains("differs between contexts");
+    assert!(cluster.timeline().records.iter().filter_map(|it| it.value.as_ref()).any(is_doubted));
 }
 
 #[test]
@@ -392,4 +397,69 @@ fn an_import_path_registers_the_imports_unless_one_file_is_refused() {
     let pinned = with_path("register orders-value --json --reference shop/money.proto=shop/money.proto:1");
     assert_eq!(pinned.json()["version"], 1);
     assert_eq!(with_path("register orders-value --json").json()["version"], 2);
+}
+
+#[test]
+fn a_record_gets_the_context_of_its_topic_and_a_choice_of_two_is_a_guess() {
+    let broker = broker();
+    let holder =
+        |subject: &str| register(&broker, &format!("{subject} --reference Order=part"), r#"["Order"]"#);
+    for context in ["dev", "prod"] {
+        register(&broker, &format!(":.{context}:part"), &order(&[&TIP.replace("tip", context)]));
+    }
+    holder(":.dev:other");
+    holder(":.prod:t-value");
+    let shown = broker.run("schema show :.prod:t-value --json").json();
+    let guid = SchemaId::Guid(parse_guid(shown["guid"].as_str().unwrap()).unwrap());
+    broker.run("topic create t").ok();
+    for name in [SchemaId::Id(2), guid] {
+        broker.run_with("produce t --raw", &frame::join(name, b"\0\x02")).ok();
+    }
+    let right = "{\"prod\":1}\n".repeat(2);
+    assert_eq!(broker.run("consume t").ok(), right);
+
+    holder(":.dev:t-value");
+    let read = broker.run("consume t --json");
+    read.tells(0, &["is a guess", ":.dev:t-value and :.prod:t-value"]);
+    assert_eq!(read.out.matches("\"is_guess\":true").count(), 2);
+    let chosen = broker.run(&format!("consume t --schema-registry {}/contexts/prod", url(&broker)));
+    assert_eq!((chosen.out, chosen.err), (right, String::new()));
+}
+
+#[test]
+fn protobuf_tells_of_later_messages_and_keeps_the_groups_of_a_descriptor() {
+    let broker = broker();
+    // What protoc makes of `message M {} message N { repeated group G = 1 { optional int32 a = 2; } }`.
+    register(&broker, "t-value", "Cgd4LnByb3RvIgMKAU0iJAoBThIPCgFnGAEgAygKMgQuTi5HGg4KAUcSCQoBYRgCIAEoBQ==");
+    broker.run("topic create t").ok();
+    let line = "{\"g\":[{\"@group\":true,\"a\":1}]}\n";
+    broker.run_with("produce t --schema t-value --message N", line.as_bytes()).tells(0, &["N.g", "@group"]);
+    assert_eq!(
+        broker.run("consume t --raw").ok().trim_end_matches('\n'),
+        "\0\0\0\0\x01\x02\x02\x0b\x10\x01\x0c"
+    );
+    let read = broker.run("consume t");
+    read.tells(0, &["message N", "--message"]);
+    assert_eq!(read.out, line);
+}
+
+#[test]
+fn two_checkouts_are_compared_with_their_own_imports() {
+    let dirs = ["int64", "string"].map(|kind| {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("a.proto"), "import 'b.proto'; message A { optional B b = 1; }")
+            .unwrap();
+        std::fs::write(dir.path().join("b.proto"), format!("message B {{ optional {kind} c = 1; }}"))
+            .unwrap();
+        dir
+    });
+    let [old, new] = dirs.each_ref().map(|dir| dir.path().display().to_string());
+    let check = |path: &str| {
+        ran(
+            command(&["schema", "check", &format!("{old}/a.proto"), &format!("{new}/a.proto"), "-I", path]),
+            b"",
+        )
+    };
+    assert!(check(&format!("{old}:{new}")).out.contains("may not follow"));
+    check(&new).tells(0, &["not compared", "b.proto"]);
 }

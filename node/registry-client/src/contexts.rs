@@ -1,0 +1,66 @@
+//! Finds the context of a record's schema, which the record does not name. Each context has its own ids, and under one GUID its own
+//! referenced schemas.
+
+use crate::cache::Key;
+use crate::routes::{Found, escaped, optional};
+use crate::{Definition, Part, Registry, RegistryError, Unregistered, subject};
+use highwater_schema::frame::{self, SchemaId};
+use std::collections::BTreeSet;
+
+impl Key {
+    /// Whether serializers use this subject for this part of this topic.
+    pub(crate) fn has_subject(&self, name: &str) -> bool {
+        frame::is_subject_of(subject::split(name).1, &self.topic, self.part == Part::Key)
+    }
+}
+
+impl Registry {
+    /// The different schemas that a name has among the topic's subjects, each with one subject. Empty if no other context than that of
+    /// `found` comes into question.
+    pub(crate) async fn meanings(
+        &self,
+        key: &Key,
+        found: &Found,
+    ) -> Result<Vec<(String, Definition)>, RegistryError> {
+        let is_same_everywhere =
+            matches!(key.name, SchemaId::Guid(_)) && found.definition.references.is_empty();
+        if is_same_everywhere {
+            return Ok(Vec::new());
+        }
+        let contexts = self.contexts_of_topic(key).await?;
+        let home = subject::split(found.subject.as_deref().unwrap_or_default()).0;
+        if contexts.iter().all(|context| context == home) {
+            return Ok(Vec::new());
+        }
+        let mut meanings = Vec::new();
+        let mut seen = BTreeSet::new();
+        for context in &contexts {
+            let places = optional(self.places(key.name, context).await)?.unwrap_or_default();
+            let is_own = |name: &str| key.has_subject(name) && subject::split(name).0 == context;
+            let Some(place) = places.into_iter().find(|place| is_own(&place.subject)) else { continue };
+            let Some(Found { definition, .. }) = self.meaning(context, key.name).await? else { continue };
+            let used = self.used_by(&place.subject, &definition, Unregistered::new()).await?;
+            let texts = Vec::from_iter(used.into_values().map(|it| it.schema));
+            if seen.insert((definition.schema.clone(), texts)) {
+                meanings.push((place.subject, definition));
+            }
+        }
+        Ok(meanings)
+    }
+
+    /// The contexts in which the topic has subjects, or only the one that the registry's address names.
+    async fn contexts_of_topic(&self, key: &Key) -> Result<BTreeSet<String>, RegistryError> {
+        if let Some(url) = self.url()
+            && let Some((_, name)) = url.rsplit_once("/contexts/")
+        {
+            return Ok(BTreeSet::from([subject::prefix_of_context(name.trim_end_matches('/'))]));
+        }
+        let prefix = escaped(&format!(":*:{}-", key.topic));
+        let names: Vec<String> = self.get(format!("/subjects?deleted=true&subjectPrefix={prefix}")).await?;
+        Ok(names
+            .iter()
+            .filter(|name| key.has_subject(name))
+            .map(|name| subject::split(name).0.to_owned())
+            .collect())
+    }
+}

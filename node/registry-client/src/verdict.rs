@@ -1,0 +1,169 @@
+//! Whether a schema may follow the versions of its subject, and why not.
+
+use crate::draft::{Draft, Drafts};
+use crate::review::{Earlier, Remark, Review};
+use crate::{Registry, RegistryError};
+use highwater_schema::{Level, Schema};
+use serde::Serialize;
+
+/// Whether a schema may follow others.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    pub is_compatible: bool,
+    level: String,
+    /// The versions or the file that it was compared with.
+    pub against: Vec<String>,
+    /// The subject's version that has this schema already.
+    pub registered_as: Option<i32>,
+    #[serde(flatten)]
+    pub review: Review,
+    /// The registry's own words, where it refuses what we would allow.
+    objections: Vec<String>,
+    /// The imports that would get a new version. If one of them may not, neither may this schema.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    imports: Vec<ImportVerdict>,
+}
+
+#[derive(Debug, Serialize)]
+struct ImportVerdict {
+    file: String,
+    subject: String,
+    #[serde(flatten)]
+    verdict: Verdict,
+}
+
+impl Verdict {
+    fn of(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+        let review = Review::of(level, new, earlier);
+        Self {
+            is_compatible: review.problems.is_empty(),
+            level: level.to_string(),
+            against: earlier.iter().map(|it| it.name.clone()).collect(),
+            registered_as: None,
+            review,
+            objections: Vec::new(),
+            imports: Vec::new(),
+        }
+    }
+
+    /// The same with the rules for new schemas. If the last one breaks them too, its registry does not apply them.
+    pub fn validated(level: Level, new: &Schema, earlier: &[Earlier]) -> Self {
+        let mut verdict = Self::of(level, new, earlier);
+        let is_validated = earlier.last().is_none_or(|last| last.schema.validate().is_ok());
+        if is_validated && let Err(invalid) = new.validate() {
+            verdict.is_compatible = false;
+            verdict.review.problems.push(Remark {
+                against: "the rules for new schemas".to_owned(),
+                code: "INVALID_SCHEMA",
+                path: String::new(),
+                text: invalid.to_string(),
+                problem: invalid.message,
+                cure: None,
+            });
+        }
+        verdict
+    }
+
+    /// The verdict on a file with its imports, at `level` or else at that of each subject.
+    pub async fn of_all(
+        registry: &Registry,
+        drafts: &Drafts,
+        level: Option<Level>,
+    ) -> Result<Self, RegistryError> {
+        let judge = async |draft: &Draft| match level {
+            Some(level) => Self::at_level(registry, draft, level).await,
+            None => Self::of_subject(registry, draft).await,
+        };
+        let mut whole = judge(&drafts.main).await?;
+        for draft in &drafts.imports {
+            let verdict = judge(draft).await?;
+            whole.is_compatible &= verdict.is_compatible;
+            whole.imports.push(ImportVerdict {
+                file: draft.name.clone(),
+                subject: draft.subject.clone(),
+                verdict,
+            });
+        }
+        Ok(whole)
+    }
+
+    async fn at_level(registry: &Registry, draft: &Draft, level: Level) -> Result<Self, RegistryError> {
+        Ok(Self::validated(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
+    }
+
+    /// As the registry would answer a producer that registers this schema.
+    pub async fn of_subject(registry: &Registry, draft: &Draft) -> Result<Self, RegistryError> {
+        let Draft { subject, definition, schema, .. } = draft;
+        let level = registry.level_of_versions(subject).await?;
+        if draft.awaits_imports() {
+            return Self::at_level(registry, draft, level).await;
+        }
+        if let Some(known) = registry.look_up(subject, definition, false).await? {
+            return Ok(Self { registered_as: Some(known.version), ..Self::of(level, schema, &[]) });
+        }
+        let earlier = registry.earlier(subject, level).await?;
+        let new = schema.clone();
+        let mut verdict = registry.on_thread(move || Self::of(level, &new, &earlier)).await?;
+        // The registry has the last word: it may have other rules, or compare only within a compatibility group.
+        let objections = match registry.objections(subject, definition).await {
+            // Some registries check nothing for a subject without versions.
+            Err(error) if verdict.against.is_empty() && error.is_not_found() => None,
+            answer => answer?,
+        };
+        match objections {
+            None => verdict.review.warnings.append(&mut verdict.review.problems),
+            Some(objections) if verdict.is_compatible => {
+                verdict.is_compatible = false;
+                verdict.objections = objections;
+                return Ok(verdict);
+            }
+            Some(_) => {}
+        }
+        verdict.is_compatible = verdict.review.problems.is_empty();
+        Ok(verdict)
+    }
+
+    /// The verdict in words, after those on the imports. `subject` is `None` between two files.
+    pub fn text(&self, file: &str, subject: Option<&str>) -> String {
+        let imports: String =
+            self.imports.iter().map(|it| it.verdict.text(&it.file, Some(&it.subject))).collect();
+        format!("{imports}{}\n{}", self.headline(file, subject), self.details())
+    }
+
+    /// With those of the imports.
+    pub fn warning_count(&self) -> usize {
+        self.review.warnings.len() + self.imports.iter().map(|it| it.verdict.warning_count()).sum::<usize>()
+    }
+
+    /// A line for each problem and each warning.
+    fn details(&self) -> String {
+        let line = |label: &str, remark: &Remark| match self.against.len() {
+            1 => format!("  {label}: {}\n", remark.text),
+            _ => format!("  {label} against {}: {}\n", remark.against, remark.text),
+        };
+        let problems = self.review.problems.iter().map(|remark| line("error", remark));
+        let objections = self.objections.iter().map(|text| format!("  the registry says: {text}\n"));
+        problems.chain(objections).chain(self.review.warnings.iter().map(|it| line("warning", it))).collect()
+    }
+
+    /// The verdict on `file` in a sentence.
+    fn headline(&self, file: &str, subject: Option<&str>) -> String {
+        if let Some(refused) = self.imports.iter().find(|it| !it.verdict.is_compatible) {
+            return format!("{file} may not be registered, because it imports {}", refused.file);
+        }
+        let earlier = match (subject, &self.against[..], self.registered_as) {
+            (Some(subject), _, Some(version)) => return format!("{file} is version {version} of {subject}"),
+            (Some(subject), [], None) if !self.is_compatible => {
+                return format!("{file} may not be the first version of {subject}");
+            }
+            (Some(subject), [], None) => {
+                return format!("{file} is valid, and {subject} has no versions yet");
+            }
+            (Some(subject), [one], None) => format!("{one} of {subject}"),
+            (Some(subject), all, None) => format!("the {} versions of {subject}", all.len()),
+            (None, files, _) => files.join(", "),
+        };
+        let may = if self.is_compatible { "may" } else { "may not" };
+        format!("{file} {may} follow {earlier} at level {}", self.level)
+    }
+}
