@@ -1,9 +1,56 @@
-//! A record as JSON.
+//! A record's parts, and the record as JSON.
 
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::Header;
+use highwater_schema::frame::{self, SchemaId};
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
+use std::borrow::Cow;
+
+/// The two parts of a record that can have a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    /// `key` or `value`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    /// The subject that serializers use for this part unless they are told otherwise.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
+    /// The header that names this part's schema.
+    #[inline]
+    pub fn header(self, record: &ConsumedRecord) -> Option<&[u8]> {
+        let name = match self {
+            Self::Key => frame::KEY_HEADER,
+            Self::Value => frame::VALUE_HEADER,
+        };
+        record.headers.iter().rev().find(|it| it.key == name.as_bytes())?.value.as_deref()
+    }
+
+    /// The schema that this part of a record names, and the bytes for it.
+    #[inline]
+    pub fn split(self, record: &ConsumedRecord) -> Option<(SchemaId, Cow<'_, [u8]>)> {
+        let bytes = match self {
+            Self::Key => record.key.as_deref()?,
+            Self::Value => record.value.as_deref()?,
+        };
+        let (id, payload) = frame::split_record(self.header(record), bytes)?;
+        // Every small number of eight bytes begins so, and registries count from 1.
+        if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
+    }
+}
 
 /// A record as JSON. Bytes that are no UTF-8 stand under `key_base64` and `value_base64` instead.
 #[derive(Debug)]
@@ -54,7 +101,7 @@ impl Serialize for RecordJson<'_> {
     }
 }
 
-struct HeaderJson<'a>(&'a Header);
+pub(crate) struct HeaderJson<'a>(pub(crate) &'a Header);
 
 impl Serialize for HeaderJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -81,16 +128,19 @@ fn entry<M: SerializeMap>(
 /// Base64 with padding (RFC 4648).
 pub fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let word =
-            chunk.iter().fold(0u32, |word, byte| word << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for i in 0..4 {
-            let digit = char::from(DIGITS[(word >> (18 - 6 * i)) as usize & 63]);
-            text.push(if i <= chunk.len() { digit } else { '=' });
-        }
+    let digits = |[first, second, third]: [u8; 3]| {
+        let word = u32::from_be_bytes([0, first, second, third]) as usize;
+        [DIGITS[word >> 18], DIGITS[(word >> 12) & 63], DIGITS[(word >> 6) & 63], DIGITS[word & 63]]
+    };
+    let (triples, rest) = bytes.as_chunks::<3>();
+    let mut groups = Vec::with_capacity(triples.len() + 1);
+    groups.extend(triples.iter().copied().map(digits));
+    if let Some(first) = rest.first() {
+        let mut last = digits([*first, rest.get(1).copied().unwrap_or(0), 0]);
+        last[rest.len() + 1..].fill(b'=');
+        groups.push(last);
     }
-    text
+    String::from_utf8(groups.into_flattened()).expect("the digits are ASCII")
 }
 
 #[cfg(test)]

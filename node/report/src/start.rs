@@ -1,4 +1,4 @@
-//! Where reading begins.
+//! Where reading begins and ends.
 
 use crate::client::Client;
 use crate::offsets::{self, Place};
@@ -49,6 +49,50 @@ impl FromStr for From {
             datetime::parse(text.strip_prefix('s').filter(|rest| rest.starts_with('@')).unwrap_or(text));
         time.map(Self::Time).map_err(|error| format!("{error}; or earliest, latest, an offset, or -N"))
     }
+}
+
+/// `--until`: the first record that is not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// The one at this offset.
+    Offset(i64),
+    /// The first of this time or later.
+    Time(Timestamp),
+}
+
+impl FromStr for Until {
+    type Err = CliError;
+
+    fn from_str(text: &str) -> Result<Self, CliError> {
+        let text = text.trim();
+        match text.parse::<i64>() {
+            Ok(_) if text.starts_with(['+', '-']) => {
+                Err(CliError::usage("the end is an offset without a sign, or a time"))
+            }
+            Ok(offset) => Ok(Self::Offset(offset)),
+            Err(_) => {
+                // kcat's `e@`
+                let time = text.strip_prefix('e').filter(|rest| rest.starts_with('@')).unwrap_or(text);
+                datetime::parse(time)
+                    .map(Self::Time)
+                    .map_err(|error| CliError::usage(format!("{error}; or an offset")))
+            }
+        }
+    }
+}
+
+/// The first offset not to read in each partition, which is never beyond `ends`.
+pub async fn ends(
+    until: Until,
+    places: &[Place],
+    ends: &SortedMap<Place, i64>,
+    cluster: &Client,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    let limits = match until {
+        Until::Offset(offset) => places.iter().map(|place| (place.clone(), offset)).collect(),
+        Until::Time(timestamp) => offsets::list(cluster, places, timestamp).await?,
+    };
+    Ok(ends.iter().map(|(place, end)| (place.clone(), *limits.get(place).unwrap_or(end).min(end))).collect())
 }
 
 /// The first offset to read in each partition. `tell` hears if there is none such.

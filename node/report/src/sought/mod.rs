@@ -1,7 +1,13 @@
 //! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
 //! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
 
+mod field;
+mod filter;
+
+pub use filter::Filter;
+
 use crate::record::base64;
+use memchr::memmem::Finder;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use unicode_normalization::UnicodeNormalization;
@@ -10,15 +16,23 @@ use unicode_normalization::UnicodeNormalization;
 #[derive(Clone, Debug, Default)]
 pub struct Sought {
     /// As it was typed; and if it names a hidden character as the page does, `\u{1b}`, with that character, too.
-    forms: Vec<String>,
+    forms: Vec<Finder<'static>>,
+    /// Whether it has only characters of Base64, in which the page shows what is no text.
+    may_be_base64: bool,
 }
 
 impl Sought {
     /// Prepares the text for many searches.
     pub fn new(text: &str) -> Self {
-        let forms = if text.is_empty() { Vec::new() } else { vec![folded(text).into_owned()] };
-        let meant = with_hidden(text).map(|text| folded(&text).into_owned());
-        Self { forms: forms.into_iter().chain(meant).collect() }
+        if text.is_empty() {
+            return Self::default();
+        }
+        let meant = with_hidden(text);
+        let forms = [text].into_iter().chain(meant.as_deref());
+        Self {
+            forms: forms.map(|form| Finder::new(&folded(form)).into_owned()).collect(),
+            may_be_base64: text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte)),
+        }
     }
 
     /// Whether nothing is looked for.
@@ -28,19 +42,32 @@ impl Sought {
 
     /// Whether a key, a value or a header has it.
     pub fn is_in(&self, bytes: &[u8]) -> bool {
-        let Ok(text) = std::str::from_utf8(bytes) else {
-            return self.is_in_text(&String::from_utf8_lossy(bytes)) || self.is_in_text(&base64(bytes));
-        };
+        let Ok(text) = std::str::from_utf8(bytes) else { return self.is_in_binary(bytes) };
         self.is_in_text(text) || unescaped(text).is_some_and(|text| self.is_in_text(&text))
     }
 
     /// Whether a name has it.
     pub fn is_in_text(&self, text: &str) -> bool {
-        if self.is_empty() {
-            return true;
-        }
-        let text = folded(text);
-        self.forms.iter().any(|form| text.contains(form.as_str()))
+        self.is_empty() || self.is_in_folded(&folded(text))
+    }
+
+    fn is_in_binary(&self, bytes: &[u8]) -> bool {
+        let is_in_bytes = if self.forms.iter().all(|form| form.needle().is_ascii()) {
+            self.is_empty() || self.is_in_folded(&lowercase(bytes))
+        } else {
+            self.is_in_text(&String::from_utf8_lossy(bytes))
+        };
+        is_in_bytes || (self.may_be_base64 && self.is_in_text(&base64(bytes)))
+    }
+
+    fn is_in_folded(&self, folded: &[u8]) -> bool {
+        self.forms.iter().any(|form| form.find(folded).is_some())
+    }
+}
+
+impl From<&str> for Sought {
+    fn from(text: &str) -> Self {
+        Self::new(text)
     }
 }
 
@@ -52,17 +79,52 @@ impl<'de> Deserialize<'de> for Sought {
 
 /// Text of which only the meaning of its letters is left. By way of capitals, one letter has one form: there is a single one for
 /// the two small sigmas, and `ss` has the same as the German sharp s.
-fn folded(text: &str) -> Cow<'_, str> {
+fn folded(text: &str) -> Vec<u8> {
     if text.is_ascii() {
-        let has_capitals = text.bytes().any(|byte| byte.is_ascii_uppercase());
-        return if has_capitals { text.to_ascii_lowercase().into() } else { text.into() };
+        return lowercase(text.as_bytes());
     }
-    text.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfd().collect::<String>().into()
+    // Unicode's tables are slow, and most of a document is ASCII all the same. No accent moves past such a character.
+    let mut folded = String::with_capacity(text.len());
+    let mut rest = text;
+    while !rest.is_empty() {
+        let (ascii, behind) = rest.split_at(ascii_length(rest.as_bytes()));
+        let (other, behind) = behind.split_at(behind.bytes().take_while(|byte| !byte.is_ascii()).count());
+        folded.push_str(ascii);
+        folded.extend(other.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfd());
+        rest = behind;
+    }
+    lowercase(folded.as_bytes())
+}
+
+/// A word with 1 in each byte. This crate is optimised for size, so the compiler does not take several bytes at once by itself.
+const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
+const TOP_BITS: u64 = EACH_BYTE * 0x80;
+
+/// How many bytes at the beginning are ASCII.
+fn ascii_length(bytes: &[u8]) -> usize {
+    let words = bytes.as_chunks::<8>().0.iter();
+    let in_words = 8 * words.take_while(|word| u64::from_ne_bytes(**word) & TOP_BITS == 0).count();
+    in_words + bytes[in_words..].iter().take_while(|byte| byte.is_ascii()).count()
+}
+
+/// As `to_ascii_lowercase`, eight bytes at a time.
+fn lowercase(bytes: &[u8]) -> Vec<u8> {
+    let mut small = bytes.to_vec();
+    let (words, rest) = small.as_chunks_mut::<8>();
+    for bytes in words {
+        let word = u64::from_ne_bytes(*bytes);
+        // The sum sets the top bit of each byte whose other bits are at least `first`.
+        let at_least = |first: u8| (word & !TOP_BITS) + EACH_BYTE * u64::from(0x80 - first);
+        let capitals = at_least(b'A') & !at_least(b'Z' + 1) & !word & TOP_BITS;
+        *bytes = (word | (capitals >> 2)).to_ne_bytes();
+    }
+    rest.make_ascii_lowercase();
+    small
 }
 
 /// The text of a JSON document without its escapes, if there are any.
 fn unescaped(text: &str) -> Option<String> {
-    if !text.trim_start().starts_with(['{', '[', '"']) || !text.contains('\\') {
+    if !text.trim_start().starts_with(['{', '[', '"']) || memchr::memchr(b'\\', text.as_bytes()).is_none() {
         return None;
     }
     let mut plain = String::with_capacity(text.len());
@@ -150,6 +212,12 @@ mod tests {
             assert!(!finds("x", broken), "{broken}");
         }
         assert!(!finds("\u{fc}", r"no document: \u00fc"), "the page shows it as it is");
+    }
+
+    #[test]
+    fn only_capitals_are_made_small() {
+        let pairs: Vec<u8> = (0..=u16::MAX).flat_map(u16::to_be_bytes).chain(*b"END").collect();
+        assert!(lowercase(&pairs) == pairs.to_ascii_lowercase());
     }
 
     #[test]

@@ -1,0 +1,246 @@
+//! Conditions on the fields of a JSON document, such as `customer.city=Paris && total>=20`.
+//!
+//! The document is never built in memory: all that lies beside the path is skipped, and numbers keep their digits.
+
+use super::Sought;
+use serde::Deserialize;
+use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::fmt;
+use std::str::FromStr;
+
+/// Each condition reads the document once for each level, so both have a bound.
+const CONDITIONS_MAX: usize = 16;
+const DEPTH_MAX: usize = 32;
+
+/// A sign stands before those with which it begins.
+const OPERATORS: [(&str, Operator); 8] = [
+    ("==", Operator::Equal),
+    ("!=", Operator::Unequal),
+    ("<=", Operator::AtMost),
+    (">=", Operator::AtLeast),
+    ("=", Operator::Equal),
+    ("<", Operator::Less),
+    (">", Operator::Greater),
+    ("~", Operator::Contains),
+];
+
+/// Opening and closing quotation marks, also those that a phone or a word processor types.
+const QUOTES: [(char, char); 4] =
+    [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
+
+/// Conditions that must all hold.
+#[derive(Clone, Debug)]
+pub(super) struct Conditions(Vec<Condition>);
+
+#[derive(Clone, Debug)]
+struct Condition {
+    /// Names and indexes with dots between them; empty for the document itself.
+    path: String,
+    operator: Operator,
+    operand: String,
+    is_number: bool,
+    /// The operand as text to look for.
+    sought: Sought,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Equal,
+    Unequal,
+    Less,
+    AtMost,
+    Greater,
+    AtLeast,
+    Contains,
+}
+
+/// Why a text is not understood.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Malformed {
+    #[error(
+        "'{0}' is no condition: write a field, one of = != < <= > >= ~, and a value, as in customer.city=Paris && total>20. \
+         A value with one of these signs or with || needs quotation marks"
+    )]
+    Syntax(String),
+    #[error("&& joins at most {CONDITIONS_MAX} conditions")]
+    TooMany,
+}
+
+impl FromStr for Conditions {
+    type Err = Malformed;
+
+    fn from_str(text: &str) -> Result<Self, Malformed> {
+        let mut conditions = Vec::new();
+        let mut rest = text;
+        while conditions.len() < CONDITIONS_MAX {
+            let (condition, behind) =
+                Condition::split_from(rest).ok_or_else(|| Malformed::Syntax(text.to_owned()))?;
+            conditions.push(condition);
+            match behind.strip_prefix("&&") {
+                Some(more) => rest = more,
+                None => return Ok(Self(conditions)),
+            }
+        }
+        Err(Malformed::TooMany)
+    }
+}
+
+impl Conditions {
+    /// What is no JSON, or lacks a field, meets no condition on it.
+    pub(super) fn hold_for(&self, document: &[u8]) -> bool {
+        let Ok(document) = std::str::from_utf8(document) else { return false };
+        let document = document.trim_start_matches('\u{feff}').trim_ascii();
+        self.0.iter().all(|condition| condition.holds_for(document))
+    }
+}
+
+impl Condition {
+    /// The condition with which a text begins, and the rest, which is empty or begins with `&&`.
+    fn split_from(text: &str) -> Option<(Self, &str)> {
+        let (path, rest) = text.split_at(text.find(['=', '!', '<', '>', '~'])?);
+        let (sign, operator) = OPERATORS.into_iter().find(|(sign, _)| rest.starts_with(sign))?;
+        let (operand, rest) = split_operand(rest[sign.len()..].trim_start())?;
+        if path.trim().is_empty() || path.contains("&&") {
+            return None;
+        }
+        let condition = Self {
+            path: dotted(path.trim()),
+            operator,
+            operand: operand.to_owned(),
+            is_number: number(operand).is_some(),
+            sought: Sought::new(operand),
+        };
+        Some((condition, rest))
+    }
+
+    fn holds_for(&self, document: &str) -> bool {
+        // Looking for text is several times as fast as reading JSON, and settles most records.
+        let needs_text =
+            self.operator == Operator::Contains || (self.operator == Operator::Equal && !self.is_number);
+        if needs_text && !self.sought.is_in(document.as_bytes()) {
+            return false;
+        }
+        Step { condition: self, path: &self.path, depth: 0 }.holds_for(document)
+    }
+
+    /// Compares the JSON at the end of the path.
+    fn accepts(&self, field: &str) -> bool {
+        let string = if field.starts_with('"') { serde_json::from_str::<Text<'_>>(field).ok() } else { None };
+        let text = string.as_ref().map_or(field, |Text(text)| text);
+        let as_numbers = || compare_numbers(text, &self.operand);
+        // As strings, "007" and "7" differ. They are ordered as numbers, since Protobuf's JSON quotes those of 64 bits.
+        let is_equal = || text == self.operand || (string.is_none() && as_numbers() == Some(Ordering::Equal));
+        let order = || as_numbers().or_else(|| string.is_some().then(|| text.cmp(&self.operand)));
+        match self.operator {
+            Operator::Equal => is_equal(),
+            Operator::Unequal => !is_equal(),
+            Operator::Less => order().is_some_and(Ordering::is_lt),
+            Operator::AtMost => order().is_some_and(Ordering::is_le),
+            Operator::Greater => order().is_some_and(Ordering::is_gt),
+            Operator::AtLeast => order().is_some_and(Ordering::is_ge),
+            Operator::Contains => self.sought.is_in(text.as_bytes()),
+        }
+    }
+}
+
+fn split_operand(text: &str) -> Option<(&str, &str)> {
+    if let Some((open, close)) = QUOTES.into_iter().find(|(open, _)| text.starts_with(*open)) {
+        let (operand, rest) = text[open.len_utf8()..].split_once(close)?;
+        let rest = rest.trim_start();
+        return (rest.is_empty() || rest.starts_with("&&")).then_some((operand, rest));
+    }
+    let (operand, rest) = text.split_at(text.find("&&").unwrap_or(text.len()));
+    // Taken as one value, `a=1 and b=2` or `a<>1` would find nothing, and nobody would know why.
+    let is_other_syntax = operand.contains(['=', '<', '>', '~']) || operand.contains("||");
+    (!is_other_syntax).then_some((operand.trim_end(), rest))
+}
+
+/// Takes a path as jq and JSONPath write it, too: `.items[0].name`, `$.items[*].name`.
+fn dotted(path: &str) -> String {
+    let path = path.replace("[]", "").replace("[*]", "").replace('[', ".").replace([']', '"'], "");
+    path.strip_prefix("$.").unwrap_or(&path).trim_start_matches('.').to_owned()
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// Integers are compared exactly: ids have more digits than a float.
+fn compare_numbers(one: &str, other: &str) -> Option<Ordering> {
+    match (one.parse::<i128>(), other.parse::<i128>()) {
+        (Ok(one), Ok(other)) => Some(one.cmp(&other)),
+        _ => number(one)?.partial_cmp(&number(other)?),
+    }
+}
+
+/// A JSON string, which is copied only if it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// A condition on its way down a document.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    condition: &'a Condition,
+    /// What is left of the path.
+    path: &'a str,
+    depth: usize,
+}
+
+impl Step<'_> {
+    fn holds_for(self, json: &str) -> bool {
+        if self.path.is_empty() && !json.starts_with('[') {
+            return self.condition.accepts(json);
+        }
+        if self.depth == DEPTH_MAX || !json.starts_with(['{', '[']) {
+            return false;
+        }
+        let deeper = Self { depth: self.depth + 1, ..self };
+        serde_json::Deserializer::from_str(json).deserialize_any(deeper).unwrap_or(false)
+    }
+
+    /// The step behind a name with which the path begins. The name may have dots of its own, as `http.status` has.
+    fn behind(self, name: &str) -> Option<Self> {
+        let rest = self.path.strip_prefix(name)?;
+        let path = if rest.is_empty() { rest } else { rest.strip_prefix('.')? };
+        Some(Self { path, ..self })
+    }
+}
+
+impl<'de> Visitor<'de> for Step<'_> {
+    type Value = bool;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<bool, M::Error> {
+        let mut holds = false;
+        while let Some(Text(name)) = fields.next_key()? {
+            if let Some(step) = self.behind(&name) {
+                holds |= step.holds_for(fields.next_value::<&RawValue>()?.get());
+            } else {
+                fields.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(holds)
+    }
+
+    /// An index chooses one element. Without it, any will do.
+    fn visit_seq<S: SeqAccess<'de>>(self, mut elements: S) -> Result<bool, S::Error> {
+        let (first, rest) = self.path.split_once('.').unwrap_or((self.path, ""));
+        let chosen: Option<usize> = first.parse().ok();
+        let step = if chosen.is_some() { Self { path: rest, ..self } } else { self };
+        let mut holds = false;
+        let mut index = 0;
+        while let Some(element) = elements.next_element::<&RawValue>()? {
+            if !holds && chosen.is_none_or(|chosen| chosen == index) {
+                holds = step.holds_for(element.get());
+            }
+            index += 1;
+        }
+        Ok(holds)
+    }
+}
