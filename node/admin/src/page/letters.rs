@@ -7,6 +7,7 @@ use super::records::{self, Asked, preview};
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
+use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contained;
 use highwater_registry_client::DecodedRecord;
@@ -108,6 +109,10 @@ impl View for Letters {
     async fn next(&mut self) -> Result<Look, String> {
         loop {
             let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+            if let Err(why) = self.viewer.require(Operation::Read, Resource::topic(&self.asked.topic)) {
+                self.seen = None;
+                return Err(why);
+            }
             let Some(topic) = cluster.image.topic(&self.asked.topic) else {
                 self.memory = None;
                 if self.seen.replace((0, SortedMap::new())).is_none() {

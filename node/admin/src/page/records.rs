@@ -1,27 +1,31 @@
-//! Records of a topic: from a time or an offset on, or those that come now; and sending one, where that is allowed.
+//! Records of a topic: from a time or an offset on, or those that come now. Each answer takes seconds at most.
 
 use super::decoding::{self, Schemas};
 use super::live::View;
 use super::viewer::Viewer;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
 use bytes::Bytes;
-use highwater_broker::runtime::clock::Clock;
-use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Producer, ProducerOptions, Reset};
-use highwater_core::batch::Header;
-use highwater_core::client::producer::{Lane, NewRecord};
+use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
+use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_registry_client::{DecodedRecord, Part};
 use highwater_report::CliError;
-use highwater_report::client::{Client, Route};
+use highwater_report::client::{Client, Route, named_topic};
 use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
-use highwater_report::sought::Sought;
+use highwater_report::search::Order;
+use highwater_report::sought::Filter;
 use highwater_report::start::{self, From};
 use highwater_report::transactions::marks::marks;
+use highwater_schema::frame::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,14 +50,31 @@ pub(super) struct Asked {
     partition: Option<i32>,
     /// As `highwater consume --from` takes it.
     from: Option<String>,
+    /// As `highwater consume --until` takes it.
+    until: Option<String>,
     /// Where an earlier answer ended: `partition:offset`, separated by commas.
     at: Option<String>,
     count: Option<usize>,
     #[serde(flatten)]
-    filter: Filter,
+    pub(super) filter: Filter,
 }
 
 impl Asked {
+    /// People type the filter, so they get what is wrong with it without the parser's preamble.
+    pub(super) fn of_query(query: Result<Query<Self>, QueryRejection>) -> Result<Self, CliError> {
+        query.map(|Query(asked)| asked).map_err(|rejection| {
+            CliError::usage(
+                std::error::Error::source(&rejection)
+                    .map_or_else(|| rejection.body_text(), ToString::to_string),
+            )
+        })
+    }
+
+    /// How many records are shown at most.
+    pub(super) fn count(&self) -> usize {
+        self.count.unwrap_or(50).min(RECORDS_MAX)
+    }
+
     /// The newest `count` records among the last ones of each partition.
     pub(super) fn newest(topic: &str, per_partition: usize, count: usize) -> Self {
         Self {
@@ -65,46 +86,16 @@ impl Asked {
     }
 }
 
-/// What a record must contain.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Filter {
-    key: Sought,
-    header: Sought,
-    text: Sought,
+/// A field of a form, unless it was left empty.
+fn filled(field: Option<&str>) -> Option<&str> {
+    field.map(str::trim).filter(|text| !text.is_empty())
 }
 
-impl Filter {
-    /// Looks at the record as the page shows it, and decodes it only if its bytes do not settle the question.
-    async fn finds(&self, record: &ConsumedRecord, schemas: &Schemas) -> bool {
-        if self.lets_through(record, &DecodedRecord::default()) {
-            return true;
-        }
-        if self.key.is_empty() && self.text.is_empty() {
-            return false;
-        }
-        let decoded = schemas.decode(record).await;
-        decoded.parts().next().is_some() && self.lets_through(record, &decoded)
-    }
-
-    fn lets_through(&self, record: &ConsumedRecord, decoded: &DecodedRecord) -> bool {
-        let has = |bytes: Option<&Bytes>, sought: &Sought| bytes.is_some_and(|bytes| sought.is_in(bytes));
-        let in_headers = |sought: &Sought| {
-            let mut headers = record.headers.iter();
-            headers.any(|header| sought.is_in(&header.key) || has(header.value.as_ref(), sought))
-        };
-        let in_json = |part: Part, sought: &Sought| {
-            decoded.json(part).is_some_and(|json| sought.is_in(json.as_bytes()))
-        };
-        let in_key = |sought: &Sought| has(record.key.as_ref(), sought) || in_json(Part::Key, sought);
-        (self.key.is_empty() || in_key(&self.key))
-            && (self.header.is_empty() || in_headers(&self.header))
-            && (self.text.is_empty()
-                || has(record.value.as_ref(), &self.text)
-                || in_json(Part::Value, &self.text)
-                || in_key(&self.text)
-                || in_headers(&self.text))
-    }
+/// Looks at the record as the page shows it.
+async fn passes(filter: &Filter, record: &ConsumedRecord, schemas: &Schemas) -> bool {
+    let decoded =
+        if filter.needs_decoding() { schemas.decode(record).await } else { DecodedRecord::default() };
+    filter.matches(record, decoded.json(Part::Key), decoded.json(Part::Value))
 }
 
 /// An answer to [`Asked`].
@@ -140,7 +131,11 @@ pub(super) async fn find(viewer: &Viewer, asked: &Asked) -> Result<Found, String
 }
 
 /// The previews of records. One that a reader of committed records does not get says why, under `transaction`.
-async fn marked_previews(client: &Client, schemas: &Schemas, records: &[ConsumedRecord]) -> Vec<Value> {
+pub(super) async fn marked_previews(
+    client: &Client,
+    schemas: &Schemas,
+    records: &[ConsumedRecord],
+) -> Vec<Value> {
     let mut previews = Vec::with_capacity(records.len());
     for (record, mark) in records.iter().zip(marks(client, records).await) {
         let mut preview = preview(record, &schemas.decode(record).await);
@@ -162,9 +157,9 @@ pub(super) async fn search(
     let schemas = viewer.schemas()?;
     let notes = Mutex::new(Vec::new());
     let tell = |note| notes.lock().push(note);
-    let (begins, ends, newest) = begins(&client, asked, &tell).await?;
-    let count = asked.count.unwrap_or(50).min(RECORDS_MAX);
-    let mut consumer = consumer(client, &begins);
+    let (begins, ends, newest) = begins(viewer, asked, &tell).await.map_err(|error| error.to_string())?;
+    let count = asked.count();
+    let mut consumer = consumer(client.clone(), &begins);
     let deadline = Instant::now() + SEARCH_MAX;
     let (mut found, mut read) = (Vec::new(), 0);
     let is_at_end = |consumer: &Consumer<Route>| {
@@ -187,7 +182,7 @@ pub(super) async fn search(
                 continue;
             }
             read += 1;
-            if time_of(&record).is_some() && asked.filter.finds(&record, &schemas).await {
+            if time_of(&record).is_some() && passes(&asked.filter, &record, &schemas).await {
                 found.push(record);
             }
         }
@@ -195,12 +190,43 @@ pub(super) async fn search(
     if let Some((lane, _)) = consumer.unreadable() {
         tell(unreadable(lane));
     }
+    let is_filtered = !asked.filter.is_empty() || found.len() < read;
+    if newest && is_filtered && has_older(&client, &begins).await.map_err(|error| error.to_string())? {
+        tell(format!("Only the newest {read} records were searched. For older ones, begin at the earliest."));
+    }
     found.sort_by_key(|record: &ConsumedRecord| (time_of(record), record.lane.partition, record.offset));
     let next = (!is_at_end(&consumer)).then(|| positions(&consumer));
     if newest {
         found.drain(..found.len().saturating_sub(count));
     }
     Ok(Search { records: found, read, next, notes: notes.into_inner() })
+}
+
+/// Whether a partition has records before these offsets.
+async fn has_older(client: &Client, begins: &Offsets) -> Result<bool, CliError> {
+    let places: Vec<_> = begins.keys().map(|lane| Place::new(&lane.topic, lane.partition.0)).collect();
+    let starts = offsets::list(client, &places, offsets::EARLIEST).await?;
+    Ok(places.iter().zip(begins.values()).any(|(place, begin)| starts.get(place) < Some(&begin.0)))
+}
+
+/// The offsets that a search goes through.
+pub(super) struct Span {
+    pub(super) ranges: Vec<(Lane, Range<i64>)>,
+    /// Whoever names a beginning wants the records next to it.
+    pub(super) order: Order,
+    pub(super) notes: Vec<String>,
+}
+
+/// All of the topic, unless `asked` names a beginning, an end or a partition.
+pub(super) async fn span(viewer: &Viewer, asked: &Asked) -> Result<Span, CliError> {
+    let from = filled(asked.from.as_deref());
+    let whole = Asked { from: Some(from.unwrap_or("earliest").to_owned()), at: None, ..asked.clone() };
+    let notes = Mutex::new(Vec::new());
+    let (begins, ends, newest) = begins(viewer, &whole, &|note| notes.lock().push(note)).await?;
+    let ranges =
+        begins.iter().map(|(lane, begin)| (lane.clone(), begin.0..ends.get(lane).unwrap_or(begin).0));
+    let order = if newest || from.is_none() { Order::NewestFirst } else { Order::OldestFirst };
+    Ok(Span { ranges: ranges.collect(), order, notes: notes.into_inner() })
 }
 
 /// Where a consumer reads on, as [`Asked::at`] takes it.
@@ -214,19 +240,28 @@ type Offsets = SortedMap<Lane, Offset>;
 
 /// Where to begin and to end, and whether only the newest of what lies between is wanted.
 async fn begins(
-    client: &Client,
+    viewer: &Viewer,
     asked: &Asked,
     tell: &(dyn Fn(String) + Sync),
-) -> Result<(Offsets, Offsets, bool), String> {
-    let text = |error: CliError| error.to_string();
-    let topic = client.topic(&asked.topic).await;
-    let topic = topic.map_err(|error| text(CliError::call(format!("topic {}", asked.topic), &error)))?;
+) -> Result<(Offsets, Offsets, bool), CliError> {
+    // The broker would refuse a fetch, but an empty topic needs none, and a search's answer has begun by then.
+    viewer.require(Operation::Read, Resource::topic(&asked.topic)).map_err(CliError::new)?;
+    let client = &viewer.client().map_err(CliError::new)?;
+    let topic = match named_topic(client, &asked.topic).await {
+        Ok(topic) => topic,
+        Err(error) => {
+            return Err(CliError::of_topic(&asked.topic, &error).with_nearest_topic(client).await);
+        }
+    };
     let wanted = topic.partitions.keys().filter(|index| asked.partition.is_none_or(|one| one == index.0));
     let places: Vec<Place> = wanted.map(|index| Place::new(&asked.topic, index.0)).collect();
     if places.is_empty() {
-        return Err(format!("topic {} has no such partition", asked.topic));
+        return Err(CliError::new(format!("topic {} has no such partition", asked.topic)));
     }
-    let ends = offsets::list(client, &places, offsets::LATEST).await.map_err(text)?;
+    let mut ends = offsets::list(client, &places, offsets::LATEST).await?;
+    if let Some(until) = filled(asked.until.as_deref()) {
+        ends = start::ends(until.parse()?, &places, &ends, client).await?;
+    }
     let lanes = |offsets: &SortedMap<Place, i64>| -> Offsets {
         offsets.iter().map(|(place, offset)| (lane(&place.topic, place.partition), Offset(*offset))).collect()
     };
@@ -236,16 +271,16 @@ async fn begins(
             Some((lane(&asked.topic, PartitionIndex(partition.parse().ok()?)), Offset(offset.parse().ok()?)))
         });
         let positions: Option<Offsets> = positions.collect();
-        let positions = positions.ok_or_else(|| format!("'{at}' is not partition:offset"))?;
+        let positions =
+            positions.ok_or_else(|| CliError::usage(format!("'{at}' is not partition:offset")))?;
         return Ok((positions, lanes(&ends), false));
     }
-    let count = i64::try_from(asked.count.unwrap_or(50).min(RECORDS_MAX)).unwrap_or(i64::MAX);
-    let from: From = match asked.from.as_deref().map(str::trim) {
-        None | Some("") => From::BeforeEnd(count),
-        Some(from) => from.parse()?,
-    };
+    let count = i64::try_from(asked.count()).unwrap_or(i64::MAX);
+    let from = filled(asked.from.as_deref())
+        .map_or(Ok(From::BeforeEnd(count)), str::parse)
+        .map_err(CliError::usage)?;
     let newest = matches!(from, From::BeforeEnd(_));
-    let begins = start::begins(from, &places, &ends, client, tell).await.map_err(text)?;
+    let begins = start::begins(from, &places, &ends, client, tell).await?;
     Ok((lanes(&begins), lanes(&ends), newest))
 }
 
@@ -293,28 +328,43 @@ fn unreadable(Lane { topic, partition }: &Lane) -> String {
 }
 
 /// One record with all of its bytes.
-pub(super) async fn one(viewer: &Viewer, topic: &str, partition: i32, offset: i64) -> Result<Value, String> {
+pub(super) async fn one(
+    viewer: &Viewer,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<Value, CliError> {
+    let record = read_one(viewer, topic, partition, offset).await?;
+    let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
+    decoding::add_to(&mut json, &viewer.schemas().map_err(CliError::new)?.decode(&record).await, usize::MAX);
+    Ok(json)
+}
+
+/// The record at exactly this offset.
+pub(super) async fn read_one(
+    viewer: &Viewer,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<ConsumedRecord, CliError> {
     let lane = lane(topic, PartitionIndex(partition));
-    let mut consumer = consumer(viewer.client()?, &SortedMap::from([(lane, Offset(offset))]));
+    let mut consumer =
+        consumer(viewer.client().map_err(CliError::new)?, &SortedMap::from([(lane, Offset(offset))]));
     let gone = || format!("{topic}-{partition} has no record at offset {offset} any more");
     let read = async {
         loop {
             let records = consumer.poll().await;
-            let records =
-                records.map_err(|error| CliError::call("the record cannot be read", &error).to_string())?;
+            let records = records.map_err(|error| CliError::call("the record cannot be read", &error))?;
             if let Some(first) = records.into_iter().next() {
-                return if first.offset.0 == offset { Ok(first) } else { Err(gone()) };
+                return if first.offset.0 == offset { Ok(first) } else { Err(CliError::new(gone())) };
             }
         }
     };
     let read = timeout(SEARCH_MAX, read).await;
-    let record = read.unwrap_or_else(|_| match consumer.unreadable() {
-        Some((lane, _)) => Err(unreadable(lane)),
-        None => Err(format!("{}, or its object store is slow", gone())),
-    })?;
-    let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
-    decoding::add_to(&mut json, &viewer.schemas()?.decode(&record).await, usize::MAX);
-    Ok(json)
+    read.unwrap_or_else(|_| match consumer.unreadable() {
+        Some((lane, _)) => Err(CliError::new(unreadable(lane))),
+        None => Err(CliError::new(format!("{}, or its object store is slow", gone()))),
+    })
 }
 
 /// Records as they come.
@@ -341,8 +391,9 @@ impl Tail {
     pub(super) async fn new(viewer: &Viewer, asked: Asked) -> Result<Self, String> {
         let client = viewer.client()?;
         let latest = asked.from.clone().unwrap_or_else(|| "latest".to_owned());
-        let asked = Asked { from: Some(latest), ..asked };
-        let (mut begins, ends, _) = begins(&client, &asked, &|_| {}).await?;
+        let asked = Asked { from: Some(latest), until: None, ..asked };
+        let (mut begins, ends, _) =
+            begins(viewer, &asked, &|_| {}).await.map_err(|error| error.to_string())?;
         let mut skipped = 0;
         // Whoever comes back after hours gets the latest of what came meanwhile.
         for (lane, offset) in begins.iter_mut().filter(|_| asked.at.is_some()) {
@@ -365,7 +416,7 @@ impl View for Tail {
                 polled.map_err(|error| CliError::call("records cannot be read", &error).to_string())?;
             let mut records = Vec::new();
             for record in polled {
-                if self.filter.finds(&record, &self.schemas).await {
+                if passes(&self.filter, &record, &self.schemas).await {
                     records.push(record);
                 }
             }
@@ -382,48 +433,45 @@ impl View for Tail {
     }
 }
 
-/// A record to send.
+/// A schema as a record names it.
 #[derive(Debug, Deserialize)]
-pub(super) struct Sent {
-    topic: String,
-    #[serde(default)]
-    partition: Option<i32>,
-    #[serde(default)]
-    key: Option<String>,
-    value: Option<String>,
-    #[serde(default)]
-    headers: SortedMap<String, String>,
+pub(super) struct NamedSchema {
+    /// Its id or GUID.
+    id: String,
+    /// The subject that serializers use for that part of the topic's records.
+    usual: String,
 }
 
-/// Sends one record, and tells where it is.
-pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Value, String> {
-    let client = viewer.client()?;
-    let producer = Producer::new(client, ProducerOptions::default()).await;
-    let producer = producer.map_err(|error| CliError::call("the record was not sent", &error).to_string())?;
-    let header = |(key, value): (String, String)| Header { key: key.into(), value: Some(value.into()) };
-    let record = NewRecord {
-        timestamp: Clock::wall(),
-        key: sent.key.map(Bytes::from),
-        value: sent.value.map(Bytes::from),
-        headers: sent.headers.into_iter().map(header).collect(),
-    };
-    let sending = async {
-        producer.send(&sent.topic, sent.partition.map(PartitionIndex), record).await?.delivered().await
-    };
-    let at = sending.await.map_err(|error| format!("the record was not sent: {error}"))?;
-    Ok(serde_json::json!({ "partition": at.partition.0, "offset": at.offset.0 }))
+/// The subject and version of a schema: the usual subject's if that has it, and `null` if none can be shown.
+pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<Option<Value>, CliError> {
+    let guid = highwater_schema::parse_guid(&named.id).map(SchemaId::Guid);
+    let id = guid.or_else(|| named.id.parse().ok().map(SchemaId::Id));
+    let id = id.ok_or_else(|| {
+        CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", named.id))
+    })?;
+    let places = viewer
+        .schemas()
+        .map_err(CliError::new)?
+        .registry
+        .places(id, &named.usual)
+        .await
+        .map_err(CliError::new)?;
+    let shown = places.into_iter().filter(|place| viewer.shows_subject(&place.subject));
+    let best = shown.max_by_key(|place| (place.subject == named.usual, place.version));
+    Ok(best.map(|place| serde_json::json!({ "subject": place.subject, "version": place.version })))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use highwater_core::batch::Header;
 
     fn record(key: &str, value: &str, header: (&str, &str)) -> ConsumedRecord {
         let bytes = |text: &str| Bytes::from(text.to_owned());
         ConsumedRecord {
             lane: lane("t", PartitionIndex(0)),
             offset: Offset(0),
-            timestamp: Clock::wall(),
+            timestamp: Timestamp(0),
             key: Some(bytes(key)),
             value: Some(bytes(value)),
             headers: vec![Header { key: bytes(header.0), value: Some(bytes(header.1)) }],
@@ -434,8 +482,8 @@ mod tests {
     fn a_filter_looks_where_it_says() {
         let record = record("rider-7", "{\"street\":\"Main\"}", ("trace", "abc"));
         let passes = |key: &str, header: &str, text: &str| {
-            let [key, header, text] = [key, header, text].map(Sought::new);
-            Filter { key, header, text }.lets_through(&record, &DecodedRecord::default())
+            let typed = serde_json::json!({ "key": key, "header": header, "text": text });
+            serde_json::from_value::<Filter>(typed).unwrap().matches(&record, None, None)
         };
         assert!(passes("", "", "") && passes("RIDER", "", "") && passes("", "TRACE", "main"));
         assert!(passes("", "", "abc") && passes("", "", "rider"), "text is looked for everywhere");

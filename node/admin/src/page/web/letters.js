@@ -24,7 +24,7 @@ const placeOf = ({ record }) => `${record.partition}:${record.offset}`;
 function row(letter, choose) {
   const { record } = letter;
   const place = placeOf(letter);
-  const { content, unfold } = unfolding(record);
+  const { content, unfold } = unfolding(record, { sendsAgain: false });
   const from = `${letter.from_topic}-${letter.from_partition} at ${letter.from_offset}`;
   const again = letter.redrives > 0 ? `, sent back ${letter.redrives === 1 ? "once" : `${letter.redrives} times`} before` : "";
   const box = h("input", { type: "checkbox", disabled: letter.is_sent_back, "aria-label": `Choose the dead-letter record of ${from}`, onchange: () => choose(place, box.checked) });

@@ -1,147 +1,184 @@
 /**
- * Records of a topic: from a time or an offset on, or as they come. Whatever is in them is shown as text.
+ * Records of a topic: from a time or an offset on, those that a search finds, or as they come. Whatever is in them is shown as text.
  * @module
  */
 
-import { about, command } from "./command.js";
+import { actionButton, input } from "./action.js";
+import { commandOn } from "./command.js";
 import { h, show } from "./dom.js";
 import { counted, number } from "./format.js";
 import { ask, follow } from "./live.js";
 import { entry } from "./record.js";
+import { PAGE_RECORDS, exporter, failure, isFiltered, search } from "./search.js";
+import { openSend } from "./send.js";
+
+/** @typedef {import("./search.js").Asked} Asked */
 
 /** So many records stay on the page while it shows new ones. */
 const SHOWN_MAX = 500;
+
 /**
- * @param {string} label
- * @param {HTMLElement} input
+ * The form: each field with its flag of `highwater consume`.
+ * @type {{ name: keyof Asked, label: string, flag?: string, keepsSpaces?: boolean, props: import("./dom.js").Props }[]}
  */
-function field(label, input) {
-  return h("label", null, h("span", null, label), input);
+const FIELDS = [
+  { name: "topic", label: "Topic", props: { required: true, list: "topics", placeholder: "orders" } },
+  { name: "partition", label: "Partition", flag: "--partition", props: { type: "number", min: 0, placeholder: "all" } },
+  { name: "from", label: "From", flag: "--from", props: { list: "froms", title: "An offset, a time such as 2026-11-22T19:30Z, '1h ago', earliest, or -N for the last N" } },
+  { name: "until", label: "Until", flag: "--until", props: { placeholder: "now", title: "The first offset or time that is left out" } },
+  { name: "key", label: "Key has", flag: "--key-contains", keepsSpaces: true, props: { placeholder: "any" } },
+  { name: "header", label: "Header has", flag: "--header-contains", keepsSpaces: true, props: { placeholder: "any" } },
+  { name: "text", label: "Text", flag: "--contains", keepsSpaces: true, props: { placeholder: "any" } },
+  { name: "where", label: "Field of the value", flag: "--where", props: { placeholder: "customer.city=Paris", title: "A field, one of = != < <= > >= ~ (contains), and a value. && joins several." } },
+];
+
+/**
+ * @param {Asked} asked
+ * @param {string[]} more flags
+ */
+function consumeCommand(asked, more) {
+  const flags = FIELDS.flatMap(({ name, flag }) => (flag && asked[name] ? [flag, asked[name]] : []));
+  return commandOn("consume", [asked.topic], [...flags, ...more, "--format", "%D %p@%o %k=%v\\n"]);
+}
+
+class Messages {
+  /** Ends whatever fills the list. */
+  reading = new AbortController();
+  list = h("div", { id: "records" });
+  status = h("p", { class: "quiet", role: "status" });
+  exports = h("div");
+  command = h("div");
+  sender = h("div");
+  topics = h("datalist", { id: "topics" });
+  submit = h("button", { type: "submit", class: "primary" });
+  live = h("button", { type: "button", onclick: () => (this.isLive() ? this.pause() : this.tail()) }, "Live");
+
+  /** @param {URLSearchParams} params */
+  constructor(params) {
+    this.inputs = Object.fromEntries(FIELDS.map(({ name, props }) => [name, input(name, { ...props, value: params.get(name) })]));
+    this.inputs.topic.addEventListener("input", () => this.suggest());
+    this.list.addEventListener("sent", () => this.showSent());
+  }
+
+  /** @param {HTMLElement} main */
+  mount(main) {
+    const onsubmit = (/** @type {SubmitEvent} */ event) => {
+      event.preventDefault();
+      this.find();
+    };
+    const fields = FIELDS.map(({ name, label }) => h("label", null, h("span", null, label), this.inputs[name]));
+    const froms = h("datalist", { id: "froms" }, ["earliest", "1h ago", "10min ago", "-10"].map((value) => h("option", { value })));
+    main.append(
+      h("div", { class: "tools messages" }, h("h1", null, "Messages"), this.sender),
+      h("form", { id: "asked", class: "tools", onsubmit, oninput: () => this.label() }, fields, h("div", { class: "actions" }, this.submit, this.live), this.topics, froms),
+      h("div", { class: "found" }, this.status, this.exports),
+      this.list,
+      this.command,
+    );
+    this.label();
+    this.suggest();
+    this.find();
+  }
+
+  asked() {
+    const typed = FIELDS.map(({ name, keepsSpaces }) => [name, keepsSpaces ? this.inputs[name].value : this.inputs[name].value.trim()]);
+    return /** @type {Asked} */ (Object.fromEntries(typed));
+  }
+
+  /** @returns {boolean} */
+  isLive() {
+    return this.live.ariaPressed === "true";
+  }
+
+  /** A filter turns the look at the newest records into a search of all. */
+  label() {
+    const isSearch = isFiltered(this.asked());
+    this.submit.textContent = isSearch ? "Search" : "Show";
+    this.inputs.from.placeholder = isSearch ? "earliest" : "newest";
+  }
+
+  async suggest() {
+    const { topics } = await ask("topics", { find: this.inputs.topic.value, count: 20 }).catch(() => ({ topics: [] }));
+    show(this.topics, topics.map((/** @type {{ name: string }} */ known) => h("option", { value: known.name })));
+  }
+
+  pause() {
+    this.reading.abort();
+    this.live.ariaPressed = "false";
+  }
+
+  /** @param {Asked} asked */
+  begin(asked) {
+    this.pause();
+    this.reading = new AbortController();
+    history.replaceState(null, "", `#/messages?${new URLSearchParams(Object.entries(asked).filter(([, value]) => value !== ""))}`);
+    this.sender.replaceChildren(actionButton("Send a record", [["write", "topic", asked.topic]], () => openSend(asked.topic)));
+    return this.reading.signal;
+  }
+
+  /** A search or an export may have taken long, so only an idle look at the newest records is repeated unasked. */
+  showSent() {
+    const asked = this.asked();
+    const isExporting = this.exports.querySelector(":disabled") !== null;
+    if (!isFiltered(asked) && !asked.from && !this.isLive() && !isExporting) this.find();
+  }
+
+  find() {
+    const asked = this.asked();
+    if (!asked.topic) return;
+    const signal = this.begin(asked);
+    this.exports.replaceChildren(exporter(asked, signal));
+    show(this.command, consumeCommand(asked, asked.from || isFiltered(asked) ? [] : ["--tail", `${PAGE_RECORDS}`]));
+    if (isFiltered(asked)) search(asked, this, signal);
+    else this.page(asked, undefined, signal);
+  }
+
+  /**
+   * @param {Asked} asked
+   * @param {string | undefined} at where the page before it has ended
+   * @param {AbortSignal} signal
+   */
+  async page(asked, at, signal) {
+    show(this.status, "Reading…");
+    try {
+      const { records, next, notes } = await ask("records", { ...asked, at, count: PAGE_RECORDS }, { signal });
+      this.list.replaceChildren(...records.reverse().map(entry));
+      show(
+        this.status,
+        !asked.from && !at && !next && records.length === PAGE_RECORDS && "The newest ",
+        counted(records.length, "record"),
+        next && [" · ", h("button", { type: "button", onclick: () => this.page(asked, next, signal) }, "Read on")],
+        notes.map((/** @type {string} */ note) => ` · ${note}`),
+      );
+    } catch (error) {
+      if (signal.aborted) return;
+      this.list.replaceChildren();
+      show(this.status, failure(error));
+    }
+  }
+
+  tail() {
+    const asked = { ...this.asked(), from: "", until: "" };
+    if (!asked.topic) return;
+    const signal = this.begin(asked);
+    this.live.ariaPressed = "true";
+    this.exports.replaceChildren();
+    show(this.command, consumeCommand(asked, ["--follow"]));
+    show(this.status, "Waiting for new records…");
+    let count = 0;
+    const onLook = (/** @type {any} */ look) => {
+      count += look.records.length + look.skipped;
+      this.list.prepend(...look.records.reverse().map(entry));
+      while (this.list.childElementCount > SHOWN_MAX) this.list.lastElementChild?.remove();
+      show(this.status, `${number(count)} new records${look.skipped > 0 ? "; too many to show all" : ""}`);
+    };
+    signal.addEventListener("abort", follow("records", { ...asked, from: "latest" }, onLook, (why) => show(this.status, failure(why))));
+  }
 }
 
 /** @type {import("./main.js").Open} */
 export function openMessages(main, _, params) {
-  let stop = () => {};
-  const input = (/** @type {string} */ name, /** @type {import("./dom.js").Props} */ props) => h("input", { name, value: params.get(name), autocomplete: "off", spellcheck: "false", ...props });
-  const topic = input("topic", { required: true, list: "topics", placeholder: "orders" });
-  const partition = input("partition", { type: "number", min: 0, placeholder: "all" });
-  const from = input("from", { list: "froms", placeholder: "newest", title: "An offset, a time such as 2026-11-22T19:30, '1h ago', earliest, or -N for the last N" });
-  const key = input("key", { placeholder: "any" });
-  const header = input("header", { placeholder: "any" });
-  const contains = input("text", { placeholder: "any" });
-  const records = h("div", { id: "records" });
-  const status = h("p", { class: "quiet", role: "status" });
-  const where = h("div");
-  const live = h("button", { type: "button", onclick: () => (live.ariaPressed === "true" ? pause() : tail()) }, "Live");
-
-  const asked = () => ({ topic: topic.value.trim(), partition: partition.value, from: from.value, key: key.value, header: header.value, text: contains.value });
-  const pause = () => {
-    stop();
-    stop = () => {};
-    live.ariaPressed = "false";
-  };
-  const begin = () => {
-    pause();
-    const query = new URLSearchParams(Object.entries(asked()).filter(([, value]) => value !== ""));
-    history.replaceState(null, "", `#/messages?${query}`);
-    const place = from.value ? ["--from", from.value] : ["--tail", "50"];
-    show(where, command("consume", asked().topic, ...place, ...(partition.value ? ["--partition", partition.value] : []), "--format", "%D %p@%o %k=%v\\n"));
-  };
-  const tell = (/** @type {unknown} */ error) => show(status, h("span", { class: "problem" }, error instanceof Error ? error.message : String(error)));
-
-  const find = async (/** @type {string | undefined} */ at) => {
-    begin();
-    if (!topic.value.trim()) return;
-    status.textContent = "Reading…";
-    try {
-      const found = await ask("records", { ...asked(), at, count: 100 });
-      records.replaceChildren(...found.records.reverse().map(entry));
-      const next = found.next;
-      const isFiltered = key.value || header.value || contains.value;
-      show(
-        status,
-        counted(found.records.length, "record"),
-        isFiltered && ` of ${number(found.read)} read`,
-        next && " · ",
-        next && h("button", { type: "button", onclick: () => find(next) }, "Read on"),
-        found.notes.map((/** @type {string} */ note) => ` · ${note}`),
-      );
-    } catch (error) {
-      tell(error);
-    }
-  };
-  const tail = () => {
-    begin();
-    if (!topic.value.trim()) return;
-    live.ariaPressed = "true";
-    status.textContent = "Waiting for new records…";
-    let count = 0;
-    stop = follow(
-      "records",
-      { ...asked(), from: "latest" },
-      (look) => {
-        count += look.records.length + look.skipped;
-        records.prepend(...look.records.reverse().map(entry));
-        while (records.childElementCount > SHOWN_MAX) records.lastElementChild?.remove();
-        status.textContent = `${number(count)} new records${look.skipped > 0 ? "; too many to show all" : ""}`;
-      },
-      tell,
-    );
-  };
-  const suggest = async () => {
-    const { topics } = await ask("topics", { find: topic.value, count: 20 });
-    show(names, topics.map((/** @type {{ name: string }} */ known) => h("option", { value: known.name })));
-  };
-  const names = h("datalist", { id: "topics" });
-  topic.addEventListener("input", () => suggest().catch(() => {}));
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    find(undefined);
-  };
-  main.append(
-    h("h1", null, "Messages"),
-    h(
-      "form",
-      { class: "tools", onsubmit: submit },
-      field("Topic", topic),
-      field("Partition", partition),
-      field("From", from),
-      field("Key has", key),
-      field("Header has", header),
-      field("Text", contains),
-      h("button", { type: "submit" }, "Show"),
-      live,
-      names,
-      h("datalist", { id: "froms" }, ["earliest", "1h ago", "10min ago", "-10"].map((value) => h("option", { value }))),
-    ),
-    status,
-    records,
-    where,
-  );
-  if (about.may_write) main.append(sender(topic, tell));
-  suggest().catch(() => {});
-  find(undefined);
-  return () => stop();
-}
-
-/**
- * Sends a record, where the node lets the page do so.
- * @param {HTMLInputElement} topic
- * @param {(error: unknown) => void} tell
- */
-function sender(topic, tell) {
-  const key = h("input", { "aria-label": "Key", placeholder: "no key" });
-  const value = h("textarea", { "aria-label": "Value", rows: 3 });
-  const sent = h("span", { class: "quiet", role: "status" });
-  const send = async (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const record = { topic: topic.value.trim(), key: key.value || null, value: value.value };
-    try {
-      const at = await ask("records", {}, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(record) });
-      sent.textContent = `sent to ${at.partition}@${at.offset}`;
-    } catch (error) {
-      tell(error);
-    }
-  };
-  return h("form", { id: "send", class: "tools", onsubmit: send }, h("h2", null, "Send a record"), field("Key", key), field("Value", value), h("button", { type: "submit" }, "Send"), sent);
+  const view = new Messages(params);
+  view.mount(main);
+  return () => view.pause();
 }

@@ -7,7 +7,8 @@ import { h, visible } from "./dom.js";
 import { bytes, number, time } from "./format.js";
 import { begin, isNested, members } from "./json.js";
 import { ask } from "./live.js";
-import { schemaName } from "./schemas.js";
+import { recordActions } from "./record-actions.js";
+import { schemaName, subjectAddress } from "./schemas.js";
 
 /** So many entries of a JSON document are folded out at once. */
 const ENTRIES_MAX = 200;
@@ -84,7 +85,11 @@ function isJson(content) {
   }
 }
 
-const GUESS = "The bytes fit this schema, but it was not found in the topic's subject.";
+/** @param {{ candidates?: string[] }} schema */
+function whyGuess({ candidates }) {
+  if (candidates) return `The id means different schemas in ${candidates.join(" and ")}. The first was used.`;
+  return "The bytes fit this schema, but it was not found in the topic's subject.";
+}
 
 /**
  * A key or value: as its schema reads it, or else as it was sent.
@@ -95,7 +100,7 @@ export function text(record, part) {
   const json = record[`${part}_json`];
   if (json === undefined) return stored(record, part);
   const isGuess = record[`${part}_schema`].is_guess === true;
-  return h("span", null, isGuess && h("span", { class: "tag warn guess", title: GUESS }, "guess"), json);
+  return h("span", null, isGuess && h("span", { class: "tag warn guess", title: whyGuess(record[`${part}_schema`]) }, "guess"), json);
 }
 
 /**
@@ -129,8 +134,24 @@ export function line(record) {
 function schemaOf(record, part) {
   const [schema, reason] = [record[`${part}_schema`], record[`${part}_undecoded`]];
   if (reason !== undefined) return h("div", { class: "late" }, `The ${part} is shown as bytes: ${reason}`);
-  if (schema?.is_guess) return h("div", { class: "late" }, `The schema of the ${part} is a guess: ${schema.type}, ${schemaName(schema)}. ${GUESS} `, part === "key" && ["As sent: ", stored(record, part)]);
-  return schema !== undefined && h("div", null, h("span", { class: "quiet" }, `Schema of the ${part} `), `${schema.type}, ${schemaName(schema)}`);
+  if (schema === undefined) return null;
+  const name = linkedSchema(schema, schema.candidates?.[0] ?? `${record.topic}-${part}`);
+  if (schema.is_guess) return h("div", { class: "late" }, `The schema of the ${part} is a guess: `, name, `. ${whyGuess(schema)} `, part === "key" && ["As sent: ", stored(record, part)]);
+  return h("div", null, h("span", { class: "quiet" }, `Schema of the ${part} `), name);
+}
+
+/**
+ * A schema's name. The link to its subject follows once the registry has told it.
+ * @param {{ id?: number, guid?: string, type: string, message?: string }} schema
+ * @param {string} usual the subject that is most likely to have it
+ */
+function linkedSchema(schema, usual) {
+  const name = h("span", null, `${schema.type}, ${schemaName(schema)}`, schema.message && `, message ${schema.message}`);
+  ask("subject-of", { id: schema.id ?? schema.guid, usual }).then(
+    (found) => found && name.append(", ", h("a", { href: subjectAddress(found.subject, found.version) }, `${found.subject} version ${found.version}`)),
+    (error) => name.append(h("span", { class: "quiet" }, ` (its subject is unknown: ${error.message})`)),
+  );
+  return name;
 }
 
 /** @param {any} record */
@@ -157,8 +178,9 @@ function whole(record) {
 /**
  * All of a record, once somebody folds it out: an element to show, and what its `details` calls.
  * @param {any} record with the beginnings of its key and value
+ * @param {{ sendsAgain: boolean }} options a dead-letter record has its own way back
  */
-export function unfolding(record) {
+export function unfolding(record, options) {
   const content = h("div", { class: "whole" });
   const unfold = async (/** @type {Event} */ event) => {
     if (!(/** @type {HTMLDetailsElement} */ (event.currentTarget).open) || content.hasChildNodes()) return;
@@ -166,7 +188,7 @@ export function unfolding(record) {
     const isShort = record.value_bytes + record.key_bytes > 8000 || record.value_json_is_cut || record.key_json_is_cut;
     try {
       const all = isShort ? { ...(await ask("record", { topic, partition, offset })), headers } : record;
-      content.append(...whole(all).filter((part) => part instanceof Node));
+      content.append(...whole(all).filter((part) => part instanceof Node), ...recordActions(all, options));
     } catch (error) {
       content.append(h("p", { class: "problem" }, error instanceof Error ? error.message : String(error)));
     }
@@ -193,7 +215,7 @@ function transaction(record) {
 
 /** @param {any} record */
 export function entry(record) {
-  const { content, unfold } = unfolding(record);
+  const { content, unfold } = unfolding(record, { sendsAgain: true });
   return h(
     "details",
     { class: "record", ontoggle: unfold },

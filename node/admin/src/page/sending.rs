@@ -1,0 +1,150 @@
+//! Sending one record: a new one, in its topic's schemas, or a copy of one that is there.
+
+use super::records;
+use super::viewer::Viewer;
+use bytes::Bytes;
+use highwater_broker::runtime::clock::Clock;
+use highwater_client::{ConsumedRecord, Producer, ProducerOptions};
+use highwater_core::batch::Header;
+use highwater_core::client::producer::NewRecord;
+use highwater_core::ids::PartitionIndex;
+use highwater_core::security::{Operation, Resource};
+use highwater_core::sorted::SortedMap;
+use highwater_registry_client::{Deleted, Encoder, Encoders, Part, RegistryError};
+use highwater_report::CliError;
+use highwater_report::error::send_error_text;
+use serde::{Deserialize, Serialize};
+
+/// A record to send. The fields for schemas are named as the flags of `highwater produce`.
+#[derive(Debug, Deserialize)]
+pub(super) struct Sent {
+    topic: String,
+    partition: Option<i32>,
+    key: Option<String>,
+    value: Option<String>,
+    headers: Option<Headers>,
+    /// The value's subject; empty for none. Without it, the topic's usual subject is used if there is one.
+    schema: Option<String>,
+    schema_version: Option<i32>,
+    message: Option<String>,
+    key_schema: Option<String>,
+    key_schema_version: Option<i32>,
+    key_message: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "headers are an object of texts, or a list of pairs of name and value")]
+enum Headers {
+    /// These keep their order, and a name may stand twice.
+    Pairs(Vec<(String, String)>),
+    ByName(SortedMap<String, String>),
+}
+
+/// Where a record is now, and how it was written.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Receipt {
+    partition: i32,
+    offset: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
+}
+
+/// Sends a new record.
+pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliError> {
+    viewer.require(Operation::Write, Resource::topic(&sent.topic)).map_err(CliError::new)?;
+    let mut notes = Vec::new();
+    let encoders = Encoders {
+        key: encoder(viewer, &sent, Part::Key, &mut notes).await?,
+        value: encoder(viewer, &sent, Part::Value, &mut notes).await?,
+    };
+    let headers = match sent.headers {
+        None => Vec::new(),
+        Some(Headers::Pairs(pairs)) => pairs,
+        Some(Headers::ByName(values)) => values.into_iter().collect(),
+    };
+    let header = |(key, value): (String, String)| Header { key: key.into(), value: Some(value.into()) };
+    let record = encoders
+        .encode(NewRecord {
+            timestamp: Clock::wall(),
+            key: sent.key.map(Bytes::from),
+            value: sent.value.map(Bytes::from),
+            headers: headers.into_iter().map(header).collect(),
+        })
+        .map_err(CliError::usage)?;
+    let receipt = produce(viewer, &sent.topic, sent.partition, record).await?;
+    let [key_schema, schema] = [encoders.key, encoders.value].map(|encoder| Some(encoder?.name));
+    Ok(Receipt { schema, key_schema, notes, ..receipt })
+}
+
+/// Appends a record to its partition once more. Its bytes never leave the cluster, and only its time is new.
+pub(super) async fn again(
+    viewer: &Viewer,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<Receipt, CliError> {
+    viewer.require(Operation::Write, Resource::topic(topic)).map_err(CliError::new)?;
+    let ConsumedRecord { key, value, headers, .. } =
+        records::read_one(viewer, topic, partition, offset).await?;
+    produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
+}
+
+/// The schema of a key or value; `None` if it is sent as it was typed.
+async fn encoder(
+    viewer: &Viewer,
+    sent: &Sent,
+    part: Part,
+    notes: &mut Vec<String>,
+) -> Result<Option<Encoder>, CliError> {
+    let (content, chosen, version, message) = match part {
+        Part::Key => (&sent.key, &sent.key_schema, sent.key_schema_version, &sent.key_message),
+        Part::Value => (&sent.value, &sent.schema, sent.schema_version, &sent.message),
+    };
+    let subject = chosen.clone().unwrap_or_else(|| part.subject(&sent.topic));
+    if content.is_none() || subject.is_empty() {
+        return Ok(None);
+    }
+    let schemas = viewer.schemas().map_err(CliError::new)?;
+    let latest = if viewer.shows_subject(&subject) {
+        schemas.registry.version(&subject, None, Deleted::Hidden).await
+    } else {
+        Err(RegistryError::Refused { status: 403, code: 403, message: "you may not read it".to_owned() })
+    };
+    let part = part.name();
+    match latest {
+        Ok(_) => {
+            let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await;
+            encoder.map(Some)
+        }
+        Err(error) if chosen.is_some() => Err(CliError::new(format!("subject {subject}: {error}"))),
+        Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
+        // Whoever may write to the topic may do so with any client.
+        Err(error) if !error.concerns_all_calls() => {
+            notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
+            Ok(None)
+        }
+        Err(error) => Err(CliError::new(format!(
+            "the record was not sent, as its {part} may need a schema: {error}. Try again, or choose to send it without one"
+        ))),
+    }
+}
+
+async fn produce(
+    viewer: &Viewer,
+    topic: &str,
+    partition: Option<i32>,
+    record: NewRecord,
+) -> Result<Receipt, CliError> {
+    let producer = Producer::new(viewer.client().map_err(CliError::new)?, ProducerOptions::default()).await;
+    let producer = producer.map_err(|error| CliError::call("the record was not sent", &error))?;
+    let sending =
+        async { producer.send(topic, partition.map(PartitionIndex), record).await?.delivered().await };
+    let at = sending
+        .await
+        .map_err(|error| CliError::new(format!("the record was not sent: {}", send_error_text(&error))))?;
+    Ok(Receipt { partition: at.partition.0, offset: at.offset.0, ..Receipt::default() })
+}

@@ -1,0 +1,112 @@
+//! The batches of one partition, still compressed. A consumer would unpack all of a fetch at once, however much that is.
+
+use crate::CliError;
+use crate::client::Client;
+use crate::error::error_text;
+use crate::offsets::{self, Place};
+use bytes::Bytes;
+use highwater_client::ClientError;
+use highwater_core::batch::whole_batches;
+use highwater_core::client::producer::Lane;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// One fetch reads so much, or one batch if that is larger. A producer's request may wait behind it in the broker.
+const FETCH_BYTES_MAX: i32 = 256 << 10;
+/// How long a broker may wait for its object store before it answers.
+const FETCH_WAIT_MS: i32 = 500;
+/// How long a partition may give nothing. That is enough for another leader to take over.
+const PATIENCE: Duration = Duration::from_secs(20);
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// What a partition has at an offset.
+pub(super) enum Fetched {
+    /// At least one of them ends behind the offset.
+    Batches(Bytes),
+    /// No records can be read before the offset `next`.
+    Missing { next: i64, why: &'static str },
+    /// The partition gives nothing, for this reason.
+    Unavailable(String),
+}
+
+/// Waits out what may pass. An error concerns the whole topic.
+pub(super) async fn fetch(client: &Client, lane: &Lane, offset: i64) -> Result<Fetched, CliError> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let why = match attempt(client, lane, offset).await {
+            Ok(Fetched::Unavailable(why)) => why,
+            Ok(fetched) => return Ok(fetched),
+            Err(error) if error.is_retriable() && !is_deleted(&error) => {
+                client.forget(&lane.topic);
+                error_text(&error)
+            }
+            Err(error) => return Err(CliError::call(format!("topic {} cannot be read", lane.topic), &error)),
+        };
+        if Instant::now() >= deadline {
+            return Ok(Fetched::Unavailable(why));
+        }
+        sleep(AGAIN_AFTER).await;
+    }
+}
+
+/// The topic was there when the search began.
+const fn is_deleted(error: &ClientError) -> bool {
+    matches!(error, ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _))
+}
+
+async fn attempt(client: &Client, lane: &Lane, offset: i64) -> Result<Fetched, ClientError> {
+    let data = ask_leader(client, lane, offset).await?;
+    let batches = data.records.unwrap_or_default();
+    let advances = whole_batches(batches.clone()).any(|(header, _)| header.next_offset().0 > offset);
+    match data.error_code {
+        ErrorCode::None if advances => Ok(Fetched::Batches(batches)),
+        ErrorCode::None => {
+            Ok(Fetched::Unavailable(format!("its leader gives no records from offset {offset} on")))
+        }
+        ErrorCode::KafkaStorageError => {
+            Ok(Fetched::Unavailable("its broker's object store or disk fails".to_owned()))
+        }
+        ErrorCode::CorruptMessage if data.readable_from > offset => {
+            Ok(Fetched::Missing { next: data.readable_from, why: "a disk has damaged them" })
+        }
+        ErrorCode::OffsetOutOfRange => Ok(out_of_range(client, lane, offset).await),
+        code => Err(ClientError::kafka(code)),
+    }
+}
+
+async fn out_of_range(client: &Client, lane: &Lane, offset: i64) -> Fetched {
+    let starts = offsets::list(client, &[Place::new(&lane.topic, lane.partition.0)], offsets::EARLIEST).await;
+    match starts.map(|starts| starts.into_values().next()) {
+        Ok(Some(start)) if start > offset => {
+            Fetched::Missing { next: start, why: "they were deleted meanwhile" }
+        }
+        Ok(_) => Fetched::Unavailable(format!("its log now ends before offset {offset}")),
+        Err(error) => Fetched::Unavailable(error.to_string()),
+    }
+}
+
+async fn ask_leader(client: &Client, lane: &Lane, offset: i64) -> Result<PartitionData, ClientError> {
+    let topic = client.topic(&lane.topic).await?;
+    let (leader, epoch) = topic.leader(lane.partition)?;
+    let partitions = vec![FetchPartition {
+        partition: lane.partition.0,
+        current_leader_epoch: epoch.0,
+        fetch_offset: offset,
+        partition_max_bytes: FETCH_BYTES_MAX,
+        ..Default::default()
+    }];
+    let request = FetchRequest {
+        max_wait_ms: FETCH_WAIT_MS,
+        min_bytes: 1,
+        topics: vec![FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions }],
+        ..Default::default()
+    };
+    let answer = client.send_to(leader, &request).await?;
+    if answer.error_code.is_error() {
+        return Err(ClientError::kafka(answer.error_code));
+    }
+    let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    data.ok_or_else(|| ClientError::kafka(ErrorCode::UnknownTopicOrPartition))
+}

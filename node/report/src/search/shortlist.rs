@@ -1,0 +1,79 @@
+//! The hits that are shown: the newest or the oldest of however many there are.
+
+use super::{Order, weight};
+use bytes::Bytes;
+use highwater_client::ConsumedRecord;
+
+/// Of long records fewer are kept, but at least one.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The lower, the more wanted.
+type Rank = [i64; 3];
+
+/// The first hits in an [`Order`], by their timestamps.
+#[derive(Debug)]
+pub struct Shortlist {
+    order: Order,
+    count_max: usize,
+    entries: Vec<Entry>,
+    /// The best rank that was dropped. Nothing behind it gets in, so that the list has no holes.
+    cut: Option<Rank>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    rank: Rank,
+    record: ConsumedRecord,
+    shares_batch: bool,
+}
+
+impl Shortlist {
+    /// An empty list.
+    pub const fn new(order: Order, count_max: usize) -> Self {
+        Self { order, count_max, entries: Vec::new(), cut: None }
+    }
+
+    /// The most wanted first.
+    pub fn records(&self) -> Vec<&ConsumedRecord> {
+        self.entries.iter().map(|entry| &entry.record).collect()
+    }
+
+    /// Keeps those of the hits that belong in the list.
+    pub fn offer(&mut self, hits: Vec<ConsumedRecord>) {
+        let before = self.entries.len();
+        for record in hits {
+            let age = [record.timestamp.0, record.lane.partition.0.into(), record.offset.0];
+            let rank = if self.order == Order::NewestFirst { age.map(i64::saturating_neg) } else { age };
+            if self.cut.is_none_or(|cut| rank < cut) {
+                self.entries.push(Entry { rank, record, shares_batch: true });
+            }
+        }
+        if self.entries.len() == before {
+            return;
+        }
+        self.entries.sort_by_key(|entry| entry.rank);
+        let mut bytes = 0;
+        let fitting = self.entries.iter().take(self.count_max).take_while(|entry| {
+            let has_room = bytes < BYTES_MAX;
+            bytes += weight(&entry.record);
+            has_room
+        });
+        let kept = fitting.count();
+        self.cut = self.entries.get(kept).map(|entry| entry.rank).or(self.cut);
+        self.entries.truncate(kept);
+        self.entries.iter_mut().filter(|entry| entry.shares_batch).for_each(Entry::detach);
+    }
+}
+
+impl Entry {
+    /// Copies the record's bytes, which would keep all of their batch in memory.
+    fn detach(&mut self) {
+        let ConsumedRecord { key, value, headers, .. } = &mut self.record;
+        let of_headers =
+            headers.iter_mut().flat_map(|header| header.value.iter_mut().chain([&mut header.key]));
+        for bytes in key.iter_mut().chain(value).chain(of_headers) {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        self.shares_batch = false;
+    }
+}
