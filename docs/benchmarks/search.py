@@ -1,0 +1,172 @@
+#!/usr/bin/env python3
+"""Measures the web UI's search: its speed beside `consume`, its memory, and what it does to a producer's latency.
+
+    docs/benchmarks/search.py --highwater target/release/highwater --megabytes 5000
+
+It prints a table, and exits with 1 if a figure misses its mark. The directory needs room for the records.
+"""
+
+import argparse
+import json
+import os
+import random
+import statistics
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+from brokers import Broker, free_ports, running
+
+TOPIC = "orders"
+PARTITIONS = 6
+# Each has one hit, the oldest record. The last one has to parse every record.
+SEARCHES = [("text", "atlantis"), ("where", "customer.city=Atlantis"), ("where", "total>1000")]
+LATENCY_ROUNDS = 3
+SPEED_RATIO_MIN = 0.5
+P99_RATIO_MAX = 2
+GROWTH_MB_MAX = 64
+
+
+@dataclass(frozen=True)
+class Node:
+    program: str
+    broker: Broker
+    admin_port: int
+
+    def command(self, *words: str) -> list[str]:
+        return [self.program, *words, f"--bootstrap={self.broker.address}"]
+
+    def memory_mb(self) -> float:
+        return self.broker.counted("status", "RssAnon") / 1000
+
+    def search(self, name: str, sought: str) -> Iterator[dict[str, Any]]:
+        with closing(HTTPConnection("127.0.0.1", self.admin_port, timeout=60)) as connection:
+            connection.request("GET", "/api/search?" + urlencode({"topic": TOPIC, name: sought}))
+            answer = connection.getresponse()
+            if answer.status != 200:
+                raise SystemExit(f"the search is refused: {answer.read().decode()}")
+            yield from map(json.loads, answer)
+
+
+def order(city: str, total: int, size: int) -> bytes:
+    fields = {"id": random.getrandbits(48), "customer": {"name": "Ada", "city": city}, "total": total, "note": ""}
+    room = max(size - len(json.dumps(fields)), 0)
+    fields["note"] = "".join(random.choices("ABCDabcdefghijklmnopqrstuvwxyz    ", k=room))
+    return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
+
+
+def fill(node: Node, megabytes: int, size: int) -> int:
+    """Writes the topic, and returns the number of its records."""
+    subprocess.run(
+        node.command("topic", "create", TOPIC, f"--partitions={PARTITIONS}"), check=True, capture_output=True
+    )
+    cities = ["Paris", "Lagos", "Lima", "Osaka", "Z\u00fcrich"]
+    orders = [order(random.choice(cities), random.randrange(1000), size) for _ in range(1_000_000 // size)]
+    megabyte = b"".join(orders)
+    with subprocess.Popen(node.command("produce", TOPIC), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as producer:
+        assert producer.stdin is not None
+        producer.stdin.write(order("Atlantis", 1001, size))
+        for _ in range(megabytes):
+            producer.stdin.write(megabyte)
+    if producer.returncode != 0:
+        raise SystemExit("the topic was not filled")
+    os.sync()
+    return 1 + megabytes * len(orders)
+
+
+def consume_seconds(node: Node) -> float:
+    began = time.monotonic()
+    subprocess.run(node.command("consume", TOPIC), check=True, stdout=subprocess.DEVNULL)
+    return time.monotonic() - began
+
+
+def timed_search(node: Node, name: str, sought: str, records: int) -> tuple[float, float]:
+    """Its seconds, and the most memory that the node had meanwhile."""
+    began, peak_mb = time.monotonic(), 0.0
+    for line in node.search(name, sought):
+        peak_mb = max(peak_mb, node.memory_mb())
+    if (line["state"], line["read"], line["hits"]) != ("complete", records, 1):
+        raise SystemExit(f"the search for {sought} in {records} records ends with {line}")
+    return time.monotonic() - began, peak_mb
+
+
+def p99_us(node: Node, seconds: int) -> float:
+    """Of a producer that sends one record at a time."""
+    command = node.command("bench", "--row=produce-1", "--rounds=1", f"--seconds={seconds}", "--json")
+    report = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
+    return float(report["rows"][0]["medians"][0]["p99_us"])
+
+
+def p99_us_beside_search(node: Node, seconds: int) -> float:
+    done = threading.Event()
+
+    def search_until_done() -> None:
+        while True:
+            for _ in node.search(*SEARCHES[0]):
+                if done.is_set():
+                    return
+
+    with ThreadPoolExecutor(1) as pool:
+        searching = pool.submit(search_until_done)
+        try:
+            return p99_us(node, seconds)
+        finally:
+            done.set()
+            searching.result()
+
+
+def measure(node: Node, args: argparse.Namespace) -> Iterator[tuple[str, str, bool]]:
+    """What was measured, the figure, and whether it meets its mark."""
+    records = fill(node, args.megabytes, args.record_bytes)
+    before_mb = node.memory_mb()
+    searches = [timed_search(node, name, sought, records) for name, sought in SEARCHES]
+    consumed = consume_seconds(node)
+    yield "`consume` into /dev/null", f"{args.megabytes / consumed:.0f} MB/s", True
+    for (name, sought), (seconds, _) in zip(SEARCHES, searches, strict=True):
+        figure = f"{args.megabytes / seconds:.0f} MB/s, {consumed / seconds:.2f} of `consume`"
+        yield f"search, {name} `{sought}`", figure, consumed / seconds >= SPEED_RATIO_MIN
+    peak_mb = max(peak for _, peak in searches)
+    yield (
+        "the node's memory",
+        f"{before_mb:.0f} MB before, {peak_mb:.0f} MB at most",
+        peak_mb - before_mb <= GROWTH_MB_MAX,
+    )
+    rounds = [(p99_us(node, args.seconds), p99_us_beside_search(node, args.seconds)) for _ in range(LATENCY_ROUNDS)]
+    alone, beside = (statistics.median(column) for column in zip(*rounds, strict=True))
+    yield "a producer's p99", f"{alone:.0f} us alone, {beside:.0f} us beside a search", beside <= P99_RATIO_MAX * alone
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--highwater", default="target/release/highwater", help="the program")
+    parser.add_argument("--megabytes", type=int, default=5000, help="the size of the topic")
+    parser.add_argument("--record-bytes", type=int, default=1000, help="the size of a record")
+    parser.add_argument("--seconds", type=int, default=3, help="how long each round of the producer takes")
+    parser.add_argument("--dir", default=".", help="where the node writes; nothing stays there")
+    args = parser.parse_args()
+    random.seed(1)
+    port, admin_port = free_ports(2)
+    has_missed = False
+    with tempfile.TemporaryDirectory(dir=args.dir) as work, running("Highwater") as broker:
+        broker.address = f"127.0.0.1:{port}"
+        flags = [f"--listen={broker.address}", f"--admin=127.0.0.1:{admin_port}", f"--data-dir={work}/data"]
+        broker.launch([args.highwater, "serve", *flags], Path(work) / "log")
+        broker.wait_for([port])
+        print("| what | figure |\n| --- | --- |")
+        for what, figure, is_met in measure(Node(args.highwater, broker, admin_port), args):
+            print(f"| {what} | {figure}{'' if is_met else ' (misses its mark)'} |", flush=True)
+            has_missed |= not is_met
+    raise SystemExit(int(has_missed))
+
+
+if __name__ == "__main__":
+    main()
