@@ -146,6 +146,11 @@ fn moves_and_deletes_a_group(desk: &mut Desk) {
 
     desk.press("Delete");
     desk.confirm("1 partition of topic orders", group);
+    desk.run(&format!("group reset-offsets {group} --topic orders --to-latest --execute"), "").ok();
+    desk.press("Delete group");
+    desk.is_held_back("have changed");
+    desk.press("Check again");
+    desk.confirm("2 partitions of topic orders", group);
     desk.submit("group delete");
     desk.run(&offsets, "").tells(1, &["has committed nothing"]);
 }
@@ -182,6 +187,13 @@ fn empties_and_deletes_the_topic(desk: &mut Desk) {
     assert_eq!(desk.orders()["partitions"][0]["log_start_offset"], 3);
     desk.press("Delete");
     desk.confirm("has none now", "orders");
+    desk.run("topic delete orders", "").ok();
+    desk.run("topic create orders", "").ok();
+    desk.run("produce orders", "new").ok();
+    desk.press("Delete topic");
+    desk.is_held_back("created again");
+    desk.press("Check again");
+    desk.confirm("1 record in", "orders");
     desk.submit("topic delete orders");
     assert!(!desk.run("topic list", "").ok().contains("orders"));
 }

@@ -1,6 +1,6 @@
 //! `highwater group reset-offsets` and `delete` in the web UI.
 
-use super::{Action, Order, Outcome, client, unless_failed};
+use super::{Action, Basis, Order, Outcome, client, unless_failed};
 use crate::page::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
@@ -51,6 +51,10 @@ impl ResetOffsets {
 }
 
 impl Action for ResetOffsets {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Group(&self.group))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         let scope = self.topic.as_deref().map(Scope::parse).transpose().map_err(CliError::usage)?;
         let wanted = Move {
@@ -97,6 +101,10 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Group(&self.group))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         let group = &self.group;
         order.check_loss(group)?;
@@ -106,6 +114,9 @@ impl Action for Delete {
             return Ok(Outcome::of(format!("group {group} deleted")));
         }
         let standing = Standing::of(&cluster, group).await?;
+        if standing.kind.is_none() {
+            return Err(CliError::new(format!("there is no group {group}")));
+        }
         if standing.has_members() {
             return Err(CliError::new(format!("group {group} has members: stop its consumers first")));
         }

@@ -3,6 +3,7 @@
 //!
 //! A request is a preview unless it says `execute`. One that destroys data must also repeat the name of its topic or group.
 
+mod basis;
 mod groups;
 mod schemas;
 mod topics;
@@ -13,6 +14,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use basis::Basis;
 use highwater_report::CliError;
 use highwater_report::access::{self, User};
 use highwater_report::client::Client;
@@ -38,6 +40,11 @@ pub(super) fn routes() -> Router<Admin> {
 
 /// The fields of one form.
 trait Action {
+    /// What must still be as in the preview.
+    fn basis(&self) -> Option<Basis<'_>> {
+        None
+    }
+
     /// Does it, or tells what it would do.
     fn run(self, viewer: &Viewer, order: &Order) -> impl Future<Output = Result<Outcome, CliError>> + Send;
 }
@@ -50,6 +57,17 @@ struct Asked<A> {
     action: A,
 }
 
+impl<A: Action> Asked<A> {
+    async fn run(self, viewer: &Viewer) -> Result<Outcome, CliError> {
+        let Self { order, action } = self;
+        let basis = match action.basis() {
+            Some(basis) => basis.check(&client(viewer)?, order.basis.as_deref()).await?,
+            None => None,
+        };
+        Ok(Outcome { basis, ..action.run(viewer, &order).await? })
+    }
+}
+
 /// How far somebody wants to go.
 #[derive(Deserialize)]
 struct Order {
@@ -57,6 +75,8 @@ struct Order {
     execute: bool,
     /// The name as the person has typed it.
     confirm: Option<String>,
+    /// That of the preview, if there was one.
+    basis: Option<String>,
 }
 
 impl Order {
@@ -78,6 +98,8 @@ struct Outcome {
     warnings: Vec<String>,
     /// Where a group goes.
     moves: Vec<ResetPartition>,
+    /// To be sent back with `execute`.
+    basis: Option<String>,
 }
 
 impl Outcome {
@@ -88,7 +110,7 @@ impl Outcome {
 
 async fn act<A: Action>(Acting(viewer): Acting, asked: Result<Json<Asked<A>>, JsonRejection>) -> Response {
     match asked {
-        Ok(Json(Asked { order, action })) => told(action.run(&viewer, &order).await),
+        Ok(Json(asked)) => told(asked.run(&viewer).await),
         Err(rejection) => super::refused(rejection.status(), &rejection.body_text()),
     }
 }

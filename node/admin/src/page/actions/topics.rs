@@ -1,6 +1,6 @@
 //! `highwater topic create`, `alter`, `trim` and `delete` in the web UI.
 
-use super::{Action, Order, Outcome, client, told, unless_failed};
+use super::{Action, Basis, Order, Outcome, client, told, unless_failed};
 use crate::page::{Looking, Named, Viewer};
 use axum::extract::Query;
 use axum::response::Response;
@@ -55,6 +55,10 @@ pub(super) struct Alter {
 }
 
 impl Action for Alter {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Topic(&self.topic))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         let cluster = client(viewer)?;
         // An ACL may deny reading the settings to somebody who may change them.
@@ -111,6 +115,10 @@ pub(super) struct AddPartitions {
 }
 
 impl Action for AddPartitions {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Topic(&self.topic))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         let Self { topic, partitions } = self;
         add_partitions(&client(viewer)?, &topic, partitions, !order.execute).await?;
@@ -130,6 +138,10 @@ pub(super) struct Empty {
 }
 
 impl Action for Empty {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Topic(&self.topic))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         order.check_loss(&self.topic)?;
         let trimmed = trim(&client(viewer)?, &whole(&self.topic), Before::End, order.execute).await?;
@@ -147,6 +159,10 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
+    fn basis(&self) -> Option<Basis<'_>> {
+        Some(Basis::Topic(&self.topic))
+    }
+
     async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
         let topic = &self.topic;
         order.check_loss(topic)?;

@@ -10,7 +10,7 @@ import { number } from "./format.js";
 import { ask, post } from "./live.js";
 import { problem, prose, table } from "./parts.js";
 
-/** A preview is asked for when typing has paused so long. */
+/** The pause in typing after which a preview is asked for. */
 const PAUSE_MS = 250;
 const NOTICE_MS = 8000;
 
@@ -250,7 +250,7 @@ class ActionForm {
       if (why) throw new Error(why);
       const outcome = request && (await post(`actions/${this.action.route}`, request));
       if (turn !== this.turn) return;
-      this.previewed = request && { request, hasLoss: outcome.losses.length > 0 };
+      this.previewed = request && { request: { ...request, basis: outcome.basis }, hasLoss: outcome.losses.length > 0 };
       show(this.preview, outcome && previewOf(outcome));
     } catch (error) {
       if (turn !== this.turn) return;
@@ -274,6 +274,7 @@ class ActionForm {
       // `fetch` fails so if no answer comes.
       const why = error instanceof TypeError ? "The node has not answered, so this may or may not have happened." : error;
       this.previewed = null;
+      this.typed.value = "";
       this.fail(why);
       this.setWorking(false);
       if (!this.dialog.open) modal(this.action.title, problem(why), h("p", { class: "actions" }, closeButton("Close")));
