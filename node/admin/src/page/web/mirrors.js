@@ -7,7 +7,7 @@ import { command } from "./command.js";
 import { h, show } from "./dom.js";
 import { counted, duration, known, number, time } from "./format.js";
 import { follow } from "./live.js";
-import { figure, table } from "./parts.js";
+import { figure, problem, table } from "./parts.js";
 
 /** @type {Record<string, string>} */
 const KINDS = { copying: "good", promoted: "good", stopped: "bad", waiting: "bad", unknown: "warn", paused: "warn" };
@@ -99,5 +99,5 @@ function render({ mirrors }) {
 export function openMirrors(main) {
   const content = h("div");
   main.append(h("div", { class: "tools" }, h("h1", null, "Mirrors")), content, command("mirror", "status"));
-  return follow("mirrors", {}, (look) => show(content, render(look)), (why) => show(content, h("p", { class: "problem" }, why)));
+  return follow("mirrors", {}, (look) => show(content, render(look)), (why) => show(content, problem(why)));
 }

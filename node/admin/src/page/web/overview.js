@@ -155,7 +155,7 @@ function render(look, doorTable) {
       { id: "late" },
       h("h2", null, "Consumer lag"),
       isStale(look) && h("p", { class: "quiet" }, "As the node last heard of them; it may not know how they are now."),
-      look.late_groups.length === 0 ? h("p", { class: "quiet" }, "No group with members has lag.") : h("ul", { class: "plain" }, look.late_groups.map(late)),
+      look.late_groups.length === 0 ? h("p", { class: "quiet" }, look.has_groups_look ? "No group with members has lag." : "The brokers have not listed their groups yet.") : h("ul", { class: "plain" }, look.late_groups.map(late)),
       otherGroups(look),
       command("group", "list"),
     ),
