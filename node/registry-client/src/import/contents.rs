@@ -301,7 +301,7 @@ async fn read_subject(
             Some(remembered)
                 if remembered.id == version.id && remembered.definition == version.definition =>
             {
-                is_known_confirmed = true
+                is_known_confirmed = true;
             }
             Some(_) => known = None,
             None => {}

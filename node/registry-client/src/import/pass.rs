@@ -306,7 +306,7 @@ impl<'a> Pass<'a> {
                 }
                 Err(error) if error.concerns_all_calls() => return Err(error),
                 Err(error) => {
-                    self.fail(&context, format!("the ids up to {theirs} cannot be kept free: {error}"))
+                    self.fail(&context, format!("the ids up to {theirs} cannot be kept free: {error}"));
                 }
             }
         }

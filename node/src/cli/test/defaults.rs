@@ -61,7 +61,7 @@ fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Resu
         "beyond-client-limits" => args.beyond_client_limits |= switch(value)?,
         "tls" => args.tls |= switch(value)?,
         "login" | "credentials" => {
-            args.login = args.login.take().or(Some(secured::account(&scalar(value)?)?))
+            args.login = args.login.take().or(Some(secured::account(&scalar(value)?)?));
         }
         "timeline" => args.timeline |= switch(value)?,
         "topic" | "topics" => prepend(&mut args.topics, &list(value, Some(':'))?, values::topic)?,
