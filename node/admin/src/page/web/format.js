@@ -82,3 +82,19 @@ export function time(ms) {
   const isToday = date.toDateString() === new Date().toDateString();
   return isToday ? clock : `${date.toLocaleDateString("sv-SE")} ${clock}`;
 }
+
+export const TIME_HINT = "Such as 1h ago, 19:30 or 2026-11-22 19:30, on this computer's clock unless you add a zone.";
+
+/**
+ * Reads a time as {@link time} writes it, and gives it a zone: the node and the commands would take it for UTC. Other text stays.
+ * @param {string} text
+ */
+export function zoned(text) {
+  const [, day, clock] = /^(\d{4}-\d\d-\d\d)?[T ]*(\d\d?(?::\d\d){1,2}(?:[.,]\d+)?|(?<=[T ])\d\d)?$/i.exec(text.trim()) ?? [];
+  if (!day && !clock) return text;
+  const meant = day ?? new Date().toLocaleDateString("sv-SE");
+  const [hours, minutes = "00", seconds = "00"] = (clock ?? "00").replace(",", ".").split(":");
+  const date = new Date(`${meant}T${hours.padStart(2, "0")}:${minutes}:${seconds}`);
+  // Browsers make March of February 30. The node refuses it.
+  return date.toLocaleDateString("sv-SE") === meant ? date.toISOString() : text;
+}

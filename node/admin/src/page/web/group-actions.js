@@ -6,6 +6,7 @@
 import { actionButton, field, goTo, input, openAction, select } from "./action.js";
 import { commandOn } from "./command.js";
 import { h, show } from "./dom.js";
+import { TIME_HINT, zoned } from "./format.js";
 
 /**
  * By the command's flag. Those that take a value have a label and a hint for it.
@@ -14,7 +15,7 @@ import { h, show } from "./dom.js";
 const DESTINATIONS = {
   "to-earliest": { text: "to the first record" },
   "to-latest": { text: "to the end" },
-  "to-datetime": { text: "to a time", label: "Time", hint: "Such as 1h ago or 2026-11-22T19:30Z. Without a zone, it is UTC." },
+  "to-datetime": { text: "to a time", label: "Time", hint: TIME_HINT },
   "to-offset": { text: "to an offset", label: "Offset" },
   "shift-by": { text: "by some records", label: "Records", hint: "-100 moves back by 100 in each partition." },
 };
@@ -40,14 +41,15 @@ function resetOffsets(group, topics) {
     show(hint, chosen.hint);
   };
   const scope = () => topic.value.replace(/\s/g, "");
+  const given = () => zoned(value.value.trim());
   const lacksValue = () => !valueField.hidden && value.value.trim() === "";
-  const flags = () => [...(scope() === "" ? ["--all-topics"] : ["--topic", scope()]), `--${to.value}`, ...(valueField.hidden ? [] : [value.value.trim()]), "--execute"];
+  const flags = () => [...(scope() === "" ? ["--all-topics"] : ["--topic", scope()]), `--${to.value}`, ...(valueField.hidden ? [] : [given()]), "--execute"];
   openAction({
     title: `Reset the offsets of ${group}`,
     verb: "Reset offsets",
     route: "reset-offsets",
     fields: [h("div", { class: "pair" }, field("Move", to), field("Topic", topic, "TOPIC:0,2 for some partitions")), known, valueField],
-    request: () => (lacksValue() ? null : { group, topic: scope() || null, to: to.value, value: value.value }),
+    request: () => (lacksValue() ? null : { group, topic: scope() || null, to: to.value, value: given() }),
     command: () => commandOn("group reset-offsets", [group], flags()),
   });
 }
