@@ -55,6 +55,15 @@ pub struct TrimmedPartition {
 
 /// Finds what the topic would lose, and with `execute` deletes that.
 pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool) -> Result<Trim, CliError> {
+    let metadata = cluster.refresh(Some(&[&scope.topic])).await;
+    let metadata = metadata.map_err(|error| CliError::of_topic(&scope.topic, &error))?;
+    if metadata.topics.iter().any(|topic| topic.is_internal) {
+        return Err(CliError::new(format!(
+            "topic {} holds the cluster's own state, and is never trimmed\n  `highwater group delete` and \
+             `highwater schema delete` remove groups and schemas",
+            scope.topic
+        )));
+    }
     let mut trim = Trim::plan(cluster, scope, before).await?;
     // Who may not read the settings may still trim: then the brokers decide.
     let settings = settings::describe(cluster, &scope.topic).await.unwrap_or_default();
@@ -155,7 +164,10 @@ impl Trim {
                 cluster.send_to(leader, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS }).await?;
             let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
             if let Some(refused) = results.find(|result| result.error_code.is_error()) {
-                return Err(ClientError::kafka(refused.error_code));
+                let is_policy = refused.error_code == ErrorCode::PolicyViolation;
+                let why =
+                    "its cleanup.policy lacks delete, or a mirror writes it until `highwater mirror promote`";
+                return Err(ClientError::Kafka(refused.error_code, is_policy.then(|| why.to_owned())));
             }
         }
         Ok(())

@@ -136,6 +136,10 @@ fn moves_and_deletes_a_group(desk: &mut Desk) {
     let offsets = format!("group reset-offsets {group} --all-topics --to-current --export");
     desk.open(&format!("group/{group}"), group);
     desk.press("Reset offsets");
+    desk.browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Europe/Berlin" }));
+    desk.fill("to", "to-datetime");
+    desk.fill("value", "2100-07-01 2:32");
+    desk.sees(".preview", "no record from 2100-07-01T00:32");
     desk.fill("to", "shift-by");
     desk.fill("value", "-2");
     desk.sees(".preview", &format!("{group} would read 2 records again"));
@@ -206,6 +210,12 @@ fn an_open_cluster_is_changed_only_with_admin_write() {
     does_everything(&mut desk);
     desk.open("access", "Users");
     desk.sees("#acls", "ACLs are off");
+    desk.open("topic/__consumer_offsets", "__consumer_offsets");
+    desk.press("Delete");
+    desk.is_held_back("the offsets of all consumer groups");
+    for topic in ["__consumer_offsets", "__schemas"] {
+        desk.run(&format!("topic trim {topic} --all"), "").tells(1, &["never trimmed"]);
+    }
 
     desk.broker = Broker::start();
     desk.open("topics", "Topics");

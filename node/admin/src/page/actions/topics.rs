@@ -75,6 +75,7 @@ impl Action for Alter {
             changes.push(value.as_ref().map_or_else(|| unset(name), |value| set(name, value)));
         }
         if !outcome.losses.is_empty() {
+            outcome.losses.extend(state_in(viewer, &self.topic));
             order.check_loss(&self.topic)?;
         }
         alter_one(&cluster, (TOPIC, &self.topic), changes, !order.execute).await?;
@@ -148,6 +149,12 @@ impl Action for Empty {
         if order.execute {
             return Ok(Outcome::of(format!("deleted {}", trimmed.loss())));
         }
+        let image = viewer.node().map_err(CliError::new)?.image();
+        if image.topic(&self.topic).is_some_and(|topic| image.mirrors().role_of(topic.id).is_some()) {
+            return Err(CliError::new(
+                "a mirror writes this topic, so it cannot be emptied before `highwater mirror promote`",
+            ));
+        }
         let text = "the topic keeps its partitions and settings, and its offsets go on counting";
         Ok(Outcome { losses: vec![all_records(&trimmed)], ..Outcome::of(text.to_owned()) })
     }
@@ -176,9 +183,23 @@ impl Action for Delete {
             Ok(plan) => all_records(&plan),
             Err(why) => format!("all records of topic {topic}, which cannot be counted: {why}"),
         };
-        let losses = vec![records, "its settings, and every group's offsets in it".to_owned()];
+        let mut losses = Vec::from_iter(state_in(viewer, topic));
+        losses.extend([records, "its settings, and every group's offsets in it".to_owned()]);
         Ok(Outcome { losses, ..Outcome::default() })
     }
+}
+
+/// What the records of one of the cluster's own topics stand for.
+fn state_in(viewer: &Viewer, name: &str) -> Option<String> {
+    let is_internal = viewer.shows_topic(name) && viewer.node().ok()?.image().topic(name)?.is_internal();
+    let state = match name {
+        "__consumer_offsets" => "the offsets of all consumer groups in all topics",
+        "__share_group_state" => "the progress of all share groups in all topics",
+        "__transaction_state" => "all transactions",
+        "__schemas" => "all schemas, without which records cannot be decoded",
+        _ => "what its brokers keep in this topic",
+    };
+    is_internal.then(|| format!("the cluster's own state: {state}"))
 }
 
 fn whole(topic: &str) -> Scope {
