@@ -215,5 +215,5 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
         }
         Ok(User::of(found))
     })?;
-    output.print(&removed, |_| format!("removed user {user}\nits open connections and its rules stay: `highwater acl remove --user {user}` revokes its permissions at once"))
+    output.print(&removed, |_| format!("removed user {user}\nits rules and tokens stay: `highwater acl remove --user {user}` revokes its permissions"))
 }
