@@ -18,11 +18,11 @@ use highwater_core::security::Resource;
 use highwater_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, DescribedStreamsGroup, StreamsGroupDescribeRequest,
-    StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    StreamsTopology,
+    ConsumerGroupHeartbeatResponse, ConsumerProtocolAssignment, DescribedGroup, DescribedStreamsGroup,
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, StreamsTopology,
 };
-use highwater_protocol::{ErrorCode, Uuid};
+use highwater_protocol::{ErrorCode, Message, Uuid};
 
 /// The status of a topology's description that the cluster does not keep.
 const NOT_STORED: i8 = 1;
@@ -32,6 +32,23 @@ type ApiError = (ErrorCode, Option<String>);
 fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     let checked = topics.try_for_each(|topic| broker.check(Describe, Resource::topic(topic)));
     checked.map_err(|code| (code, Some(lacks(Describe, "a topic of this group"))))
+}
+
+/// Our DescribeGroups also tells of consumer and streams groups. It refuses one with a forbidden topic, as their own requests do.
+pub(super) fn hide_unless_described(broker: &Access, group: &mut DescribedGroup) {
+    let is_classic = group.group_type.is_empty();
+    if is_classic || !broker.is_restricted() {
+        return;
+    }
+    let encoded =
+        group.members.iter().flat_map(|member| [&member.member_assignment, &member.target_assignment]);
+    let assignments =
+        encoded.filter_map(|bytes| ConsumerProtocolAssignment::from_versioned_bytes(bytes).ok());
+    let assigned = Vec::from_iter(assignments.flat_map(|(assignment, _)| assignment.assigned_partitions));
+    if let Err((error_code, error_message)) = may_describe(broker, assigned.iter().map(|it| &it.topic)) {
+        let group_id = std::mem::take(&mut group.group_id);
+        *group = DescribedGroup { error_code, error_message, group_id, ..Default::default() };
+    }
 }
 
 /// Checks the feature and the member's rights.
