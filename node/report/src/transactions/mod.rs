@@ -90,19 +90,28 @@ pub async fn listing(cluster: &Client, all: bool) -> Result<Vec<Transaction>, Cl
     Ok(listed)
 }
 
-async fn list_once(cluster: &Client, all: bool) -> Result<Vec<Transaction>, ClientError> {
+/// The brokers that coordinate transactions. The leaders of their topic also show that none is missing.
+async fn coordinators(cluster: &Client) -> Result<SortedSet<BrokerId>, ClientError> {
     match cluster.refresh(Some(&[TRANSACTIONS_TOPIC])).await {
-        Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => return Ok(Vec::new()),
+        Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => return Ok(SortedSet::new()),
+        // ListTransactions needs no permission on that topic.
+        Err(ClientError::Kafka(ErrorCode::TopicAuthorizationFailed, _)) => {
+            let brokers = cluster.refresh(Some(&[])).await?.brokers;
+            return Ok(brokers.iter().map(|broker| BrokerId(broker.node_id)).collect());
+        }
         known => known?,
     };
     let topic = cluster.topic(TRANSACTIONS_TOPIC).await?;
-    let leaders = topic.partitions.keys().map(|index| topic.leader(*index).map(|(leader, _)| leader));
+    topic.partitions.keys().map(|index| topic.leader(*index).map(|(leader, _)| leader)).collect()
+}
+
+async fn list_once(cluster: &Client, all: bool) -> Result<Vec<Transaction>, ClientError> {
     let request = ListTransactionsRequest {
         state_filters: open_states().filter(|_| !all).map(str::to_owned).collect(),
         ..Default::default()
     };
     let mut transactions = Vec::new();
-    for broker in leaders.collect::<Result<SortedSet<_>, _>>()? {
+    for broker in coordinators(cluster).await? {
         let listed = cluster.send_to(broker, &request).await?;
         refused(listed.error_code)?;
         let transactional_ids =
