@@ -2,6 +2,7 @@
 
 use super::Outcome;
 use bytes::Bytes;
+use highwater_core::metadata::Mirror;
 use highwater_core::metadata::restoration::Restoration;
 use highwater_mirror::message as mirror;
 use highwater_protocol::messages::{MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse};
@@ -24,8 +25,9 @@ pub(super) fn of_mirror(body: &Bytes) -> Option<Value> {
         | Compare { .. }
         | Preview { .. }
         | Attach { executes: false, .. } => return None,
-        Create { name, mirror } | Define { name, mirror, .. } => {
-            json!({ "create": { "mirror": name, "from": mirror.bootstrap, "topics": mirror.topics, "groups": mirror.groups } })
+        Create { name, mirror } => json!({ "create": definition(&name, &mirror) }),
+        Define { name, mirror, options } => {
+            json!({ "create": definition(&name, &mirror), "options": options })
         }
         Pause(scope) => json!({ "pause": scope }),
         Resume { scope, truncates } => json!({ "resume": scope, "truncate": truncates }),
@@ -36,6 +38,20 @@ pub(super) fn of_mirror(body: &Bytes) -> Option<Value> {
         }
         Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
+    })
+}
+
+fn definition(name: &str, mirror: &Mirror) -> Value {
+    json!({
+        "mirror": name,
+        "from": mirror.bootstrap,
+        "topics": mirror.topics,
+        "groups": mirror.groups,
+        "copies_rules": mirror.copies_rules,
+        "copies_schemas": mirror.schemas_url.is_some(),
+        "keeps_longer": mirror.keeps_longer,
+        "bytes_per_second_max": mirror.bytes_per_second_max,
+        "interval_ms": mirror.interval_ms,
     })
 }
 
