@@ -31,7 +31,7 @@ pub(super) struct Groups {
     /// Who gets worse.
     pub(super) trends: Trends,
     /// Why they are not as new as they should be.
-    trouble: Option<String>,
+    pub(super) trouble: Option<String>,
 }
 
 impl Groups {

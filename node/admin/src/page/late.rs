@@ -36,6 +36,8 @@ pub(super) struct Late {
     more_late_groups: usize,
     /// How many are behind and have no members.
     left_groups: usize,
+    /// False while the groups cannot be listed. An empty list means nothing then.
+    has_groups_look: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -118,7 +120,7 @@ impl Late {
         let more_late_groups = late.len().saturating_sub(SHOWN_MAX);
         late.truncate(SHOWN_MAX);
         let left_groups = left.into_iter().filter(|group| group.lag.is_some()).count();
-        Self { late_groups: late, more_late_groups, left_groups }
+        Self { late_groups: late, more_late_groups, left_groups, has_groups_look: groups.trouble.is_none() }
     }
 }
 

@@ -35,7 +35,7 @@ pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
     if !wants_events(asked) {
         return match view.next().await {
             Ok(look) => json(&look),
-            Err(why) => refused(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Err(why) => failed(StatusCode::SERVICE_UNAVAILABLE, &why),
         };
     }
     let (events, reader) = mpsc::channel::<Event>(2);
@@ -80,6 +80,13 @@ pub(super) fn unbuffered(events: Response) -> Response {
 /// One document.
 pub fn json(document: &impl Serialize) -> Response {
     secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
+}
+
+/// As [`refused`], but a missing permission is 403. The code that the UI shares with the commands reports failures in words.
+pub(super) fn failed(otherwise: StatusCode, why: &str) -> Response {
+    let is_denial = why.contains("_AUTHORIZATION_FAILED")
+        || (why.contains(" lacks the ") && why.contains(" permission on "));
+    refused(if is_denial { StatusCode::FORBIDDEN } else { otherwise }, why)
 }
 
 /// Why there is none.

@@ -3,6 +3,7 @@
 use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
+use highwater_core::security::{Operation, Resource};
 use highwater_report::mirrors::{self, MirrorView};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -81,6 +82,7 @@ impl View for Mirrors {
 
     async fn next(&mut self) -> Result<Look, String> {
         let all = next(&mut self.all).await.ok_or("the node stops")?;
-        if self.viewer.shows_cluster() { all.as_ref().clone() } else { Ok(Look { mirrors: Vec::new() }) }
+        self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
+        all.as_ref().clone()
     }
 }

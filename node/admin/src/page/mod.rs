@@ -95,7 +95,7 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
 
 /// Puts the guard in front of pages that a listener at this address serves.
 pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) -> Router {
-    behind(Door { guard: Guard::new(password, listens_at), logins: None, may_write: false }, pages)
+    behind(Door { guard: Guard::new(password, listens_at), logins: None, may_write: true }, pages)
 }
 
 fn behind(door: Door, pages: Router) -> Router {
@@ -224,14 +224,14 @@ async fn record_list(
 ) -> Response {
     let asked = match records::Asked::of_query(asked) {
         Ok(asked) => asked,
-        Err(why) => return live::refused(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
     };
     if !live::wants_events(&headers) {
         return answer(records::find(&viewer, &asked).await);
     }
     match records::Tail::new(&viewer, asked).await {
         Ok(tail) => live::show(&headers, tail).await,
-        Err(why) => live::refused(StatusCode::BAD_REQUEST, &why),
+        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why),
     }
 }
 
@@ -277,6 +277,6 @@ async fn send_again(Acting(viewer): Acting, Query(at): Query<At>) -> Response {
 fn answer(found: Result<impl Serialize, impl ToString>) -> Response {
     match found {
         Ok(found) => live::json(&found),
-        Err(why) => live::refused(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
     }
 }

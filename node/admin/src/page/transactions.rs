@@ -4,6 +4,7 @@ use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource, ResourceType};
+use highwater_core::sorted::SortedSet;
 use highwater_report::transactions::holds::{self, Hold};
 use highwater_report::transactions::{Transaction, listing};
 use serde::Serialize;
@@ -49,11 +50,15 @@ impl Look {
         for transaction in &mut transactions {
             transaction.partitions.retain(|place| viewer.shows_topic(&place.topic));
         }
+        let hidden = SortedSet::from_iter(
+            self.transactions.iter().filter(|it| !is_shown(it)).map(|it| it.producer_id),
+        );
         let holds = self.holds.iter().filter(|hold| {
-            let is_of_shown = transactions
-                .iter()
-                .any(|it| it.producer_id == hold.producer_id && it.partitions.contains(&hold.place));
-            is_of_shown && viewer.allows(Operation::Read, Resource::topic(&hold.place.topic))
+            // A reader of a topic learns what holds it up, also without the transaction's name.
+            let is_wanted = hidden.contains(&hold.producer_id)
+                || transactions.iter().any(|it| it.producer_id == hold.producer_id);
+            let topic = &hold.place.topic;
+            is_wanted && viewer.shows_topic(topic) && viewer.allows(Operation::Read, Resource::topic(topic))
         });
         Self { total, holds: holds.cloned().collect(), transactions }
     }

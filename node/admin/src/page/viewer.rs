@@ -157,7 +157,7 @@ impl Viewer {
         self.permissions.allow(operation, resource)
     }
 
-    /// Checks a permission on something that the person has named. A denial is logged, and that of a change is audited.
+    /// Checks a permission on something that the person has named. A denial is logged.
     pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), String> {
         if self.allows(operation, resource) {
             return Ok(());
@@ -165,10 +165,14 @@ impl Viewer {
         self.permissions.report(operation, resource);
         let person = self.person.as_ref().expect("the node's own viewer may do everything");
         let lacks = format!("the {} permission on {resource}", operation.word());
-        if !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs) {
-            audit::denied_in_web_ui(person, &serde_json::json!({ "lacks": lacks }));
-        }
         Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
+    }
+
+    /// Writes the audit line of a change that [`Self::require`] has stopped before any broker heard of it.
+    pub(super) fn audit_denial(&self, route: &str, why: &str) {
+        if let Some(person) = &self.person {
+            audit::denied_in_web_ui(person, &serde_json::json!({ "route": route, "why": why }));
+        }
     }
 
     /// Whether Metadata would list the topic.

@@ -7,7 +7,7 @@ use super::sessions::Session;
 use super::viewer::Viewer;
 use super::{assets, live};
 use crate::Admin;
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -17,6 +17,7 @@ use futures_util::{StreamExt, stream};
 use highwater_broker::audit;
 use highwater_broker::security::{Identity, Person};
 use highwater_net_tcp::contained;
+use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +78,10 @@ pub(super) async fn watch(
         Err(response) => return response,
     };
     visitor.may_write |= door.may_write;
+    if !visitor.may_write && !request.method().is_safe() {
+        audit::denied_in_web_ui(&visitor.person, &summary(request).await);
+        return only_reads();
+    }
     let session = visitor.session.clone();
     request.extensions_mut().insert(visitor);
     let response = contained("the web UI", next.run(request)).await;
@@ -85,6 +90,22 @@ pub(super) async fn watch(
         Some(session) if is_stream => response.map(|body| while_it_holds(session, body)),
         _ => response,
     }
+}
+
+/// The route of a change and the names in its body, without records, schemas or settings.
+async fn summary(request: Request) -> Value {
+    const BODY_BYTES_MAX: usize = 64 << 10;
+    let route = request.uri().to_string();
+    let body = to_bytes(request.into_body(), BODY_BYTES_MAX).await.unwrap_or_default();
+    let mut fields: Map<String, Value> = serde_json::from_slice(&body).unwrap_or_default();
+    fields.retain(|name, _| ["topic", "group", "subject"].contains(&name.as_str()));
+    fields.insert("route".to_owned(), route.into());
+    fields.into()
+}
+
+fn only_reads() -> Response {
+    let why = "this web UI only reads: start the node with --admin-write (highwater.admin.write=true)";
+    live::refused(StatusCode::FORBIDDEN, why)
 }
 
 /// Admits by the admin password, or where there is none, by being on this machine.
@@ -154,12 +175,8 @@ impl FromRequestParts<Admin> for Acting {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
-        let Visitor { person, may_write, .. } = visitor(parts);
-        if !may_write {
-            audit::denied_in_web_ui(person, &serde_json::json!({ "route": parts.uri.path() }));
-            let why =
-                "this web UI only reads: start the node with --admin-write (highwater.admin.write=true)";
-            return Err(live::refused(StatusCode::FORBIDDEN, why));
+        if !visitor(parts).may_write {
+            return Err(only_reads());
         }
         Looking::from_request_parts(parts, admin).await.map(|Looking(viewer)| Self(viewer))
     }

@@ -3,7 +3,7 @@
  * @module
  */
 
-import { command } from "./command.js";
+import { about, command } from "./command.js";
 import { h, show } from "./dom.js";
 import { duration, number } from "./format.js";
 import { follow } from "./live.js";
@@ -33,12 +33,18 @@ function row(transaction, holds) {
 
 /** @param {{ total: number, transactions: any[], holds: any[] }} look */
 function render({ total, transactions, holds }) {
-  if (total === 0) return h("p", { class: "quiet" }, "No coordinator has an open transaction.");
+  // The user may read these partitions, and may not describe the transactional ids.
+  const nameless = holds
+    .filter((hold) => !transactions.some((transaction) => transaction.producer_id === hold.producer_id))
+    .map((hold) => h("p", { class: "late" }, `An open transaction of producer ${hold.producer_id} holds up ${hold.topic}-${hold.partition} at offset ${number(hold.first_offset)}.`));
+  const none = about.user ? "No transactional id that you may describe has an open transaction." : "No coordinator has an open transaction.";
+  if (total === 0) return [h("p", { class: "quiet" }, none), ...nameless];
   const headings = ["Transactional id", "State", "#Open for", "#Time-out", "#Offsets held up", "Client", "Partitions that wait"];
   return [
     h("section", { class: "figures" }, figure("Open", number(total)), figure("Oldest", duration(transactions[0].open_seconds))),
     h("section", { id: "transactions" }, h("h2", null, "Oldest first"), table(headings, transactions.map((transaction) => row(transaction, holds)))),
     total > transactions.length && h("p", { class: "quiet" }, "These are the oldest; the command lists all."),
+    ...nameless,
   ];
 }
 

@@ -121,12 +121,14 @@ impl Comparison {
 
     fn viewed(&mut self, what: &'static str, by_protocol: bool, view: &str) -> Value {
         let (status, answer) = self.tab.get(view);
+        assert!(matches!(status, 200 | 403), "{view}: {status} {answer}");
         self.note(what, by_protocol, status == 200, &answer);
         answer
     }
 
     fn acted(&mut self, action: &'static str, by_protocol: bool, fields: Value) {
         let (status, answer) = self.tab.act(action, fields);
+        assert!(matches!(status, 200 | 403), "{action}: {status} {answer}");
         self.note(action, by_protocol, status == 200, &answer);
     }
 
@@ -148,6 +150,7 @@ impl Comparison {
             self.ada.broker_config("1", "listeners").await.is_some(),
             &self.tab.get("doors").1["doors"][0],
         );
+        self.viewed("mirrors", self.shows_sizes().await, "mirrors");
         self.viewed("acls", passes(ask(&self.ada, AclFilter::everything()).await.error_code), "acls");
         self.viewed(
             "users",
@@ -223,7 +226,8 @@ impl Comparison {
         self.shown("its partition", has_topic, &listed["partitions"][0]);
         self.shown(
             "hold",
-            has_topic && passes(producers.topics[0].partitions[0].error_code),
+            self.ada.topics().await.contains_key(name)
+                && passes(producers.topics[0].partitions[0].error_code),
             row(&page["holds"], "topic", name),
         );
     }
@@ -295,6 +299,28 @@ impl Comparison {
         self.note("delete-topic", passes(tried.responses[0].error_code), status == 200, &answer);
         self.root.send_in(&deletion, 5).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_consumer_group() {
+    let broker = serve().start();
+    let root = connect(&broker, "root").await;
+    fill(&root).await;
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "team".to_owned(),
+        member_id: "member".to_owned(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["b1".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    accept(ask(&root, join).await.error_code).unwrap();
+    run(&broker, "root", "acl allow -u ada -o describe --group team --transactional-id a1");
+    has(&run(&broker, "ada", "txn list"), &["a1", "Ongoing"]);
+    let tab = Tab::of(&broker, "ada");
+    assert_eq!(tab.get("group?name=team").0, 403);
+    run(&broker, "root", "acl allow -u ada -o describe --topic b1");
+    assert_eq!(tab.get("group?name=team").1["partitions"][0]["topic"], "b1");
 }
 
 #[tokio::test]

@@ -36,6 +36,7 @@ async fn each_change_has_one_line_on_the_node_that_was_asked() {
     run(&second, "root", "acl allow -u ada -o write --topic orders");
     let tab = Tab::of(&second, "ada");
     assert_eq!(tab.send("POST /api/records", &json!({ "topic": "orders", "value": "s3cret" })).0, 200);
+    assert_eq!(tab.send("POST /api/send-again?topic=orders&partition=0&offset=0", &json!({})).0, 403);
     let deletion = json!({ "topic": "orders", "confirm": "orders" });
     tab.act("delete-topic", deletion.clone());
     Tab::of(&second, "").act("delete-topic", deletion);
@@ -49,7 +50,8 @@ async fn each_change_has_one_line_on_the_node_that_was_asked() {
     let of_second = second.stop_cleanly();
     has(&of_second, &["77777"]);
     let log = of_second + &first.stop_cleanly();
-    let expected: [&[&str]; 8] = [
+    let expected: [&[&str]; 9] = [
+        &["WebUI outcome=denied", "send-again", "lacks the read permission", "orders"],
         &[
             r#"CreateTopics outcome=done user="User:root" from=127.0.0.1 via="SASL_PLAINTEXT""#,
             r#""value":"77777""#,

@@ -27,6 +27,7 @@ fn people_log_in_as_users_and_the_admin_password_keeps_its_meaning() {
     }
     assert_eq!([create(&admin), create(&root)], [403, 200], "only the admin password needs --admin-write");
     broker.says(r#"action=WebUI outcome=denied user="WebUI:admin""#);
+    broker.says(r#""topic":"orders""#);
     let basic = |pair: &str| stranger.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair)));
     assert_eq!(basic("ada:-pw").get("topics").1["total"], 1);
     assert_eq!(basic("ada:ada-pw").get("topics").1["total"], 0);
