@@ -88,7 +88,32 @@ pub async fn list_readable(
         }
         found
     });
-    found.await.map_err(|error| CliError::call("offsets cannot be listed", &error))
+    let error = match found.await {
+        Ok(found) => return Ok(found),
+        Err(error) => error,
+    };
+    // Waiting for a leader ends as a time-out, which would blame a broker that is well.
+    Err(match leaderless(cluster, places).await {
+        Some(place) => CliError::new(format!(
+            "offsets cannot be listed: {place} has no leader\n  `highwater cluster nodes` shows which nodes are down"
+        )),
+        None => CliError::call("offsets cannot be listed", &error),
+    })
+}
+
+/// The first of these partitions that nobody leads, if the cluster tells that soon.
+async fn leaderless(cluster: &Client, places: &[Place]) -> Option<Place> {
+    const ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    let names = Vec::from_iter(names);
+    let answer = tokio::time::timeout(ANSWER_MAX, cluster.refresh(Some(&names))).await.ok()?.ok()?;
+    answer.topics.iter().find_map(|topic| {
+        let name = topic.name.as_deref()?;
+        let offline = topic.partitions.iter().filter(|partition| partition.leader_id < 0);
+        offline
+            .map(|partition| Place::new(name, partition.partition_index))
+            .find(|place| places.contains(place))
+    })
 }
 
 async fn list_once(

@@ -241,6 +241,10 @@ fn kitchen(browser: &mut Browser, page: &str, cluster: &DevCluster) {
 
 /// A node is killed: its partitions have other leaders on the grid, and it is behind.
 fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
+    cluster.cli(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"]);
+    for partition in ["0", "1", "2"] {
+        story::give(cluster, &["produce", "single", "--partition", partition], b"x");
+    }
     browser.open(&format!("{page}#/topic/riders"));
     browser.until("document.querySelectorAll('#grid .rows .row').length === 6");
     browser.until("document.querySelectorAll('#grid .rows .cell.leader').length === 6");
@@ -257,6 +261,11 @@ fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     pictures(browser, "topic");
     browser.open(page);
     browser.until("document.querySelector('#nodes [data-key=\"3\"] .tag').innerText === 'down'");
+    browser.open(&format!("{page}#/messages?topic=single&text=x"));
+    browser.until("/^2 hits.*only a part.*Without a leader, single-/s.test(document.querySelector('.found').innerText)");
+    let preview = "import('/page/live.js').then(({ post }) => post('actions/empty-topic', { topic: 'single' })).catch(String)";
+    let said = browser.value(preview).to_string();
+    assert!(said.contains("single-") && said.contains("has no leader"), "{said}");
     browser.open(&format!("{page}#/topic/riders"));
     cluster.node("start", 3);
     browser.until("document.querySelectorAll('#grid .rows .cell.sync').length === 12");
