@@ -171,6 +171,7 @@ fn evolves_a_schema(desk: &mut Desk) {
     desk.press("Cancel");
     desk.press("Set level");
     desk.fill("level", "FORWARD");
+    desk.sees(".preview", "would have level FORWARD");
     desk.submit("schema level orders-value --set FORWARD");
     desk.press("New version");
     desk.fill("schema", "\"int\"");
@@ -248,6 +249,7 @@ fn a_user_changes_what_is_hers_and_is_told_what_she_lacks() {
     desk.fill("password", "lovelace");
     desk.press("Log in");
     desk.sees("#account", "ada");
+    desk.sees(".command", "--command-config");
     for (view, name, label, operation) in [
         ("topic", "payroll", "Edit settings", "alter-configs"),
         ("topic", "payroll", "Add partitions", "alter"),

@@ -3,7 +3,7 @@
 use super::{Action, Order, Outcome};
 use crate::page::Viewer;
 use highwater_registry_client::draft::Draft;
-use highwater_registry_client::level::{level_of, parse_level, set_level};
+use highwater_registry_client::level::{parse_level, set_level};
 use highwater_registry_client::register::register;
 use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Definition, Reference, Registry, RegistryError};
@@ -73,12 +73,13 @@ impl Action for SetLevel {
         if order.execute {
             set_level(&registry, subject, wanted).await.map_err(failed)?;
         }
-        let (level, is_own) = match wanted {
-            // A user may be allowed to set a level, and not to read it.
-            Some(level) if order.execute => (level, true),
-            _ => level_of(&registry, subject).await.map_err(failed)?,
+        // A user may be allowed to set a level, and not to read it.
+        let result = match (wanted, order.execute) {
+            (Some(level), true) => format!("now has level {level}"),
+            (Some(level), false) => format!("would have level {level}, whatever the registry's is"),
+            (None, true) => "now inherits its level".to_owned(),
+            (None, false) => "would inherit its level".to_owned(),
         };
-        let verb = if is_own { "has" } else { "inherits" };
-        Ok(Outcome::of(format!("subject {subject} now {verb} level {level}")))
+        Ok(Outcome::of(format!("subject {subject} {result}")))
     }
 }

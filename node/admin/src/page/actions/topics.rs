@@ -95,7 +95,11 @@ fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
     };
     let amount = new.unwrap_or("the inherited number of");
     // A zero too few is hard to see in milliseconds.
-    let age = limit(new).map_or_else(|| name.to_owned(), |ms| duration(Some(ms as f64 / 1000.0)));
+    let age = match limit(new) {
+        Some(ms @ ..1000) => format!("{ms} ms"),
+        Some(ms) => duration(Some(ms as f64 / 1000.0)),
+        None => name.to_owned(),
+    };
     Some(match name {
         "retention.ms" if shrinks => format!("records that are older than {age}"),
         "retention.bytes" if shrinks => format!("the oldest records of each partition above {amount} bytes"),

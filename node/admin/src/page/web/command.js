@@ -6,9 +6,6 @@
 import { h, visible } from "./dom.js";
 import { ask } from "./live.js";
 
-/** Where commands look if nobody says where. */
-const USUAL = "127.0.0.1:9092";
-
 /** The node behind the page, and who looks at it. */
 export const about = {
   id: -1,
@@ -55,7 +52,9 @@ export function command(...words) {
  * @param {string[]} words behind `highwater`
  */
 export function commandText(words) {
-  const where = about.bootstrap && about.bootstrap !== USUAL ? ["--bootstrap", about.bootstrap] : [];
+  // Also the default address: HIGHWATER_BOOTSTRAP may name another cluster.
+  const where = about.bootstrap ? ["--bootstrap", about.bootstrap] : [];
+  if (about.may_log_in) where.push("--command-config", "CLIENT.properties");
   const encodes = words[0] === "produce" && words.some((word) => /^--(key-)?schema=/.test(word));
   const usesSchemas = encodes || ["consume", "schema"].includes(words[0]) || (words[0] === "dlq" && words[1] === "show");
   const registry = usesSchemas && about.schema_registry ? ["--schema-registry", about.schema_registry] : [];
