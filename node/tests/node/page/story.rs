@@ -44,7 +44,8 @@ impl Story {
                 .spawn();
             child.expect("it starts")
         };
-        // Nobody reads what the second one prints, so it soon waits and falls behind.
+        // Nobody reads what the second one prints, so it never commits, and falls behind from these offsets.
+        cluster.cli(&["group", "reset-offsets", "billing", "--topic=riders", "--to-earliest", "--execute"]);
         let mut running = vec![follow("map", Stdio::null()), follow("billing", Stdio::piped())];
         // Forty riders, five times a second.
         let riders = "n=0; while :; do n=$((n+1)); for r in $(seq 1 40); do \
