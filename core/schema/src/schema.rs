@@ -223,6 +223,14 @@ impl Schema {
         }
     }
 
+    /// As [`Schema::decode`], with the fields that Protobuf's writers leave out because they are zero, false or empty.
+    pub fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.decode_with_zeros(payload),
+            Parsed::Avro(_) | Parsed::Json(_) => self.decode(payload),
+        }
+    }
+
     /// The Protobuf message of a record, unless it is the file's first. Its JSON does not tell.
     pub fn other_message(&self, payload: &[u8]) -> Option<&str> {
         match &self.0 {

@@ -20,8 +20,20 @@ use crate::Undecodable;
 use crate::json::{shortened, write_string};
 use crate::limits::RECORD_BYTES_MAX;
 
-pub(super) fn decode(types: &Types, message: MessageId, bytes: &[u8]) -> Result<String, Undecodable> {
-    let mut decoder = Decoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0 };
+/// What becomes of the fields that a writer leaves out because they are zero.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Zeros {
+    Omitted,
+    Written,
+}
+
+pub(super) fn decode(
+    types: &Types,
+    message: MessageId,
+    bytes: &[u8],
+    zeros: Zeros,
+) -> Result<String, Undecodable> {
+    let mut decoder = Decoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0, zeros };
     decoder.message(message, &[Raw::Bytes(bytes)])?;
     Ok(decoder.out)
 }
@@ -41,12 +53,15 @@ struct Decoder<'a> {
     types: &'a Types,
     out: String,
     depth: usize,
+    zeros: Zeros,
 }
 
 /// The fields of one message, ordered by number. A field has an entry for each time that it was written.
 struct Content<'a> {
     known: Vec<(&'a Field, Raw<'a>)>,
     unknown: Vec<(i32, Raw<'a>)>,
+    /// Only with [`Zeros::Written`].
+    zero: Vec<&'a Field>,
 }
 
 impl<'a> Content<'a> {
@@ -80,7 +95,7 @@ impl<'a> Decoder<'a> {
     /// A message that was written in several pieces is the sum of them.
     fn content(&self, id: MessageId, pieces: &[Raw<'a>]) -> Result<Content<'a>, Undecodable> {
         let message = self.types.message(id);
-        let mut content = Content { known: Vec::new(), unknown: Vec::new() };
+        let mut content = Content { known: Vec::new(), unknown: Vec::new(), zero: Vec::new() };
         for piece in pieces {
             let mut reader = Reader(bytes(Some(*piece)));
             while !reader.is_empty() {
@@ -95,6 +110,17 @@ impl<'a> Decoder<'a> {
             content.keep_last_of_oneofs();
         }
         content.known.sort_by_key(|(field, _)| field.number);
+        if self.zeros == Zeros::Written {
+            let is_absent =
+                |number| content.known.binary_search_by_key(&number, |(field, _)| field.number).is_err();
+            let is_plain =
+                |field: &Field| !field.is_repeated() && !matches!(field.value_type, Type::Message(_));
+            content.zero = message
+                .fields
+                .iter()
+                .filter(|it| it.omits_zero && is_plain(it) && is_absent(it.number))
+                .collect();
+        }
         content.unknown.sort_by_key(|(number, _)| *number);
         Ok(content)
     }
@@ -151,6 +177,10 @@ impl<'a> Decoder<'a> {
             values.extend(written.iter().map(|(_, value)| *value));
             self.key(&field.name)?;
             self.field(field, &values).map_err(|error| within(&field.name, error))?;
+        }
+        for field in &content.zero {
+            self.key(&field.name)?;
+            self.field(field, &[])?;
         }
         for written in content.unknown.chunk_by(|a, b| a.0 == b.0) {
             self.key(&format!("#{}", written[0].0))?;

@@ -164,7 +164,12 @@ impl ProtobufSchema {
     /// Turns message indexes and a message into one line of JSON.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes)
+        decode::decode(&self.types, message, bytes, decode::Zeros::Omitted)
+    }
+
+    pub(crate) fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        let (message, bytes) = indexes::read(self, payload)?;
+        decode::decode(&self.types, message, bytes, decode::Zeros::Written)
     }
 
     pub(crate) fn other_message(&self, payload: &[u8]) -> Option<&str> {
