@@ -5,6 +5,7 @@ use crate::{Registry, RegistryError, Unregistered};
 use highwater_client::ConsumedRecord;
 use highwater_core::sync::Mutex;
 use highwater_report::record::{Part, RecordJson};
+use highwater_report::sought::Filter;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::{Kind, Schema};
 use serde::ser::{Error, SerializeMap};
@@ -39,6 +40,7 @@ pub struct Decoded {
     pub candidates: Arc<[String]>,
     /// The Protobuf message, unless it is the file's first.
     pub message: Option<String>,
+    parsed: Option<Arc<Schema>>,
 }
 
 /// What has become of a record. A part that names no schema is `None`.
@@ -88,7 +90,15 @@ impl Decoder {
                 let may_be_chance = !belongs && part.header(record).is_none();
                 let is_guess = json.is_ok() && (may_be_chance || !candidates.is_empty());
                 let message = schema.other_message(&payload).map(str::to_owned);
-                Decoded { id, kind: Some(schema.kind()), json, is_guess, candidates, message }
+                Decoded {
+                    id,
+                    kind: Some(schema.kind()),
+                    json,
+                    is_guess,
+                    candidates,
+                    message,
+                    parsed: Some(schema),
+                }
             }
             Err(reason) => Decoded {
                 id,
@@ -97,6 +107,7 @@ impl Decoder {
                 is_guess: false,
                 candidates: Arc::default(),
                 message: None,
+                parsed: None,
             },
         })
     }
@@ -209,6 +220,18 @@ impl DecodedRecord {
             decoded: &'a DecodedRecord,
         }
         WithSchemas { record: RecordJson::new(record), decoded: self }
+    }
+
+    /// Whether the record, of which this was made, passes a filter.
+    #[inline]
+    pub fn passes(&self, filter: &Filter, record: &ConsumedRecord) -> bool {
+        let with_zeros = if filter.reads_fields() { self.protobuf_with_zeros(record) } else { None };
+        filter.matches(record, self.json(Part::Key), with_zeros.as_deref().or(self.json(Part::Value)))
+    }
+
+    fn protobuf_with_zeros(&self, record: &ConsumedRecord) -> Option<String> {
+        let schema = self.value.as_ref()?.parsed.as_ref().filter(|schema| schema.kind() == Kind::Protobuf)?;
+        schema.decode_with_zeros(&Part::Value.split(record)?.1).ok()
     }
 
     /// The parts that name a schema.

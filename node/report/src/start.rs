@@ -150,7 +150,7 @@ fn tell_outside(
 }
 
 /// The first of many.
-fn few(texts: &[String]) -> String {
+pub fn few(texts: &[String]) -> String {
     const SHOWN_MAX: usize = 3;
     match texts.len().saturating_sub(SHOWN_MAX) {
         0 => texts.join(", "),

@@ -9,16 +9,17 @@ use bytes::Bytes;
 use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::replica::Isolation;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
-use highwater_registry_client::{DecodedRecord, Part};
+use highwater_registry_client::DecodedRecord;
 use highwater_report::CliError;
 use highwater_report::client::{Client, Route, named_topic};
 use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
-use highwater_report::search::Order;
+use highwater_report::search::{Order, Source};
 use highwater_report::sought::Filter;
 use highwater_report::start::{self, From};
 use highwater_report::transactions::marks::marks;
@@ -95,7 +96,7 @@ fn filled(field: Option<&str>) -> Option<&str> {
 async fn passes(filter: &Filter, record: &ConsumedRecord, schemas: &Schemas) -> bool {
     let decoded =
         if filter.needs_decoding() { schemas.decode(record).await } else { DecodedRecord::default() };
-    filter.matches(record, decoded.json(Part::Key), decoded.json(Part::Value))
+    decoded.passes(filter, record)
 }
 
 /// An answer to [`Asked`].
@@ -155,9 +156,11 @@ pub(super) async fn search(
 ) -> Result<Search, String> {
     let client = viewer.client()?;
     let schemas = viewer.schemas()?;
-    let notes = Mutex::new(Vec::new());
+    let (places, gap) = places(viewer, asked).await.map_err(|error| error.to_string())?;
+    let notes = Mutex::new(Vec::from_iter(gap));
     let tell = |note| notes.lock().push(note);
-    let (begins, ends, newest) = begins(viewer, asked, &tell).await.map_err(|error| error.to_string())?;
+    let (begins, ends, newest) =
+        begins(&client, &places, asked, &tell).await.map_err(|error| error.to_string())?;
     let count = asked.count();
     let mut consumer = consumer(client.clone(), &begins);
     let deadline = Instant::now() + SEARCH_MAX;
@@ -211,22 +214,48 @@ async fn has_older(client: &Client, begins: &Offsets) -> Result<bool, CliError> 
 
 /// The offsets that a search goes through.
 pub(super) struct Span {
+    pub(super) source: Source,
     pub(super) ranges: Vec<(Lane, Range<i64>)>,
     /// Whoever names a beginning wants the records next to it.
     pub(super) order: Order,
+    /// Names the partitions that are left out.
+    pub(super) gap: Option<String>,
+    /// How many offsets are left out because an open transaction holds them.
+    pub(super) held_offsets: i64,
     pub(super) notes: Vec<String>,
 }
 
 /// All of the topic, unless `asked` names a beginning, an end or a partition.
-pub(super) async fn span(viewer: &Viewer, asked: &Asked) -> Result<Span, CliError> {
+pub(super) async fn span(viewer: &Viewer, asked: &Asked, isolation: Isolation) -> Result<Span, CliError> {
+    let (places, gap) = places(viewer, asked).await?;
+    let client = viewer.client().map_err(CliError::new)?;
+    let topic = client.topic(&asked.topic).await.map_err(|error| CliError::of_topic(&asked.topic, &error))?;
     let from = filled(asked.from.as_deref());
     let whole = Asked { from: Some(from.unwrap_or("earliest").to_owned()), at: None, ..asked.clone() };
     let notes = Mutex::new(Vec::new());
-    let (begins, ends, newest) = begins(viewer, &whole, &|note| notes.lock().push(note)).await?;
+    let (begins, mut ends, newest) =
+        begins(&client, &places, &whole, &|note| notes.lock().push(note)).await?;
+    let mut held_offsets = 0;
+    if isolation == Isolation::ReadCommitted {
+        for (place, stable) in offsets::list_readable(&client, &places, offsets::LATEST, isolation).await? {
+            let lane = lane(&place.topic, place.partition);
+            if let (Some(begin), Some(end)) = (begins.get(&lane), ends.get_mut(&lane)) {
+                held_offsets += (end.0 - stable.max(begin.0)).max(0);
+                end.0 = end.0.min(stable);
+            }
+        }
+    }
     let ranges =
         begins.iter().map(|(lane, begin)| (lane.clone(), begin.0..ends.get(lane).unwrap_or(begin).0));
     let order = if newest || from.is_none() { Order::NewestFirst } else { Order::OldestFirst };
-    Ok(Span { ranges: ranges.collect(), order, notes: notes.into_inner() })
+    Ok(Span {
+        source: Source { topic_id: topic.id, isolation },
+        ranges: ranges.collect(),
+        order,
+        gap,
+        held_offsets,
+        notes: notes.into_inner(),
+    })
 }
 
 /// Where a consumer reads on, as [`Asked::at`] takes it.
@@ -238,12 +267,8 @@ fn positions(consumer: &Consumer<Route>) -> String {
 
 type Offsets = SortedMap<Lane, Offset>;
 
-/// Where to begin and to end, and whether only the newest of what lies between is wanted.
-async fn begins(
-    viewer: &Viewer,
-    asked: &Asked,
-    tell: &(dyn Fn(String) + Sync),
-) -> Result<(Offsets, Offsets, bool), CliError> {
+/// The partitions that are asked for and have a leader, and a sentence about the others.
+async fn places(viewer: &Viewer, asked: &Asked) -> Result<(Vec<Place>, Option<String>), CliError> {
     // The broker would refuse a fetch, but an empty topic needs none, and a search's answer has begun by then.
     viewer.require(Operation::Read, Resource::topic(&asked.topic)).map_err(CliError::new)?;
     let client = &viewer.client().map_err(CliError::new)?;
@@ -258,10 +283,31 @@ async fn begins(
     if places.is_empty() {
         return Err(CliError::new(format!("topic {} has no such partition", asked.topic)));
     }
-    let mut ends = offsets::list(client, &places, offsets::LATEST).await?;
-    if let Some(until) = filled(asked.until.as_deref()) {
-        ends = start::ends(until.parse()?, &places, &ends, client).await?;
+    let (led, offline): (Vec<_>, Vec<_>) =
+        places.into_iter().partition(|place| topic.leader(place.partition).is_ok());
+    if offline.is_empty() {
+        return Ok((led, None));
     }
+    let names: Vec<_> = offline.iter().map(Place::to_string).collect();
+    let gap = format!(
+        "Without a leader, {} cannot be read now. Start the nodes that are down, or choose another partition.",
+        start::few(&names)
+    );
+    if led.is_empty() { Err(CliError::new(gap)) } else { Ok((led, Some(gap))) }
+}
+
+/// Where to begin and to end, and whether only the newest of what lies between is wanted.
+async fn begins(
+    client: &Client,
+    places: &[Place],
+    asked: &Asked,
+    tell: &(dyn Fn(String) + Sync),
+) -> Result<(Offsets, Offsets, bool), CliError> {
+    let log_ends = offsets::list(client, places, offsets::LATEST).await?;
+    let ends = match filled(asked.until.as_deref()) {
+        Some(until) => start::ends(until.parse()?, places, &log_ends, client).await?,
+        None => log_ends.clone(),
+    };
     let lanes = |offsets: &SortedMap<Place, i64>| -> Offsets {
         offsets.iter().map(|(place, offset)| (lane(&place.topic, place.partition), Offset(*offset))).collect()
     };
@@ -280,7 +326,7 @@ async fn begins(
         .map_or(Ok(From::BeforeEnd(count)), str::parse)
         .map_err(CliError::usage)?;
     let newest = matches!(from, From::BeforeEnd(_));
-    let begins = start::begins(from, &places, &ends, client, tell).await?;
+    let begins = start::begins(from, places, if newest { &ends } else { &log_ends }, client, tell).await?;
     Ok((lanes(&begins), lanes(&ends), newest))
 }
 
@@ -392,8 +438,10 @@ impl Tail {
         let client = viewer.client()?;
         let latest = asked.from.clone().unwrap_or_else(|| "latest".to_owned());
         let asked = Asked { from: Some(latest), until: None, ..asked };
+        let (places, gap) = places(viewer, &asked).await.map_err(|error| error.to_string())?;
+        gap.map_or(Ok(()), Err)?;
         let (mut begins, ends, _) =
-            begins(viewer, &asked, &|_| {}).await.map_err(|error| error.to_string())?;
+            begins(&client, &places, &asked, &|_| {}).await.map_err(|error| error.to_string())?;
         let mut skipped = 0;
         // Whoever comes back after hours gets the latest of what came meanwhile.
         for (lane, offset) in begins.iter_mut().filter(|_| asked.at.is_some()) {

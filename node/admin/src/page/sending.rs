@@ -5,8 +5,8 @@ use super::viewer::Viewer;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ConsumedRecord, Producer, ProducerOptions};
-use highwater_core::batch::Header;
-use highwater_core::client::producer::NewRecord;
+use highwater_core::batch::{Codec, Header};
+use highwater_core::client::producer::{NewRecord, Settings};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
@@ -14,6 +14,12 @@ use highwater_registry_client::{Deleted, Encoder, Encoders, Part, RegistryError}
 use highwater_report::CliError;
 use highwater_report::error::send_error_text;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Somebody waits in front of a dialog, and can press the button again.
+const DELIVERY_MAX: Duration = Duration::from_secs(15);
+/// A longer value is compressed, since its topic may have taken the original only so.
+const UNCOMPRESSED_BYTES_MAX: usize = 512 << 10;
 
 /// A record to send. The fields for schemas are named as the flags of `highwater produce`.
 #[derive(Debug, Deserialize)]
@@ -23,13 +29,18 @@ pub(super) struct Sent {
     key: Option<String>,
     value: Option<String>,
     headers: Option<Headers>,
-    /// The value's subject; empty for none. Without it, the topic's usual subject is used if there is one.
+    /// Whether a part without a chosen subject takes its topic's usual one. Otherwise it is sent as it is, with a warning.
+    #[serde(default)]
+    usual_schemas: bool,
+    /// The value's subject; empty for none.
     schema: Option<String>,
     schema_version: Option<i32>,
     message: Option<String>,
     key_schema: Option<String>,
     key_schema_version: Option<i32>,
     key_message: Option<String>,
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,8 +66,20 @@ pub(super) struct Receipt {
 
 /// Sends a new record.
 pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliError> {
-    viewer.require(Operation::Write, Resource::topic(&sent.topic)).map_err(CliError::new)?;
-    let mut notes = Vec::new();
+    viewer
+        .require(Operation::Write, Resource::topic(&sent.topic))
+        .inspect_err(|why| viewer.audit_denial("/api/records", why))
+        .map_err(CliError::new)?;
+    if sent.value.is_none()
+        && let Some(name) = sent.unknown.keys().next()
+    {
+        return Err(CliError::usage(format!(
+            "the field {name} is unknown, and without \"value\" the record would be a tombstone. \
+             `highwater produce --from-json` loads the lines of an export"
+        )));
+    }
+    let mut notes: Vec<_> =
+        sent.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {
         key: encoder(viewer, &sent, Part::Key, &mut notes).await?,
         value: encoder(viewer, &sent, Part::Value, &mut notes).await?,
@@ -87,7 +110,12 @@ pub(super) async fn again(
     partition: i32,
     offset: i64,
 ) -> Result<Receipt, CliError> {
-    viewer.require(Operation::Write, Resource::topic(topic)).map_err(CliError::new)?;
+    for operation in [Operation::Write, Operation::Read] {
+        viewer
+            .require(operation, Resource::topic(topic))
+            .inspect_err(|why| viewer.audit_denial("/api/send-again", why))
+            .map_err(CliError::new)?;
+    }
     let ConsumedRecord { key, value, headers, .. } =
         records::read_one(viewer, topic, partition, offset).await?;
     produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
@@ -116,6 +144,12 @@ async fn encoder(
     };
     let part = part.name();
     match latest {
+        Ok(_) if chosen.is_none() && !sent.usual_schemas => {
+            notes.push(format!(
+                "The {part} was sent without a schema, so readers of subject {subject} may fail. \"usual_schemas\": true encodes it."
+            ));
+            Ok(None)
+        }
         Ok(_) => {
             let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await;
             encoder.map(Some)
@@ -123,7 +157,7 @@ async fn encoder(
         Err(error) if chosen.is_some() => Err(CliError::new(format!("subject {subject}: {error}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
         // Whoever may write to the topic may do so with any client.
-        Err(error) if !error.concerns_all_calls() => {
+        Err(error) if !error.concerns_all_calls() || !sent.usual_schemas => {
             notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
             Ok(None)
         }
@@ -139,12 +173,16 @@ async fn produce(
     partition: Option<i32>,
     record: NewRecord,
 ) -> Result<Receipt, CliError> {
-    let producer = Producer::new(viewer.client().map_err(CliError::new)?, ProducerOptions::default()).await;
+    let is_long = record.value.as_ref().is_some_and(|value| value.len() > UNCOMPRESSED_BYTES_MAX);
+    let codec = if is_long { Codec::Gzip } else { Codec::None };
+    let settings = Settings { compression: codec.into(), delivery_max: DELIVERY_MAX, ..Settings::default() };
+    let options = ProducerOptions { settings, ..ProducerOptions::default() };
+    let producer = Producer::new(viewer.client().map_err(CliError::new)?, options).await;
     let producer = producer.map_err(|error| CliError::call("the record was not sent", &error))?;
     let sending =
         async { producer.send(topic, partition.map(PartitionIndex), record).await?.delivered().await };
-    let at = sending
-        .await
-        .map_err(|error| CliError::new(format!("the record was not sent: {}", send_error_text(&error))))?;
+    let at = sending.await.map_err(|error| {
+        CliError::new(format!("sending the record has failed: {}", send_error_text(&error)))
+    })?;
     Ok(Receipt { partition: at.partition.0, offset: at.offset.0, ..Receipt::default() })
 }

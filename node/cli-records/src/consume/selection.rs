@@ -4,7 +4,7 @@ use super::{ConsumeArgs, schemas};
 use highwater_cli_common::output::count;
 use highwater_cli_common::registry::Decoding;
 use highwater_client::ConsumedRecord;
-use highwater_registry_client::{DecodedRecord, Decoder, Part};
+use highwater_registry_client::{DecodedRecord, Decoder};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::sought::Filter;
@@ -48,7 +48,7 @@ impl<'a> Selection<'a> {
             _ => DecodedRecord::default(),
         };
         if let Some(filter) = self.filter
-            && !filter.matches(record, decoded.json(Part::Key), decoded.json(Part::Value))
+            && !decoded.passes(filter, record)
         {
             let is_undecoded = decoded.value.is_some_and(|value| value.json.is_err());
             self.unjudged += u64::from(is_undecoded && filter.needs_decoding());

@@ -1,6 +1,7 @@
 //! The JSON of keys and values that name a schema, for the filter. A search keeps the schemas that it meets at hand.
 
 use crate::record::Part;
+use crate::sought::Filter;
 use highwater_client::ConsumedRecord;
 use highwater_core::share::origin_of;
 use highwater_core::sorted::SortedMap;
@@ -26,6 +27,8 @@ pub trait SchemaSource: Send + Sync {
 
 pub(super) struct Decoding {
     source: Arc<dyn SchemaSource>,
+    /// Whether values get the fields that Protobuf leaves out.
+    needs_zeros: bool,
     known: SortedMap<(SchemaId, Part, Arc<str>), Answer>,
     /// How many keys and values stayed bytes, and why the first did.
     undecoded: Option<(u64, Arc<str>)>,
@@ -36,8 +39,8 @@ pub(super) fn names_schema(record: &ConsumedRecord) -> bool {
 }
 
 impl Decoding {
-    pub(super) fn new(source: Arc<dyn SchemaSource>) -> Self {
-        Self { source, known: SortedMap::new(), undecoded: None }
+    pub(super) fn new(source: Arc<dyn SchemaSource>, filter: &Filter) -> Self {
+        Self { source, needs_zeros: filter.reads_fields(), known: SortedMap::new(), undecoded: None }
     }
 
     /// The JSON of key and value. A dead-letter record has the schemas of the topic that it comes from.
@@ -57,7 +60,9 @@ impl Decoding {
             let answer = self.source.schema(id, part, topic.clone()).await;
             self.known.insert(name.clone(), answer);
         }
-        let why = match self.known[&name].as_ref().map(|schema| schema.decode(&payload)) {
+        let decode =
+            if self.needs_zeros && part == Part::Value { Schema::decode_with_zeros } else { Schema::decode };
+        let why = match self.known[&name].as_ref().map(|schema| decode(schema, &payload)) {
             Ok(Ok(json)) => return Some(json),
             Ok(Err(misfit)) => format!("the bytes do not fit schema {id}: {misfit}").into(),
             Err(why) => why.clone(),

@@ -6,10 +6,13 @@ use crate::error::error_text;
 use crate::offsets::{self, Place};
 use bytes::Bytes;
 use highwater_client::ClientError;
-use highwater_core::batch::whole_batches;
+use highwater_core::batch::{BatchHeader, whole_batches};
 use highwater_core::client::producer::Lane;
-use highwater_protocol::ErrorCode;
+use highwater_core::ids::{Offset, ProducerId};
+use highwater_core::replica::Isolation;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -21,21 +24,54 @@ const FETCH_WAIT_MS: i32 = 500;
 const PATIENCE: Duration = Duration::from_secs(20);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
+/// What all fetches of a search have in common.
+#[derive(Clone, Copy, Debug)]
+pub struct Source {
+    /// Another topic may get the same name meanwhile.
+    pub topic_id: Uuid,
+    pub isolation: Isolation,
+}
+
 /// What a partition has at an offset.
 pub(super) enum Fetched {
     /// At least one of them ends behind the offset.
-    Batches(Bytes),
+    Batches(Bytes, Aborted),
     /// No records can be read before the offset `next`.
     Missing { next: i64, why: &'static str },
     /// The partition gives nothing, for this reason.
     Unavailable(String),
 }
 
+/// The aborted transactions among the batches of a fetch. A leader names them only to a reader of committed records.
+pub(super) struct Aborted {
+    ahead: SortedSet<(Offset, ProducerId)>,
+    begun: SortedSet<ProducerId>,
+}
+
+impl Aborted {
+    /// Whether the batch is a marker or was aborted. It must see all batches, in their order.
+    pub(super) fn skips(&mut self, header: &BatchHeader) -> bool {
+        while self.ahead.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
+            self.begun.extend(self.ahead.pop_first().map(|(_, producer)| producer));
+        }
+        if header.attributes.is_control() {
+            self.begun.remove(&header.producer_id);
+            return true;
+        }
+        header.attributes.is_transactional() && self.begun.contains(&header.producer_id)
+    }
+}
+
 /// Waits out what may pass. An error concerns the whole topic.
-pub(super) async fn fetch(client: &Client, lane: &Lane, offset: i64) -> Result<Fetched, CliError> {
+pub(super) async fn fetch(
+    client: &Client,
+    lane: &Lane,
+    offset: i64,
+    source: Source,
+) -> Result<Fetched, CliError> {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let why = match attempt(client, lane, offset).await {
+        let why = match attempt(client, lane, offset, source).await {
             Ok(Fetched::Unavailable(why)) => why,
             Ok(fetched) => return Ok(fetched),
             Err(error) if error.is_retriable() && !is_deleted(&error) => {
@@ -56,12 +92,16 @@ const fn is_deleted(error: &ClientError) -> bool {
     matches!(error, ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _))
 }
 
-async fn attempt(client: &Client, lane: &Lane, offset: i64) -> Result<Fetched, ClientError> {
-    let data = ask_leader(client, lane, offset).await?;
+async fn attempt(client: &Client, lane: &Lane, offset: i64, source: Source) -> Result<Fetched, ClientError> {
+    let data = ask_leader(client, lane, offset, source).await?;
     let batches = data.records.unwrap_or_default();
     let advances = whole_batches(batches.clone()).any(|(header, _)| header.next_offset().0 > offset);
     match data.error_code {
-        ErrorCode::None if advances => Ok(Fetched::Batches(batches)),
+        ErrorCode::None if advances => {
+            let named = data.aborted_transactions.iter().flatten();
+            let ahead = named.map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
+            Ok(Fetched::Batches(batches, Aborted { ahead, begun: SortedSet::new() }))
+        }
         ErrorCode::None => {
             Ok(Fetched::Unavailable(format!("its leader gives no records from offset {offset} on")))
         }
@@ -87,8 +127,17 @@ async fn out_of_range(client: &Client, lane: &Lane, offset: i64) -> Fetched {
     }
 }
 
-async fn ask_leader(client: &Client, lane: &Lane, offset: i64) -> Result<PartitionData, ClientError> {
+async fn ask_leader(
+    client: &Client,
+    lane: &Lane,
+    offset: i64,
+    source: Source,
+) -> Result<PartitionData, ClientError> {
     let topic = client.topic(&lane.topic).await?;
+    if topic.id != source.topic_id {
+        let why = "it was deleted and created again".to_owned();
+        return Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, Some(why)));
+    }
     let (leader, epoch) = topic.leader(lane.partition)?;
     let partitions = vec![FetchPartition {
         partition: lane.partition.0,
@@ -99,6 +148,7 @@ async fn ask_leader(client: &Client, lane: &Lane, offset: i64) -> Result<Partiti
     }];
     let request = FetchRequest {
         max_wait_ms: FETCH_WAIT_MS,
+        isolation_level: source.isolation.level(),
         min_bytes: 1,
         topics: vec![FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions }],
         ..Default::default()

@@ -9,6 +9,7 @@ mod plan;
 mod shortlist;
 
 pub use decoding::{Asking, SchemaSource};
+pub use fetch::Source;
 pub use plan::{Order, Plan};
 pub use shortlist::Shortlist;
 
@@ -17,7 +18,7 @@ use crate::client::Client;
 use crate::sought::Filter;
 use bytes::Bytes;
 use decoding::Decoding;
-use fetch::Fetched;
+use fetch::{Aborted, Fetched};
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::{self, BatchError, Record};
 use plan::Stretch;
@@ -70,8 +71,8 @@ pub fn run(
         client,
         progress: Progress { offsets: plan.offsets(), ..Progress::default() },
         plan,
+        decoding: Decoding::new(schemas, &filter),
         filter,
-        decoding: Decoding::new(schemas),
         hits: Vec::new(),
         turn_bytes: 0,
         news,
@@ -113,9 +114,9 @@ impl Search {
     async fn advance(&mut self, stretch: &mut Stretch) -> Result<(), CliError> {
         let partition = stretch.lane.partition;
         let Range { start: first, end } = stretch.offsets;
-        match fetch::fetch(&self.client, &stretch.lane, first).await? {
-            Fetched::Batches(batches) => {
-                let searched = self.batches(batches, stretch).await;
+        match fetch::fetch(&self.client, &stretch.lane, first, self.plan.source).await? {
+            Fetched::Batches(batches, aborted) => {
+                let searched = self.batches(batches, aborted, stretch).await;
                 searched.map_err(|error| {
                     CliError::new(format!("partition {partition}, from offset {first} on: {error}"))
                 })?;
@@ -138,12 +139,17 @@ impl Search {
         Ok(())
     }
 
-    async fn batches(&mut self, batches: Bytes, stretch: &mut Stretch) -> Result<(), BatchError> {
+    async fn batches(
+        &mut self,
+        batches: Bytes,
+        mut aborted: Aborted,
+        stretch: &mut Stretch,
+    ) -> Result<(), BatchError> {
         for (header, batch) in batch::whole_batches(batches) {
             if !batch::crc_holds(&batch) {
                 return Err(BatchError::Crc { stated: header.crc });
             }
-            if !header.attributes.is_control() {
+            if !aborted.skips(&header) {
                 self.batch(&batch, stretch).await?;
             }
             let next = header.next_offset().0.clamp(stretch.offsets.start, stretch.offsets.end);

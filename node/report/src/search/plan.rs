@@ -1,5 +1,6 @@
 //! In which order a search reads. The partitions take turns, so that the first hits come from the wanted end of all of them.
 
+use super::Source;
 use highwater_core::client::producer::Lane;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -28,16 +29,18 @@ pub(super) struct Stretch {
 #[derive(Debug)]
 pub struct Plan {
     order: Order,
+    pub(super) source: Source,
     /// What is left of each partition, and the length of its next stretch.
     left: VecDeque<(Stretch, i64)>,
 }
 
 impl Plan {
     /// A plan for these offsets.
-    pub fn new(ranges: Vec<(Lane, Range<i64>)>, order: Order) -> Self {
+    pub fn new(ranges: Vec<(Lane, Range<i64>)>, order: Order, source: Source) -> Self {
         let ranges = ranges.into_iter().filter(|(_, offsets)| !offsets.is_empty());
         Self {
             order,
+            source,
             left: ranges.map(|(lane, offsets)| (Stretch { lane, offsets }, FIRST_STRETCH)).collect(),
         }
     }

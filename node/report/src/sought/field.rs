@@ -42,6 +42,8 @@ struct Condition {
     operator: Operator,
     operand: String,
     is_number: bool,
+    /// Then it equals only a string.
+    is_quoted: bool,
     /// The operand as text to look for.
     sought: Sought,
 }
@@ -102,7 +104,8 @@ impl Condition {
     fn split_from(text: &str) -> Option<(Self, &str)> {
         let (path, rest) = text.split_at(text.find(['=', '!', '<', '>', '~'])?);
         let (sign, operator) = OPERATORS.into_iter().find(|(sign, _)| rest.starts_with(sign))?;
-        let (operand, rest) = split_operand(rest[sign.len()..].trim_start())?;
+        let typed = rest[sign.len()..].trim_start();
+        let (operand, rest) = split_operand(typed)?;
         if path.trim().is_empty() || path.contains("&&") {
             return None;
         }
@@ -111,6 +114,7 @@ impl Condition {
             operator,
             operand: operand.to_owned(),
             is_number: number(operand).is_some(),
+            is_quoted: typed.starts_with(QUOTES.map(|(open, _)| open)),
             sought: Sought::new(operand),
         };
         Some((condition, rest))
@@ -132,7 +136,10 @@ impl Condition {
         let text = string.as_ref().map_or(field, |Text(text)| text);
         let as_numbers = || compare_numbers(text, &self.operand);
         // As strings, "007" and "7" differ. They are ordered as numbers, since Protobuf's JSON quotes those of 64 bits.
-        let is_equal = || text == self.operand || (string.is_none() && as_numbers() == Some(Ordering::Equal));
+        let is_equal = || match string {
+            Some(_) => text == self.operand && (self.is_quoted || text != "null"),
+            None => !self.is_quoted && (text == self.operand || as_numbers() == Some(Ordering::Equal)),
+        };
         let order = || as_numbers().or_else(|| string.is_some().then(|| text.cmp(&self.operand)));
         match self.operator {
             Operator::Equal => is_equal(),

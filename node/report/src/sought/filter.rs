@@ -35,7 +35,12 @@ impl Filter {
 
     /// Whether it looks at keys or values, so that it matters what their schemas make of them.
     pub fn needs_decoding(&self) -> bool {
-        given(&self.text).is_some() || given(&self.key).is_some() || !self.fields.is_empty()
+        given(&self.text).is_some() || given(&self.key).is_some() || self.reads_fields()
+    }
+
+    /// Whether it has conditions. `paid=false` needs a value's JSON with the zeros that Protobuf leaves out.
+    pub const fn reads_fields(&self) -> bool {
+        !self.fields.is_empty()
     }
 
     /// Whether a record passes. The JSON is that of the parts that a schema has decoded.

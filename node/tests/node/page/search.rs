@@ -131,6 +131,7 @@ fn a_condition_looks_at_one_field() {
         ("total>20", &[1]),
         ("total>=20 && total<100", &[0]),
         ("total=null", &[2]),
+        ("total='null'", &[]),
         ("zip=7", &[2]),
         ("day<=2026-04", &[2]),
         ("items.n=b", &[0, 1]),
@@ -150,6 +151,18 @@ fn a_condition_looks_at_one_field() {
             refusal["error"].as_str().unwrap().starts_with(&format!("'{wrong}' is no condition")),
             "{refusal}"
         );
+    }
+}
+
+#[test]
+fn a_condition_sees_the_zeros_that_protobuf_leaves_out() {
+    let node = Node::with_partitions(1);
+    let schema = b"syntax='proto3'; message P { bool paid = 1; optional int32 tip = 2; P next = 3; }";
+    node.broker.run_with("schema register t-value - --type protobuf", schema).ok();
+    node.broker.run_with("produce t --schema t-value", b"{}\n{\"paid\":true,\"next\":{}}").ok();
+    for (condition, hits) in [("paid=false", 1), ("next.paid=false", 1), ("tip=0", 0)] {
+        assert_eq!(node.search(&format!("where={condition}"))["hits"], hits, "{condition}");
+        assert_eq!(node.broker.run(&format!("consume t --where {condition}")).ok().lines().count(), hits);
     }
 }
 
@@ -190,17 +203,23 @@ fn an_export_has_whole_records_and_text_stays_text() {
 fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
     let node = Node::with_partitions(1);
     // More than the sockets hold, so that an export lasts until it is read.
-    node.broker.run_with("produce t", ("x".repeat(300_000) + "\n").repeat(70).as_bytes()).ok();
+    let records = ("x".repeat(300_000) + "\n").repeat(70);
+    node.broker.run_with("produce t", records.as_bytes()).ok();
     assert_eq!(node.search("count=500")["shown"].as_array().unwrap().len(), 56, "16 MiB of hits are kept");
     let export = || node.begin("GET /api/search?topic=t&export=jsonl", "");
     let mut unread: Vec<_> = (0..4).map(|_| export()).collect();
     assert!(node.search("until=1")["error"].as_str().unwrap().contains("already runs 4 searches"));
-    unread.truncate(1);
+    unread.truncate(2);
     assert!((0..30).any(|_| node.search("until=1")["hits"] == 1), "whoever leaves frees a place");
 
     node.broker.run("topic trim t --before-offset 69 --execute").ok();
     assert!(unread.remove(0).body().is_none());
     assert_eq!(export().body().unwrap().lines().count(), 1);
+
+    node.broker.run("topic delete t").ok();
+    node.broker.run("topic create t").ok();
+    node.broker.run_with("produce t", records.as_bytes()).ok();
+    assert!(unread.remove(0).body().is_none(), "it does not go on in another topic of that name");
 }
 
 #[test]
@@ -219,6 +238,7 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
     };
     let send = |mut sent: Value| {
         sent["topic"] = "t".into();
+        sent["usual_schemas"] = true.into();
         node.post("records", &sent)
     };
     let headers = json!([{ "key": "z", "value_base64": "/w==" }, { "key": "z", "value": null }]);
@@ -228,6 +248,7 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
     assert_eq!(again["offset"], 1);
     assert_eq!(stored(again), binary);
 
+    assert!(send(json!({ "key": "k", "vaule": "x" }))["error"].as_str().unwrap().contains("tombstone"));
     let order =
         stored(send(json!({ "value": r#"{"item":"a","tip":1}"#, "headers": [["z", "1"], ["a", "2"]] })));
     assert_eq!(order["value"], "\0\0\0\0\u{1}\u{2}a\u{2}");
@@ -246,6 +267,13 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
         stored(send(json!({ "key": "k", "value": null }))),
         json!({ "key": "k", "value": null, "headers": [] })
     );
+
+    let unasked = node.post("records", &json!({ "topic": "t", "value": "plain" }));
+    assert!(unasked["notes"].to_string().contains("readers of subject t-value may fail"));
+    assert_eq!(stored(unasked)["value"], "plain");
+
+    node.broker.run_with("produce t --raw -z zstd", &b"x".repeat(2 << 20)).ok();
+    assert_eq!(node.post("send-again?topic=t&partition=0&offset=6", &json!({}))["offset"], 7);
 }
 
 fn click(browser: &mut Browser, within: &str, label: &str) {
@@ -306,5 +334,9 @@ fn a_browser_sends_finds_copies_and_exports_a_record() {
     click(browser, ".record", "Send again");
     click(browser, "#send", "Send");
     says(browser, "#send [role=status]", "offset 201");
+
+    browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Asia/Tokyo" }));
+    browser.open(&format!("http://{}/#/messages?topic=t&text=tea&from=2020-01-01T09:30", node.admin));
+    says(browser, ".found", "searched the topic from 2020-01-01T00:30:00.000Z");
     assert_eq!(browser.value("window.harmed ?? null"), Value::Null);
 }

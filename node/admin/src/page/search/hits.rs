@@ -51,9 +51,9 @@ impl Listing {
             progress: Progress { offsets, ..Progress::default() },
             shown: Vec::new(),
             records: Vec::new(),
-            notes: span.notes,
+            notes: span.notes.into_iter().chain(span.gap.clone()).collect(),
         };
-        Self { shortlist: Shortlist::new(span.order, count_max), line, has_gaps: false }
+        Self { shortlist: Shortlist::new(span.order, count_max), line, has_gaps: span.gap.is_some() }
     }
 
     /// Writes a line at once, one now and then, and one at the end.

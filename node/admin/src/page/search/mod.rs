@@ -18,6 +18,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use bytes::Bytes;
 use futures_util::stream;
+use highwater_core::replica::Isolation;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::search::{self, News, Order, Plan};
@@ -42,6 +43,9 @@ pub(super) fn routes() -> Router<Admin> {
 #[derive(Debug, Deserialize)]
 struct Wanted {
     export: Option<export::Format>,
+    /// A file has no marks for records of aborted and open transactions, so it has those only if this is set.
+    #[serde(default)]
+    uncommitted: bool,
 }
 
 /// Why an answer breaks off.
@@ -82,18 +86,13 @@ async fn search(
     Query(wanted): Query<Wanted>,
     asked: Result<Query<Asked>, QueryRejection>,
 ) -> Response {
-    let prepared = async { prepare(&viewer, Asked::of_query(asked)?, wanted.export).await };
-    let (job, body) = match prepared.await {
+    let prepared = async { prepare(&viewer, Asked::of_query(asked)?, &wanted).await };
+    let (job, response) = match prepared.await {
         Ok(prepared) => prepared,
-        Err(why) => return live::refused(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
     };
     if let Err(why) = thread.start(job).await {
         return live::refused(StatusCode::SERVICE_UNAVAILABLE, &why.to_string());
-    }
-    let kind = wanted.export.unwrap_or(export::Format::Jsonl).media_type();
-    let mut response = ([(header::CONTENT_TYPE, kind)], body).into_response();
-    if wanted.export.is_some() {
-        response.headers_mut().insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     }
     live::unbuffered(response)
 }
@@ -102,11 +101,23 @@ async fn search(
 async fn prepare(
     viewer: &Viewer,
     asked: Asked,
-    export: Option<export::Format>,
-) -> Result<(thread::Job, Body), CliError> {
-    let span = records::span(viewer, &asked).await?;
+    wanted: &Wanted,
+) -> Result<(thread::Job, Response), CliError> {
+    let export = wanted.export;
+    let isolation = if export.is_some() && !wanted.uncommitted {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    };
+    let span = records::span(viewer, &asked, isolation).await?;
+    if export.is_some()
+        && let Some(gap) = &span.gap
+    {
+        return Err(CliError::new(gap));
+    }
+    let held_offsets = span.held_offsets;
     let order = if export.is_some() { Order::OldestFirst } else { span.order };
-    let plan = Plan::new(span.ranges.clone(), order);
+    let plan = Plan::new(span.ranges.clone(), order, span.source);
     let listing = hits::Listing::new(span, plan.offsets(), asked.count());
     // Connections belong to the thread that first uses them, so these carry the records past the admin port's.
     let client = viewer.new_client().map_err(CliError::new)?;
@@ -137,7 +148,13 @@ async fn prepare(
             () = searched => {}
         }
     };
-    Ok((Box::pin(job), body(written, is_complete)))
+    let kind = export.unwrap_or(export::Format::Jsonl).media_type();
+    let mut response = ([(header::CONTENT_TYPE, kind)], body(written, is_complete)).into_response();
+    if export.is_some() {
+        response.headers_mut().insert("highwater-held-offsets", held_offsets.into());
+        response.headers_mut().insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    }
+    Ok((Box::pin(job), response))
 }
 
 /// An answer that is not complete breaks off, so that nobody takes a part of an export for the whole.

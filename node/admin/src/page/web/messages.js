@@ -6,7 +6,7 @@
 import { actionButton, input } from "./action.js";
 import { commandOn } from "./command.js";
 import { h, show } from "./dom.js";
-import { counted, number } from "./format.js";
+import { TIME_HINT, counted, number, zoned } from "./format.js";
 import { ask, follow } from "./live.js";
 import { entry } from "./record.js";
 import { PAGE_RECORDS, exporter, failure, isFiltered, search } from "./search.js";
@@ -24,8 +24,8 @@ const SHOWN_MAX = 500;
 const FIELDS = [
   { name: "topic", label: "Topic", props: { required: true, list: "topics", placeholder: "orders" } },
   { name: "partition", label: "Partition", flag: "--partition", props: { type: "number", min: 0, placeholder: "all" } },
-  { name: "from", label: "From", flag: "--from", props: { list: "froms", title: "An offset, a time such as 2026-11-22T19:30Z, '1h ago', earliest, or -N for the last N" } },
-  { name: "until", label: "Until", flag: "--until", props: { placeholder: "now", title: "The first offset or time that is left out" } },
+  { name: "from", label: "From", flag: "--from", props: { list: "froms", title: `An offset, earliest, -N for the last N, or a time. ${TIME_HINT}` } },
+  { name: "until", label: "Until", flag: "--until", props: { placeholder: "now", title: `The first offset or time that is left out. ${TIME_HINT}` } },
   { name: "key", label: "Key has", flag: "--key-contains", keepsSpaces: true, props: { placeholder: "any" } },
   { name: "header", label: "Header has", flag: "--header-contains", keepsSpaces: true, props: { placeholder: "any" } },
   { name: "text", label: "Text", flag: "--contains", keepsSpaces: true, props: { placeholder: "any" } },
@@ -82,7 +82,8 @@ class Messages {
 
   asked() {
     const typed = FIELDS.map(({ name, keepsSpaces }) => [name, keepsSpaces ? this.inputs[name].value : this.inputs[name].value.trim()]);
-    return /** @type {Asked} */ (Object.fromEntries(typed));
+    const asked = /** @type {Asked} */ (Object.fromEntries(typed));
+    return { ...asked, from: zoned(asked.from), until: zoned(asked.until) };
   }
 
   /** @returns {boolean} */

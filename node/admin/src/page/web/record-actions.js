@@ -17,7 +17,7 @@ const COPIED_MS = 1500;
  * @param {any} record
  */
 async function printed({ topic, partition, offset }) {
-  const answer = await request("search", { topic, partition, from: offset, until: `${BigInt(offset) + 1n}`, export: "jsonl" });
+  const answer = await request("search", { topic, partition, from: offset, until: `${BigInt(offset) + 1n}`, export: "jsonl", uncommitted: true });
   const line = await answer.text();
   if (!line.endsWith("\n")) throw new Error(`${topic}-${partition} has no record at offset ${offset} any more.`);
   return line;

@@ -187,7 +187,7 @@ export function unfolding(record, options) {
     const { topic, partition, offset, headers } = record;
     const isShort = record.value_bytes + record.key_bytes > 8000 || record.value_json_is_cut || record.key_json_is_cut;
     try {
-      const all = isShort ? { ...(await ask("record", { topic, partition, offset })), headers } : record;
+      const all = isShort ? { ...(await ask("record", { topic, partition, offset })), headers, transaction: record.transaction } : record;
       content.append(...whole(all).filter((part) => part instanceof Node), ...recordActions(all, options));
     } catch (error) {
       content.append(h("p", { class: "problem" }, error instanceof Error ? error.message : String(error)));

@@ -94,7 +94,7 @@ function arrange(list, rows, line) {
 function outcome(asked, line) {
   const end = line.order === "newest_first" ? "newest" : "oldest";
   const percent = Math.floor((100 * Number(line.offsets_done)) / Math.max(Number(line.offsets), 1));
-  const part = line.state === "complete" ? scope(asked) : `${percent}% of ${scope(asked)}, the ${end} first`;
+  const part = { complete: scope(asked), incomplete: `only a part of ${scope(asked)}`, searching: `${percent}% of ${scope(asked)}, the ${end} first` }[line.state];
   const shown = line.shown.length < line.hits ? ` The ${end} ${number(line.shown.length)} hits are shown.` : "";
   return [h("b", null, counted(line.hits, "hit")), ` in ${counted(line.read, "record")}: searched ${part}.${shown} `];
 }
@@ -176,7 +176,9 @@ export function exporter(asked, left) {
       const link = h("a", { href: URL.createObjectURL(file), download: `${asked.topic}.${format}` });
       link.click();
       window.setTimeout(() => URL.revokeObjectURL(link.href), SAVING_MS);
-      show(status, `Exported ${link.download}, ${bytes(file.size)}.`);
+      const held = Number(answer.headers.get("highwater-held-offsets"));
+      const note = held > 0 && h("span", { class: "late" }, ` It lacks the last ${counted(held, "offset")}, which an open transaction holds.`);
+      show(status, `Exported the committed records to ${link.download}, ${bytes(file.size)}.`, note);
     } catch (error) {
       show(status, stopper.signal.aborted ? "Stopped. Nothing was saved." : failure(error));
     }

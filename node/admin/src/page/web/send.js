@@ -35,7 +35,7 @@ function openSender(title, fields, commandLine, send) {
     event.preventDefault();
     refresh();
     submit.disabled = true;
-    show(status, h("p", { class: "callout" }, "Sending…"));
+    show(status, h("p", { class: "callout" }, "Waiting for the partition's leader to take the record…"));
     try {
       show(status, receiptOf(await send()));
       document.querySelector("#records")?.dispatchEvent(new Event("sent"));
@@ -128,6 +128,7 @@ export function openSend(topic) {
   const send = () =>
     post("records", {
       topic,
+      usual_schemas: true,
       partition: partition.value ? partition.valueAsNumber : null,
       key: key.value || null,
       value: isNull.checked ? null : value.value,
@@ -147,14 +148,16 @@ export function openSend(topic) {
   Promise.all([keySchema.lookUp(), valueSchema.lookUp()]).then(refresh);
 }
 
-/** @param {{ topic: string, partition: number, offset: number | bigint }} record */
-export function openSendAgain({ topic, partition, offset }) {
+/** @param {{ topic: string, partition: number, offset: number | bigint, transaction?: string }} record */
+export function openSendAgain({ topic, partition, offset, transaction }) {
   const reading = wordsOn("consume", [topic], ["--partition", `${partition}`, "--from", `${offset}`, "--until", `${BigInt(offset) + 1n}`, "--json"]);
   const writing = wordsOn("produce", [topic], ["--from-json"]);
   const what = `This appends a copy of offset ${offset} to partition ${partition} of ${topic}, so that its consumers get the record once more. Key, value and headers keep their bytes. The timestamp is new.`;
+  const fate = transaction === "aborted" ? "This record's transaction was aborted." : "This record is not known to be committed.";
+  const warnings = transaction ? [h("p", { class: "callout warn" }, `${fate} The copy belongs to no transaction, so every consumer gets it.`)] : [];
   openSender(
     "Send the record again",
-    [h("p", null, what)],
+    [h("p", null, what), ...warnings],
     () => `${commandText(reading)} | jq -c 'del(.timestamp)' | ${commandText(writing)}`,
     () => ask("send-again", { topic, partition, offset: `${offset}` }, { method: "POST", headers: { "Content-Type": "application/json" } }),
   );

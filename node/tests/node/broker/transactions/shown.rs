@@ -37,6 +37,13 @@ async fn the_page_marks_records_of_open_and_aborted_transactions() {
     let all = "a:aborted b c:open d:aborted e f g:open";
     until(all, async || marked(&broker, "") == all).await;
     assert_eq!(marked(&broker, "&text=d"), "d:aborted");
+    let exported = |query: &str| {
+        let admin = broker.told("admin").unwrap();
+        let path = format!("/api/search?topic={TOPIC}&export=jsonl{query}");
+        let (_, file) = http_page_at(admin.parse().unwrap(), admin, &path);
+        String::from_iter(('a'..='g').filter(|value| file.contains(&format!("\"value\":\"{value}\""))))
+    };
+    assert_eq!([exported(""), exported("&uncommitted=true")], ["b", "abcdefg"]);
 
     assert_eq!([slow.end(true).await, quick.end(false).await], [OK; 2]);
     let all = "a:aborted b c d:aborted e f g:aborted";
