@@ -24,6 +24,8 @@ pub struct Encoder {
     id: SchemaId,
     schema: Arc<Schema>,
     message: Option<String>,
+    /// What the next record was before, which counts unless the user has named a message.
+    former_message: Option<String>,
 }
 
 impl Encoders {
@@ -68,7 +70,14 @@ impl Encoder {
             )));
         }
         let name = format!("{subject} version {}", version.version);
-        Ok(Self { name, id: SchemaId::Id(version.id), schema, message })
+        Ok(Self { name, id: SchemaId::Id(version.id), schema, message, former_message: None })
+    }
+
+    /// Has the next records stay the Protobuf message that they were; `None` is the file's first.
+    pub fn keep_message(&mut self, message: Option<String>) {
+        if self.schema.kind() == Kind::Protobuf {
+            self.former_message = message;
+        }
     }
 
     /// What the user has to know before writing in this schema.
@@ -87,12 +96,13 @@ impl Encoder {
     fn encode(&self, json: &[u8]) -> Result<Bytes, String> {
         // With --raw, the bytes are a whole file as it was saved.
         let json = text::decode(json, Legacy::Refused).map_err(|why| why.to_string())?;
-        match self.schema.encode(&json, self.message.as_deref()) {
+        let message = self.message.as_deref().or(self.former_message.as_deref());
+        match self.schema.encode(&json, message) {
             Ok(payload) => Ok(frame::join(self.id, &payload).into()),
             Err(why) if matches!(json.trim(), "{" | "[") => Err(format!(
                 "{why}\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
             )),
-            Err(why) if self.schema.kind() == Kind::Protobuf && self.message.is_none() => Err(format!(
+            Err(why) if self.schema.kind() == Kind::Protobuf && message.is_none() => Err(format!(
                 "{why}\n  it was taken for the file's first message; --message and --key-message name another"
             )),
             Err(why) => Err(why.to_string()),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use highwater_core::batch::Header;
 use highwater_core::client::producer::NewRecord;
 use highwater_core::time::Timestamp;
+use highwater_report::CliError;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -20,6 +21,9 @@ pub(super) struct Dumped<'a> {
     /// The JSON that a schema made of the key.
     pub(super) key_decoded: Option<&'a str>,
     pub(super) value_decoded: Option<&'a str>,
+    /// The key's Protobuf message, unless it is the first of its file.
+    pub(super) key_message: Option<String>,
+    pub(super) value_message: Option<String>,
 }
 
 /// Unknown fields are refused, because a misspelt `key` or `headers` would be lost.
@@ -42,10 +46,8 @@ struct Line<'a> {
     _topic: IgnoredAny,
     #[serde(rename = "offset")]
     _offset: IgnoredAny,
-    #[serde(rename = "key_schema")]
-    _key_schema: IgnoredAny,
-    #[serde(rename = "value_schema")]
-    _value_schema: IgnoredAny,
+    key_schema: Option<LineSchema>,
+    value_schema: Option<LineSchema>,
     #[serde(rename = "key_undecoded")]
     _key_undecoded: IgnoredAny,
     #[serde(rename = "value_undecoded")]
@@ -53,6 +55,11 @@ struct Line<'a> {
 }
 
 type TextOrNull = Option<String>;
+
+#[derive(Deserialize)]
+struct LineSchema {
+    message: Option<String>,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a header with key and value")]
@@ -70,19 +77,20 @@ fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<O
 
 impl<'a> Dumped<'a> {
     /// Only the value has to be there. Without a timestamp the record gets the present time.
-    pub(super) fn parse(line: &'a [u8]) -> Result<Self, String> {
+    pub(super) fn parse(line: &'a [u8]) -> Result<Self, CliError> {
         // serde would take the items of an array for the fields.
         if !line.trim_ascii_start().starts_with(b"{") {
-            return Err(format!("it is not a JSON object\n  {SHAPE}"));
+            return Err(CliError::new(format!("it is not a JSON object\n  {SHAPE}")));
         }
-        let line: Line<'a> = serde_json::from_slice(line)
-            .map_err(|error| format!("{}\n  {SHAPE}", error.to_string().replace(" at line 1 ", " at ")))?;
+        let line: Line<'a> = serde_json::from_slice(line).map_err(|error| {
+            CliError::new(format!("{}\n  {SHAPE}", error.to_string().replace(" at line 1 ", " at ")))
+        })?;
         if line.value.is_none() && line.value_base64.is_none() {
-            return Err(r#"it has no value; a tombstone has "value":null"#.to_owned());
+            return Err(CliError::new(r#"it has no value; a tombstone has "value":null"#));
         }
         let timestamp = line.timestamp.map_or_else(highwater_host::wall_time, Timestamp);
         if timestamp < Timestamp::NONE {
-            return Err("its timestamp is negative; it counts milliseconds since 1970".to_owned());
+            return Err(CliError::new("its timestamp is negative; it counts milliseconds since 1970"));
         }
         let record = NewRecord {
             timestamp,
@@ -93,26 +101,29 @@ impl<'a> Dumped<'a> {
         Ok(Self {
             record,
             partition: line.partition,
+            key_message: line.key_schema.and_then(|schema| schema.message),
             key_decoded: line.key_decoded.map(RawValue::get),
+            value_message: line.value_schema.and_then(|schema| schema.message),
             value_decoded: line.value_decoded.map(RawValue::get),
         })
     }
 }
 
-fn header(header: LineHeader) -> Result<Header, String> {
+fn header(header: LineHeader) -> Result<Header, CliError> {
     Ok(Header {
-        key: bytes("a header's key", header.key, header.key_base64)?.ok_or("a header has no key")?,
+        key: bytes("a header's key", header.key, header.key_base64)?
+            .ok_or_else(|| CliError::new("a header has no key"))?,
         value: bytes("a header's value", header.value, header.value_base64)?,
     })
 }
 
-fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, String> {
+fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, CliError> {
     match (text, base64) {
-        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_base64; remove one")),
+        (Some(_), Some(_)) => Err(CliError::new(format!("it has both {name} and {name}_base64; remove one"))),
         (text, None) => Ok(text.map(Bytes::from)),
         (None, Some(base64)) => match STANDARD.decode(base64) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(format!("{name}_base64 is not Base64: {error}")),
+            Err(error) => Err(CliError::new(format!("{name}_base64 is not Base64: {error}"))),
         },
     }
 }

@@ -41,7 +41,8 @@ impl Limit {
         let size = batch.build().bytes().len();
         let text = |size: usize| bytes(size as u64);
         (size > limit).then(|| {
-            format!("it has {}, but the topic takes {} ({SETTING}={limit})", text(size), text(limit))
+            let advice = if codec == Codec::None { "; it may fit with --compression zstd" } else { "" };
+            format!("it has {}, but the topic takes {} ({SETTING}={limit}){advice}", text(size), text(limit))
         })
     }
 }

@@ -10,15 +10,17 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use highwater_registry_client::{Decoder, Part};
+use highwater_registry_client::{Decoder, Encoders, Part};
+use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_schema::frame::{KEY_HEADER, SchemaId, VALUE_HEADER};
+use serde_json::Value;
 use std::time::Duration;
 
 /// How long a record waits for the check of its schema.
 const SCHEMA_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How many schemas of a dump are checked.
-const SCHEMAS_MAX: usize = 100;
+/// How many schemas that the registry lacks are named.
+const SCHEMAS_MAX: usize = 10;
 
 pub(super) struct Loading<'a> {
     args: &'a ProduceArgs,
@@ -26,11 +28,12 @@ pub(super) struct Loading<'a> {
     /// Retention deletes older records. `None` if it deletes none, or that has been told.
     expired_before: Option<Timestamp>,
     decoder: Decoder,
-    checked: SortedSet<(Part, SchemaId)>,
+    /// The schemas with which the registry could not decode a record.
+    missing: SortedSet<(Part, SchemaId)>,
 }
 
 impl<'a> Loading<'a> {
-    /// For a topic with so many partitions and these settings.
+    /// For a topic with this number of partitions and these settings.
     pub(super) fn new(
         args: &'a ProduceArgs,
         partitions: usize,
@@ -56,21 +59,31 @@ impl<'a> Loading<'a> {
             Ok(registry) => Decoder::new(registry, SCHEMA_WAIT_MAX),
             Err(error) => Decoder::without_registry(&error.to_string()),
         };
-        Self { args, partitions, expired_before, decoder, checked: SortedSet::new() }
+        Self { args, partitions, expired_before, decoder, missing: SortedSet::new() }
     }
 
-    /// The record of a line with its partition. A part for which a flag names a schema is JSON, still to be encoded.
-    pub(super) async fn record(&mut self, line: &[u8]) -> Result<(NewRecord, Option<i32>), String> {
-        let Dumped { mut record, partition, key_decoded, value_decoded } = Dumped::parse(line)?;
+    /// The record of a line with its partition. A part for which a flag names a schema is JSON, for which its encoder is prepared.
+    pub(super) async fn record(
+        &mut self,
+        line: &[u8],
+        encoders: Option<&mut Encoders>,
+    ) -> Result<(NewRecord, Option<i32>), CliError> {
+        let Dumped { mut record, partition, key_decoded, value_decoded, key_message, value_message } =
+            Dumped::parse(line)?;
         let partition = self.partition(partition)?;
-        for (part, json, has_new_schema) in [
-            (Part::Key, key_decoded, self.args.schemas.has_key_schema()),
-            (Part::Value, value_decoded, self.args.schemas.has_value_schema()),
+        let (key_encoder, value_encoder) =
+            encoders.map_or((None, None), |it| (it.key.as_mut(), it.value.as_mut()));
+        for (part, json, message, encoder) in [
+            (Part::Key, key_decoded, key_message, key_encoder),
+            (Part::Value, value_decoded, value_message, value_encoder),
         ] {
             match json {
-                Some(json) if has_new_schema => replace(&mut record, part, json),
-                Some(json) => self.check_schema(&record, part, json).await,
+                Some(json) if encoder.is_some() => replace(&mut record, part, json),
+                Some(json) => self.check_schema(&record, part, json).await?,
                 None => {}
+            }
+            if let Some(encoder) = encoder {
+                encoder.keep_message(message);
             }
         }
         if self.expired_before.take_if(|before| (0..before.0).contains(&record.timestamp.0)).is_some() {
@@ -84,41 +97,68 @@ impl<'a> Loading<'a> {
         Ok((record, partition))
     }
 
-    fn partition(&self, dumped: Option<i32>) -> Result<Option<i32>, String> {
+    fn partition(&self, dumped: Option<i32>) -> Result<Option<i32>, CliError> {
         if self.args.repartition || self.args.partition.is_some() {
             return Ok(self.args.partition);
         }
         let exists = |index| usize::try_from(index).is_ok_and(|index| index < self.partitions);
         match dumped {
-            Some(index) if !exists(index) => Err(format!(
+            Some(index) if !exists(index) => Err(CliError::new(format!(
                 "it belongs in partition {index}, and {0} has {1}\n  \
                  `highwater topic alter {0} --partitions N` adds some; --repartition chooses them anew",
                 self.args.topic,
                 count(self.partitions as u64, "partition", "partitions")
-            )),
+            ))),
             _ => Ok(dumped),
         }
     }
 
-    /// An id means something else in another registry. The first record of each schema shows whether it does.
-    async fn check_schema(&mut self, record: &NewRecord, part: Part, dumped: &str) {
+    /// Refuses bytes that readers would not decode to the JSON beside them: that was edited, or the id means another schema here.
+    async fn check_schema(&mut self, record: &NewRecord, part: Part, dumped: &str) -> Result<(), CliError> {
         let NewRecord { timestamp, key, value, headers } = record.clone();
         let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
         let record = ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers };
-        let Some((id, _)) = part.split(&record) else { return };
-        if self.checked.len() >= SCHEMAS_MAX || !self.checked.insert((part, id)) {
-            return;
-        }
+        let Some((id, _)) = part.split(&record) else { return Ok(()) };
         let decoded = self.decoder.decode(&record, &record.lane.topic).await;
-        let parsed = |json: &str| serde_json::from_str::<serde_json::Value>(json).ok();
-        if decoded.json(part).and_then(parsed) != parsed(dumped) {
-            let flag = if part == Part::Key { "--key-schema" } else { "--schema" };
-            note(format!(
-                "{0}s with schema {id} are sent as they were, and this cluster's registry does not read them as {0}_decoded says\n  \
-                 `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {0}_decoded instead",
-                part.name()
-            ));
+        let name = part.name();
+        let flag = if part == Part::Key { "--key-schema" } else { "--schema" };
+        let Some(read) = decoded.json(part) else {
+            if self.missing.len() < SCHEMAS_MAX && self.missing.insert((part, id)) {
+                note(format!(
+                    "{name}s with schema {id} are sent as their bytes were, and this cluster's registry cannot decode them\n  \
+                     `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {name}_decoded instead"
+                ));
+            }
+            return Ok(());
+        };
+        let parsed = |json: &str| serde_json::from_str::<Value>(json).ok();
+        if read == dumped
+            || parsed(read).zip(parsed(dumped)).is_some_and(|(read, dumped)| is_same(&read, &dumped))
+        {
+            return Ok(());
         }
+        Err(CliError::new(format!(
+            "{name}_decoded differs from the bytes of the {name}: it was edited, or schema {id} is another one in this registry\n  \
+             {flag} SUBJECT encodes {name}_decoded; after `jq -c 'del(.{name}_decoded)'` the bytes are sent"
+        )))
+    }
+}
+
+/// Whether two documents differ at most as tools rewrite them, which turn 1.0 into 1.
+fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {
+            one.as_f64() == other.as_f64()
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            let is_in_other =
+                |(name, one): (&String, &Value)| other.get(name).is_some_and(|other| is_same(one, other));
+            one.len() == other.len() && one.iter().all(is_in_other)
+        }
+        _ => one == other,
     }
 }
 

@@ -355,7 +355,10 @@ async fn send_all(
                     skipped += 1;
                     continue;
                 }
-                Some(loading) => loading.record(&line).await.map_err(|why| misfit(args, before, &why))?,
+                Some(loading) => loading
+                    .record(&line, way.encoders.as_mut())
+                    .await
+                    .map_err(|why| misfit(args, before, &why.to_string()))?,
             };
             if let Some(encoders) = &way.encoders {
                 if is_blank && encoders.needs_value(&record) {

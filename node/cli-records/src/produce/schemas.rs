@@ -41,11 +41,6 @@ impl SchemaArgs {
         self.key_schema.is_some()
     }
 
-    /// Whether values have a schema.
-    pub(super) const fn has_value_schema(&self) -> bool {
-        self.schema.is_some()
-    }
-
     /// Fetches the schemas that the flags name.
     pub(super) async fn encoders(
         &self,

@@ -63,9 +63,30 @@ fn records_with_schemas_keep_their_bytes_or_are_encoded_anew() {
     assert_eq!(source.run_with("produce t --from-json", dump.as_bytes()).err, "");
     let copy = source.run("consume t --json --from 1 --where cents=950");
     assert_eq!(copy.ok(), dump.replace("\"offset\":0", "\"offset\":1"));
+    let edited = [": 950.0}", ":1}"].map(|cents| dump.replace(":950}", cents)).concat();
+    source.run_with("produce t --from-json", edited.as_bytes()).tells(1, &["line 2", "edited"]);
 
     let other = start(&[("u-value", "grams"), ("t-value", "cents")]);
     other.run_with("produce t --from-json --schema t-value", dump.as_bytes()).ok();
     assert_eq!(other.run("consume t").ok(), "{\"cents\":950}\n");
-    other.run_with("produce t --from-json", dump.as_bytes()).tells(0, &["schema 1", "--schema SUBJECT"]);
+    other.run_with("produce t --from-json", dump.as_bytes()).tells(1, &["schema 1", "--schema SUBJECT"]);
+    start(&[]).run_with("produce t --from-json", dump.as_bytes()).tells(0, &["schema 1", "schema import"]);
+}
+
+#[test]
+fn a_protobuf_record_that_is_encoded_anew_stays_its_message() {
+    let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
+    broker.run("topic create t").ok();
+    let schema = br#"syntax="proto3"; message Created { string id=1; } message Cancelled { string id=1; }"#;
+    broker.run_with("schema register t-value - --type protobuf", schema).ok();
+    let schemas = "--schema t-value --key-schema t-value";
+    for flag in ["--message", "--key-message"] {
+        broker
+            .run_with(&format!("produce t -K = {schemas} {flag} Cancelled"), br#"{"id":"7"}={"id":"8"}"#)
+            .ok();
+    }
+    let dump = broker.run("consume t --json").out;
+    broker.run_with(&format!("produce t --from-json {schemas}"), dump.as_bytes()).ok();
+    let bytes = |span: &str| broker.run(&format!("consume t --raw --format %k%v {span}"));
+    assert_eq!(bytes("--from 2").ok(), bytes("--until 2").ok());
 }
