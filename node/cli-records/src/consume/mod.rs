@@ -1,5 +1,6 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
+mod continuity;
 mod format;
 mod printer;
 mod reading;
@@ -7,6 +8,7 @@ mod schemas;
 mod selection;
 
 use clap::Args;
+use continuity::Continuity;
 use format::Format;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
@@ -59,8 +61,8 @@ pub struct ConsumeArgs {
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Begin at earliest, latest, an offset, -N (N records before the end), or a time such as 2026-11-22T19:30:00Z,
-    /// '1h ago' or @1763840000. A group begins there only if it has committed no offset [default: earliest; latest with
-    /// --follow]
+    /// '1h ago' or @1763840000. A group takes only earliest or latest, for partitions without a committed offset
+    /// [default: earliest; latest with --follow]
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<From>,
     /// Stop in each partition before this offset, or before the first record of this time or later
@@ -84,7 +86,7 @@ pub struct ConsumeArgs {
     /// With read_committed, skip aborted transactions and stop before open ones
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
-    /// Skip records that a broker's disk has damaged, and name their offsets on standard error
+    /// Skip records that a broker's disk has damaged or that are deleted during the reading, and name their offsets on standard error
     #[arg(long)]
     skip_lost: bool,
     /// Print each record in this format
@@ -125,14 +127,18 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
     let printer = Printer::new(&args.format, output)?;
     let selection = Selection::new(args, &cluster, printer.is_for_reading())?;
     let places = places(args, &cluster).await?;
-    let ends = ends(args, &places, &cluster).await?;
+    let continuity = Continuity::new(&cluster, &args.topics).await?;
+    let log_ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
+    let ends = ends(args, &places, log_ends.clone(), &cluster).await?;
     let mut span =
         Span { begins: SortedMap::new(), ends: if args.follow { None } else { Some(by_lane(&ends)) } };
     let consumer = if let Some(group) = &args.group {
         tell_deleted(group, &places, &cluster).await;
         join(args, group, cluster)
     } else {
-        let begins = start::begins(args.begin(), &places, &ends, &cluster, &|text| note(text)).await?;
+        // An offset is checked against the log, whereas --tail counts back from --until.
+        let bounds = if matches!(args.begin(), From::Offset(_)) { &log_ends } else { &ends };
+        let begins = start::begins(args.begin(), &places, bounds, &cluster, &|text| note(text)).await?;
         span.begins = by_lane(&begins);
         // Other partitions show all that comes, even if their log is truncated or their topic is created anew.
         let present = by_lane(&ends);
@@ -140,7 +146,7 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
         assign(args, &begins, &ends, cluster)
     };
     let consumer = if args.is_committed_only() { consumer.read_committed() } else { consumer };
-    Reading::new(args, consumer, span, selection, printer).run().await
+    Reading::new(args, consumer, span, continuity, selection, printer).run().await
 }
 
 impl ConsumeArgs {
@@ -158,13 +164,13 @@ impl ConsumeArgs {
     }
 }
 
-/// The offset behind the last record that is wanted and can be read now.
+/// Lowers the ends of the logs to those of what is wanted and can be read now.
 async fn ends(
     args: &ConsumeArgs,
     places: &[Place],
+    mut ends: SortedMap<Place, i64>,
     cluster: &Client,
 ) -> Result<SortedMap<Place, i64>, CliError> {
-    let mut ends = offsets::list(cluster, places, offsets::LATEST).await?;
     if let Some(until) = args.until {
         ends = start::ends(until, places, &ends, cluster).await?;
     }

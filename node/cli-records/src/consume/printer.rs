@@ -2,6 +2,8 @@
 
 use super::format::{self, Format};
 use highwater_cli_common::Output;
+use highwater_cli_common::output::note;
+use highwater_cli_common::waiting::Rarely;
 use highwater_client::ConsumedRecord;
 use highwater_host::os;
 use highwater_registry_client::DecodedRecord;
@@ -9,10 +11,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const BUFFER_BYTES: usize = 32 << 10;
-/// How long a pipe's reader has to take what is in it. Some programs read only after this one has ended.
+/// How long a pipe's reader has to take what is in it, once the command is interrupted.
 const TAKING_MAX: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -63,15 +66,25 @@ impl<'a> Printer<'a> {
     }
 
     /// Fails if the reader of a pipe leaves without taking all that was flushed.
-    pub(super) async fn wait_until_taken(&self) -> io::Result<()> {
+    pub(super) async fn wait_until_taken(&self, interrupted: &AtomicBool) -> io::Result<()> {
         let begun = Instant::now();
-        while self.is_pipe && begun.elapsed() < TAKING_MAX {
+        if !self.is_pipe {
+            return Ok(());
+        }
+        let mut rarely = Rarely::new();
+        loop {
             // In this order, because the reader may take the rest and leave between the two questions.
             let reader = self.check_reader();
             if !os::has_unread_bytes(self.out.get_ref().as_fd()) {
                 break;
             }
             reader?;
+            if interrupted.load(Relaxed) && begun.elapsed() > TAKING_MAX {
+                return Err(io::Error::other("its reader has not taken all records"));
+            }
+            if rarely.is_due(begun.elapsed()) {
+                note("waiting: the records are committed once the reader of standard output has taken them");
+            }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
         Ok(())

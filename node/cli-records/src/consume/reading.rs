@@ -4,6 +4,7 @@
 //! goes back to the first record in doubt if the output fails.
 
 use super::ConsumeArgs;
+use super::continuity::Continuity;
 use super::printer::Printer;
 use super::selection::Selection;
 use highwater_cli_common::hangup::Hangup;
@@ -26,7 +27,7 @@ const COMMIT_EVERY: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// How long a reader that has had enough takes to end.
 const LEAVING_TIME: Duration = Duration::from_millis(50);
-/// So many polls with records between two commits show a backlog. That is not held up for [`LEAVING_TIME`].
+/// This number of polls with records between two commits shows a backlog. That is not held up for [`LEAVING_TIME`].
 const BACKLOG_POLLS_MIN: u32 = 5;
 
 /// The offsets that are wanted.
@@ -48,12 +49,17 @@ pub(super) struct Reading<'a> {
     consumer: Consumer<Route>,
     group: Option<&'a str>,
     span: Span,
+    continuity: Continuity,
+    skips_lost: bool,
+    /// Why the output is not all that was asked for, although the reading has gone on.
+    gap: Option<CliError>,
     /// How many records may still be printed.
     left: u64,
     selection: Selection<'a>,
     printer: Printer<'a>,
     /// In each partition of a group, the first record that was fetched and may not have reached the reader.
     in_doubt: SortedMap<Lane, Offset>,
+    interrupted: Arc<AtomicBool>,
 }
 
 /// What ends the reading early.
@@ -84,6 +90,7 @@ impl<'a> Reading<'a> {
         args: &'a ConsumeArgs,
         consumer: Consumer<Route>,
         span: Span,
+        continuity: Continuity,
         selection: Selection<'a>,
         printer: Printer<'a>,
     ) -> Self {
@@ -92,10 +99,14 @@ impl<'a> Reading<'a> {
             consumer,
             group: args.group.as_deref(),
             span,
+            continuity,
+            skips_lost: args.skip_lost,
+            gap: None,
             left,
             selection,
             printer,
             in_doubt: SortedMap::new(),
+            interrupted: interrupted(),
         }
     }
 
@@ -106,28 +117,29 @@ impl<'a> Reading<'a> {
             Err(Failure::Other(error)) => (Err(error), self.confirm(LEAVING_TIME).await),
             Err(Failure::Output(error)) => (Ok(()), Err(error)),
         };
+        let read = read.and(self.gap.take().map_or(Ok(()), Err));
         // A closed pipe is no failure, so it must not hide one.
         read.and(self.leave().await).and(printed.map_err(CliError::from))
     }
 
     async fn read(&mut self) -> Result<(), Failure> {
-        let interrupted = interrupted();
         let mut committed_at = Instant::now();
         let mut assigned_at = Instant::now();
         let mut busy_polls = 0_u32;
         let mut rarely = Rarely::new();
         while self.left > 0 && !self.is_at_end() {
-            if interrupted.load(Relaxed) {
+            if self.interrupted.load(Relaxed) {
                 let unfinished = || Failure::Other(CliError::new("interrupted before the last record"));
                 return if self.span.ends.is_some() { Err(unfinished()) } else { Ok(()) };
             }
             // As `tail -f` does: the next record, which would fail to be printed, may never come.
             self.printer.check_reader()?;
             self.pause_finished();
-            let records = self.consumer.poll().await?;
+            let records = self.poll().await?;
             busy_polls = busy_polls.saturating_add(u32::from(!records.is_empty()));
             self.consumer.take_lost().iter().for_each(note);
             self.print(&records).await?;
+            self.tell_deleted().await.map_err(Failure::Other)?;
             self.tell_unreadable(&mut rarely);
             if self.consumer.positions().next().is_some() {
                 assigned_at = Instant::now();
@@ -148,12 +160,66 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
+    async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, Failure> {
+        self.continuity.before_poll(&self.consumer);
+        let mut records = self.consumer.poll().await?;
+        for topic in self.rewind_recreated().await {
+            records.retain(|record| *record.lane.topic != *topic);
+            let what = format!("topic {topic} was deleted and created anew");
+            if let Some(ends) = &mut self.span.ends {
+                ends.retain(|lane, _| *lane.topic != *topic);
+                self.gap = Some(CliError::new(format!(
+                    "{what} before its last record\n  the same command reads the new topic"
+                )));
+            } else {
+                note(format!("{what}; reading the new one from its start"));
+            }
+        }
+        Ok(records)
+    }
+
+    /// Offsets of a deleted topic must be neither read nor committed in its namesake. Answers the names of such topics.
+    async fn rewind_recreated(&mut self) -> Vec<String> {
+        let topics = self.continuity.recreated().await;
+        for topic in &topics {
+            let lanes = self.consumer.positions().map(|(lane, _)| lane.clone());
+            for lane in Vec::from_iter(lanes.filter(|lane| *lane.topic == **topic)) {
+                self.consumer.seek(&lane, Offset::ZERO);
+                self.in_doubt.remove(&lane);
+                self.span.begins.remove(&lane);
+            }
+        }
+        topics
+    }
+
+    async fn tell_deleted(&mut self) -> Result<(), CliError> {
+        for (lane, deleted) in self.continuity.deleted(&self.consumer).await? {
+            let first = deleted.start.0;
+            let last = deleted.end.min(self.span.end(&lane)).0 - 1;
+            if first > last {
+                continue;
+            }
+            // From here, so that a further deletion is told, too.
+            self.consumer.seek(&lane, deleted.end);
+            note(format!(
+                "offsets {first} to {last} of {}-{} were deleted before they were read",
+                lane.topic, lane.partition
+            ));
+            if self.span.ends.is_some() && !self.skips_lost {
+                self.gap = Some(CliError::new(
+                    "the output lacks deleted records\n  --skip-lost makes this no error",
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Makes sure that what was printed has reached a reader who stays for `watch`.
     async fn confirm(&mut self, watch: Duration) -> io::Result<()> {
         if self.in_doubt.is_empty() {
             return Ok(());
         }
-        self.printer.wait_until_taken().await?;
+        self.printer.wait_until_taken(&self.interrupted).await?;
         // A reader may leave once it has the --count that it asked for.
         if self.left > 0 {
             self.printer.watch_reader(watch).await?;
@@ -170,6 +236,7 @@ impl<'a> Reading<'a> {
                  --count N prints and commits exactly N records"
             ));
         }
+        self.rewind_recreated().await;
         // These are committed, too: without an offset, a new group would begin at the end once more.
         for (lane, offset) in &self.in_doubt {
             self.consumer.seek(lane, *offset);

@@ -28,6 +28,7 @@ fn a_group_gets_again_what_did_not_reach_the_reader() {
     assert_eq!(broker.run("consume t -g g -n 1").ok(), "0\n");
     // These fit into the pipe, so that no write fails.
     shell(&broker, "$HW consume t -g g -n 100 | read -r line").tells(0, &["again"]);
+    shell(&broker, "$HW consume t -g g -n 100 | sleep 3").ok();
     shell(&broker, "$HW consume t -g g 1</dev/null").tells(1, &["standard output"]);
     assert_eq!(shell(&broker, "$HW consume t -g g -n 2 | head -2").ok(), "1\n2\n");
     assert_eq!(broker.run("consume t -g g --until 5").ok(), "3\n4\n");
@@ -88,7 +89,22 @@ fn reading_keeps_to_its_span_and_its_filter() {
         printed.sort_unstable();
         assert_eq!(String::from_iter(printed), days, "{flags}");
     }
+    assert!(!broker.run("consume t --from 3 --until 1").err.contains("outside of the log"));
     broker.run_with("produce t --raw", b"\0\0\0\0\x07x").ok();
     broker.run("consume t --where day=1").tells(1, &["1 record that could not be decoded"]);
     assert_eq!(broker.run("consume t --where day=1 --raw").ok(), "{\"day\":1}\n");
+}
+
+#[test]
+fn a_log_that_changes_under_its_reader_leaves_no_silent_gap() {
+    let broker = broker_with(0);
+    // More than one fetch brings. The full pipe holds the command within the first.
+    let fill = "seq -f %010000g 300 | $HW produce t";
+    let during = |flags: &str, change: &str| {
+        shell(&broker, &format!("{fill}; $HW consume t {flags} | (read -r line; {change}; wc -l)"))
+    };
+    during("", "$HW topic trim t --before-offset 250 --execute").tells(1, &["to 249 of t-0", "--skip-lost"]);
+    during("-g g", &format!("$HW topic delete t; $HW topic create t; {fill}; {fill}"))
+        .tells(1, &["created anew"]);
+    assert_eq!(broker.run("consume t -g g -n 1 --format %o").ok(), "0");
 }
