@@ -172,7 +172,7 @@ impl Registry {
         subject: &str,
         deleted: Deleted,
     ) -> Result<BTreeMap<i32, Version>, RegistryError> {
-        /// So many of the longest schemas fit into one answer.
+        /// One answer has room for this number of the longest schemas.
         const PAGE_VERSIONS: usize = 4;
         #[derive(Deserialize)]
         struct Row {

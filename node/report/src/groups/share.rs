@@ -117,7 +117,8 @@ pub(super) async fn lags(
     drop(places);
     let mut asked = JoinSet::new();
     for (group, progress) in groups {
-        let (cluster, ends) = (cluster.clone(), ends.clone());
+        let cluster = cluster.clone();
+        let ends = ends.clone();
         asked.spawn(async move {
             let looks = looks(&cluster, &group, &progress, &ends).await?;
             let lags: SortedMap<_, _> = looks.into_iter().map(|(place, (lag, _))| (place, lag)).collect();

@@ -262,7 +262,9 @@ fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     browser.open(page);
     browser.until("document.querySelector('#nodes [data-key=\"3\"] .tag').innerText === 'down'");
     browser.open(&format!("{page}#/messages?topic=single&text=x"));
-    browser.until("/^2 hits.*only a part.*Without a leader, single-/s.test(document.querySelector('.found').innerText)");
+    browser.until(
+        "/^2 hits.*only a part.*Without a leader, single-/s.test(document.querySelector('.found').innerText)",
+    );
     let preview = "import('/page/live.js').then(({ post }) => post('actions/empty-topic', { topic: 'single' })).catch(String)";
     let said = browser.value(preview).to_string();
     assert!(said.contains("single-") && said.contains("has no leader"), "{said}");
