@@ -92,7 +92,14 @@ impl History {
         let command = digest(&raw.body);
         let is_repeated = self.command.replace(command) == Some(command);
         let line = Line::new(actor, action, request.to_string());
-        Some(Box::new(Pending { line, answer, is_dry_run: false, is_repeated }))
+        Some(Box::new(Pending { line, answer, is_dry_run: false, is_repeated, is_automatic: false }))
+    }
+
+    /// Begins the line of a topic's automatic creation.
+    pub(crate) fn begin_automatic(actor: Actor, raw: &Raw) -> Option<Box<Pending>> {
+        let mut pending = Self::default().begin(actor, raw, None)?;
+        pending.is_automatic = true;
+        Some(pending)
     }
 
     fn begin_of_kafka(
@@ -109,7 +116,13 @@ impl History {
         if api.key == ApiKey::OffsetCommit && self.commits == COMMITS_OF_CONSUMER {
             line.note = Some(CONSUMER_NOTE);
         }
-        Some(Box::new(Pending { line, answer: Answer::Kafka(api, version), is_dry_run, is_repeated: false }))
+        Some(Box::new(Pending {
+            line,
+            answer: Answer::Kafka(api, version),
+            is_dry_run,
+            is_repeated: false,
+            is_automatic: false,
+        }))
     }
 }
 
@@ -155,6 +168,7 @@ pub(crate) struct Pending {
     answer: Answer,
     is_dry_run: bool,
     is_repeated: bool,
+    is_automatic: bool,
 }
 
 impl Pending {
@@ -164,7 +178,9 @@ impl Pending {
         // Tools try a change before they make it, so a denied dry run may be all that comes of an attempt.
         let is_only_tried = self.is_dry_run && outcome != Outcome::Denied;
         let still_waits = self.is_repeated && outcome == Outcome::Begun;
-        self.line.outcome = if is_only_tried || still_waits { None } else { Some(outcome) };
+        // A client asks for its topic again and again, and a warning already says why it is not created.
+        let will_recur = self.is_automatic && outcome == Outcome::Failed;
+        self.line.outcome = if is_only_tried || still_waits || will_recur { None } else { Some(outcome) };
     }
 
     fn read(&mut self, frame: &Bytes) -> Option<Outcome> {

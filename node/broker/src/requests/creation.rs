@@ -222,7 +222,7 @@ impl Creations {
         let mut responder = Responder::to_node(heard, &raw.header);
         if R::KEY == ApiKey::CreateTopics {
             let actor = Actor::of_client((*principal).into(), conn, &raw.header);
-            responder = responder.audited(audit::History::default().begin(actor, &raw, None));
+            responder = responder.audited(audit::History::begin_automatic(actor, &raw));
         }
         self.forwarder.forward(conn, principal, &raw, responder);
     }
