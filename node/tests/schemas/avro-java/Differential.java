@@ -16,6 +16,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.avro.AvroRuntimeException;
+import org.apache.avro.NameValidator;
 import org.apache.avro.Schema;
 import org.apache.avro.SchemaCompatibility;
 
@@ -115,6 +116,15 @@ public final class Differential {
       }
       return false;
     }
+    int expected = isValidAsNew(sent, usesLibrary) ? 200 : 422;
+    if (answer.status() != expected) {
+      differences.add("Java's strict parser means " + expected + " for\n  " + sent + "\nbut the registry answers " + answer);
+    }
+    // Stored and imported schemas may break the strict rules, so their texts and verdicts are compared, too.
+    expectSuccess(call("PUT", "/config/" + version.subject(), JSON.createObjectNode().put("validateNewSchemas", false)));
+    if (answer.status() == 422) {
+      answer = call("/subjects/" + version.subject() + "/versions", request(sent, usesLibrary));
+    }
     if (answer.status() != 200) {
       throw new IOException("Java takes\n  " + sent + "\nbut the registry answers " + answer);
     }
@@ -156,6 +166,20 @@ public final class Differential {
     }
   }
 
+  /** By default, Confluent requires ASCII names and fitting defaults of a new schema. */
+  private static boolean isValidAsNew(String sent, boolean usesLibrary) {
+    Schema.Parser strict = new Schema.Parser(NameValidator.STRICT_VALIDATOR).setValidateDefaults(true);
+    if (usesLibrary) {
+      strict.parse(Generator.LIBRARY);
+    }
+    try {
+      strict.parse(sent);
+      return true;
+    } catch (RuntimeException refusal) {
+      return false;
+    }
+  }
+
   private static Schema.Parser parser(boolean usesLibrary) {
     Schema.Parser parser = new Schema.Parser().setValidateDefaults(false);
     if (usesLibrary) {
@@ -174,7 +198,12 @@ public final class Differential {
 
   /** A POST, or a GET if the body is null. */
   private Answer call(String path, ObjectNode body) throws IOException {
+    return call(body == null ? "GET" : "POST", path, body);
+  }
+
+  private Answer call(String method, String path, ObjectNode body) throws IOException {
     HttpURLConnection connection = (HttpURLConnection) URI.create(registry + path).toURL().openConnection();
+    connection.setRequestMethod(method);
     connection.setReadTimeout(60_000);
     connection.setRequestProperty("Accept", "application/vnd.schemaregistry.v1+json");
     if (body != null) {
