@@ -10,9 +10,9 @@ use highwater_broker::config::{AdminListener, CLIENT_PORT, Doors, HostPort, List
 use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
+use highwater_http::{Entry, RegistryPort};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_platform::{Keys, TlsListen, serve_clients};
-use highwater_registry_http::{Entry, RegistryPort};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
