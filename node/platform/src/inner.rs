@@ -206,11 +206,11 @@ async fn sort(
 }
 
 impl Listen for Visitors {
-    type Stream = Socket;
+    type Stream = SendfileStream<Socket>;
 
-    async fn accept(&mut self) -> io::Result<Arrived> {
+    async fn accept(&mut self) -> io::Result<(Self::Stream, SocketAddr)> {
         match self.arrived.recv().await {
-            Some((stream, address)) => Ok((stream.adopted()?, address)),
+            Some((stream, address)) => Ok((SendfileStream::new(stream.adopted()?), address)),
             None => pending().await,
         }
     }
