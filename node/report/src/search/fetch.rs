@@ -14,10 +14,11 @@ use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 /// One fetch reads so much, or one batch if that is larger. A producer's request may wait behind it in the broker.
-const FETCH_BYTES_MAX: i32 = 256 << 10;
+const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// How long a broker may wait for its object store before it answers.
 const FETCH_WAIT_MS: i32 = 500;
 /// How long a partition may give nothing. That is enough for another leader to take over.
@@ -62,13 +63,31 @@ impl Aborted {
     }
 }
 
+/// A fetch that goes on between the turns of a search. Dropping it stops it.
+pub(super) struct Fetching {
+    pub(super) offset: i64,
+    task: JoinHandle<Result<Fetched, CliError>>,
+}
+
+impl Fetching {
+    pub(super) fn begin(client: &Client, lane: &Lane, offset: i64, source: Source) -> Self {
+        let (client, lane) = (client.clone(), lane.clone());
+        Self { offset, task: tokio::spawn(async move { fetch(&client, &lane, offset, source).await }) }
+    }
+
+    pub(super) async fn answer(mut self) -> Result<Fetched, CliError> {
+        (&mut self.task).await.map_err(CliError::new)?
+    }
+}
+
+impl Drop for Fetching {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
 /// Waits out what may pass. An error concerns the whole topic.
-pub(super) async fn fetch(
-    client: &Client,
-    lane: &Lane,
-    offset: i64,
-    source: Source,
-) -> Result<Fetched, CliError> {
+async fn fetch(client: &Client, lane: &Lane, offset: i64, source: Source) -> Result<Fetched, CliError> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let why = match attempt(client, lane, offset, source).await {

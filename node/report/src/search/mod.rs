@@ -1,10 +1,11 @@
-//! A search through any number of records, in the memory of one batch.
+//! A search through any number of records, in the memory of two fetches and one unpacked batch.
 //!
 //! All that is done for each record is here and not generic, because the web UI's own crate is compiled without optimisation.
 
 mod decoding;
 pub mod export;
 mod fetch;
+mod pace;
 mod plan;
 mod shortlist;
 
@@ -18,9 +19,10 @@ use crate::client::Client;
 use crate::sought::Filter;
 use bytes::Bytes;
 use decoding::Decoding;
-use fetch::{Aborted, Fetched};
+use fetch::{Aborted, Fetched, Fetching};
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::{self, BatchError, Record};
+use pace::Pace;
 use plan::Stretch;
 use serde::Serialize;
 use std::ops::Range;
@@ -28,7 +30,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The length of a turn. After each, a search hands over its hits and lets others have the processor.
+/// The length of a turn. After each, a search hands over its hits and lets the other searches run.
 const TURN_BYTES: usize = 128 << 10;
 /// What a record or a header weighs beside its bytes.
 const OVERHEAD_BYTES: usize = 64;
@@ -75,6 +77,8 @@ pub fn run(
         filter,
         hits: Vec::new(),
         turn_bytes: 0,
+        pace: Pace::new(),
+        ahead: None,
         news,
     };
     Box::pin(async move {
@@ -96,6 +100,9 @@ struct Search {
     /// Those of this turn.
     hits: Vec<ConsumedRecord>,
     turn_bytes: usize,
+    pace: Pace,
+    /// The next fetch of the stretch, which the broker answers while this one is searched.
+    ahead: Option<Fetching>,
     news: mpsc::Sender<News>,
 }
 
@@ -114,8 +121,13 @@ impl Search {
     async fn advance(&mut self, stretch: &mut Stretch) -> Result<(), CliError> {
         let partition = stretch.lane.partition;
         let Range { start: first, end } = stretch.offsets;
-        match fetch::fetch(&self.client, &stretch.lane, first, self.plan.source).await? {
+        let begin = |offset| Fetching::begin(&self.client, &stretch.lane, offset, self.plan.source);
+        let fetching = self.ahead.take().unwrap_or_else(|| begin(first));
+        assert_eq!(fetching.offset, first, "a fetch ahead begins where the one before it ends");
+        match fetching.answer().await? {
             Fetched::Batches(batches, aborted) => {
+                let ends = batch::whole_batches(batches.clone()).map(|(header, _)| header.next_offset().0);
+                self.ahead = ends.max().filter(|next| *next < end).map(begin);
                 let searched = self.batches(batches, aborted, stretch).await;
                 searched.map_err(|error| {
                     CliError::new(format!("partition {partition}, from offset {first} on: {error}"))
@@ -168,20 +180,22 @@ impl Search {
             let Record { offset, timestamp, key, value, headers, .. } = record?;
             let record =
                 ConsumedRecord { lane: stretch.lane.clone(), offset, timestamp, key, value, headers };
-            self.turn_bytes += weight(&record);
+            let mut bytes = weight(&record);
             if stretch.offsets.contains(&offset.0) {
                 let [key, value] = if needs_decoding && decoding::names_schema(&record) {
                     self.decoding.decode(&record).await
                 } else {
                     [None, None]
                 };
-                self.turn_bytes += key.iter().chain(&value).map(String::len).sum::<usize>();
+                bytes += key.iter().chain(&value).map(String::len).sum::<usize>();
                 self.progress.read += 1;
                 if self.filter.matches(&record, key.as_deref(), value.as_deref()) {
                     self.progress.hits += 1;
                     self.hits.push(record);
                 }
             }
+            self.pace.count(bytes);
+            self.turn_bytes += bytes;
             if self.turn_bytes >= TURN_BYTES {
                 self.end_turn().await;
             }
@@ -193,9 +207,7 @@ impl Search {
         self.turn_bytes = 0;
         let hits = std::mem::take(&mut self.hits);
         self.tell(News::Turn(hits, self.progress)).await;
-        // First for the other searches of this thread, then for a broker's thread that waits for this core.
         tokio::task::yield_now().await;
-        std::thread::yield_now();
     }
 
     async fn tell(&self, news: News) {
