@@ -1,12 +1,8 @@
 //! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
 //! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
 
-mod field;
-mod filter;
-
-pub use filter::Filter;
-
-use crate::record::base64;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use memchr::memmem::Finder;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
@@ -53,11 +49,11 @@ impl Sought {
 
     fn is_in_binary(&self, bytes: &[u8]) -> bool {
         let is_in_bytes = if self.forms.iter().all(|form| form.needle().is_ascii()) {
-            self.is_empty() || self.is_in_folded(&lowercase(bytes))
+            self.is_empty() || self.is_in_folded(&bytes.to_ascii_lowercase())
         } else {
             self.is_in_text(&String::from_utf8_lossy(bytes))
         };
-        is_in_bytes || (self.may_be_base64 && self.is_in_text(&base64(bytes)))
+        is_in_bytes || (self.may_be_base64 && self.is_in_text(&BASE64_STANDARD.encode(bytes)))
     }
 
     fn is_in_folded(&self, folded: &[u8]) -> bool {
@@ -81,7 +77,7 @@ impl<'de> Deserialize<'de> for Sought {
 /// the two small sigmas, and `ss` has the same as the German sharp s.
 fn folded(text: &str) -> Vec<u8> {
     if text.is_ascii() {
-        return lowercase(text.as_bytes());
+        return text.as_bytes().to_ascii_lowercase();
     }
     // Unicode's tables are slow, and most of a document is ASCII all the same. No accent moves past such a character.
     let mut folded = String::with_capacity(text.len());
@@ -93,33 +89,16 @@ fn folded(text: &str) -> Vec<u8> {
         folded.extend(other.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfd());
         rest = behind;
     }
-    lowercase(folded.as_bytes())
+    folded.make_ascii_lowercase();
+    folded.into_bytes()
 }
-
-/// A word with 1 in each byte. This crate is optimised for size, so the compiler does not take several bytes at once by itself.
-const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
-const TOP_BITS: u64 = EACH_BYTE * 0x80;
 
 /// How many bytes at the beginning are ASCII.
 fn ascii_length(bytes: &[u8]) -> usize {
-    let words = bytes.as_chunks::<8>().0.iter();
-    let in_words = 8 * words.take_while(|word| u64::from_ne_bytes(**word) & TOP_BITS == 0).count();
-    in_words + bytes[in_words..].iter().take_while(|byte| byte.is_ascii()).count()
-}
-
-/// As `to_ascii_lowercase`, eight bytes at a time.
-fn lowercase(bytes: &[u8]) -> Vec<u8> {
-    let mut small = bytes.to_vec();
-    let (words, rest) = small.as_chunks_mut::<8>();
-    for bytes in words {
-        let word = u64::from_ne_bytes(*bytes);
-        // The sum sets the top bit of each byte whose other bits are at least `first`.
-        let at_least = |first: u8| (word & !TOP_BITS) + EACH_BYTE * u64::from(0x80 - first);
-        let capitals = at_least(b'A') & !at_least(b'Z' + 1) & !word & TOP_BITS;
-        *bytes = (word | (capitals >> 2)).to_ne_bytes();
-    }
-    rest.make_ascii_lowercase();
-    small
+    const BLOCK_BYTES: usize = 64;
+    let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter();
+    let in_blocks = BLOCK_BYTES * blocks.take_while(|block| block.is_ascii()).count();
+    in_blocks + bytes[in_blocks..].iter().take_while(|byte| byte.is_ascii()).count()
 }
 
 /// The text of a JSON document without its escapes, if there are any.
@@ -212,12 +191,6 @@ mod tests {
             assert!(!finds("x", broken), "{broken}");
         }
         assert!(!finds("\u{fc}", r"no document: \u00fc"), "the page shows it as it is");
-    }
-
-    #[test]
-    fn only_capitals_are_made_small() {
-        let pairs: Vec<u8> = (0..=u16::MAX).flat_map(u16::to_be_bytes).chain(*b"END").collect();
-        assert!(lowercase(&pairs) == pairs.to_ascii_lowercase());
     }
 
     #[test]
