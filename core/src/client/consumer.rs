@@ -82,8 +82,19 @@ pub fn read(data: Bytes, position: Position) -> Result<Fetched, BatchError> {
 pub fn read_committed(
     data: Bytes,
     position: Position,
-    mut aborted: SortedSet<(Offset, ProducerId)>,
+    aborted: SortedSet<(Offset, ProducerId)>,
 ) -> Result<Fetched, BatchError> {
+    read_committed_within(data, position, aborted, usize::MAX)
+}
+
+/// As [`read_committed`], but ends with the record that reaches `bytes_max` of memory: a small batch may decompress to much.
+pub fn read_committed_within(
+    data: Bytes,
+    position: Position,
+    mut aborted: SortedSet<(Offset, ProducerId)>,
+    bytes_max: usize,
+) -> Result<Fetched, BatchError> {
+    let mut bytes = 0;
     let mut skipped = SortedSet::new();
     let mut fetched = Fetched { records: Vec::new(), position };
     for (header, batch) in batch::whole_batches(data) {
@@ -103,8 +114,15 @@ pub fn read_committed(
             if !header.attributes.is_control() && !is_aborted {
                 for record in batch::records(&batch)? {
                     let record = record?;
-                    if record.offset >= fetched.position.offset {
-                        fetched.records.push(record);
+                    if record.offset < fetched.position.offset {
+                        continue;
+                    }
+                    let next = record.offset.plus(1);
+                    bytes += memory_of(&record);
+                    fetched.records.push(record);
+                    if bytes >= bytes_max {
+                        fetched.position = Position { offset: next, leader_epoch: header.leader_epoch };
+                        return Ok(fetched);
                     }
                 }
             }
@@ -112,6 +130,14 @@ pub fn read_committed(
         }
     }
     Ok(fetched)
+}
+
+/// About how much memory a decoded record takes.
+pub fn memory_of(record: &Record) -> usize {
+    let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+    let headers =
+        record.headers.iter().map(|header| size_of_val(header) + header.key.len() + length(&header.value));
+    size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
 #[cfg(test)]
