@@ -42,5 +42,15 @@ pub(crate) const FORMAT_STORE_LEASE: i16 = 7;
 /// The level from which on mirrors have [options](super::MirrorOptions), and brokers tell the controller the offsets of groups.
 pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
 
+/// Brokers that support this level know [`FrameKind::Call`](crate::transport::FrameKind::Call), whatever level is finalized.
+const FORMAT_CALLS: i16 = 7;
+
 /// The newest level that this release knows.
 pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;
+
+impl super::BrokerRegistration {
+    /// Whether it takes calls between HTTP ports. An older release would close the link.
+    pub fn takes_calls(&self) -> bool {
+        self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= FORMAT_CALLS)
+    }
+}

@@ -64,11 +64,13 @@ pub enum FrameKind {
     Mirror = 13,
     /// A request for an upload or a backup now, or the answer to one.
     Backup = 14,
+    /// A call between the HTTP ports of two nodes, or its answer.
+    Call = 15,
 }
 
 impl FrameKind {
     /// Every kind that handlers see.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -83,6 +85,7 @@ impl FrameKind {
         Self::SchemasReply,
         Self::Mirror,
         Self::Backup,
+        Self::Call,
     ];
 
     /// The kind of a code, if this build knows it.
@@ -103,6 +106,7 @@ impl FrameKind {
             12 => Self::SchemasReply,
             13 => Self::Mirror,
             14 => Self::Backup,
+            15 => Self::Call,
             _ => return None,
         })
     }
@@ -130,6 +134,7 @@ impl FrameKind {
             Self::SchemasReply => "schemas_reply",
             Self::Mirror => "mirror",
             Self::Backup => "backup",
+            Self::Call => "call",
         }
     }
 }

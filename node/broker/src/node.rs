@@ -12,6 +12,7 @@ use crate::mirrors::{self, Mirrors, NodeMirrors};
 use crate::partition::{Grown, Rolled, Shell, TransactionPost};
 use crate::partition_table::PartitionTable;
 use crate::peers::Peers;
+use crate::peers::calls::Calls;
 use crate::registration::{BrokerRegistrar, Membership, peer_address};
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
@@ -83,6 +84,7 @@ pub struct Node {
     throttles: Arc<Throttles>,
     security: Arc<NodeSecurity>,
     schemas: Arc<Schemas>,
+    calls: Arc<Calls>,
     mirrors: Arc<NodeMirrors>,
     counters: Arc<Counters>,
     request_latencies: RequestLatencies,
@@ -241,6 +243,7 @@ impl Node {
                 me: me.clone(),
                 mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),
                 schemas,
+                calls: Calls::new(view.id(), &shell.peers, &shell.clock, seed),
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
                     view.clone(),
@@ -494,6 +497,12 @@ impl Node {
     /// Logins and ACLs.
     pub const fn security(&self) -> &Arc<NodeSecurity> {
         &self.security
+    }
+
+    /// The way to the HTTP ports of other nodes.
+    #[doc(hidden)]
+    pub const fn calls(&self) -> &Arc<Calls> {
+        &self.calls
     }
 
     /// The schema registry.

@@ -13,6 +13,7 @@
 //! - Frames of a kind that nobody handles (yet) are dropped and counted.
 
 mod alone;
+pub mod calls;
 mod network;
 
 pub use alone::alone;
