@@ -1,0 +1,124 @@
+//! Reads the fields of a JSON body, and names the place of each mistake.
+//!
+//! As at Confluent, numbers and booleans may stand in quotes, and `null` is a field that is left out.
+
+use crate::{Code, Problem};
+use serde_json::{Map, Value};
+use std::ops::RangeInclusive;
+
+/// Enough for the offsets of 10,000 partitions.
+const BODY_BYTES_MAX: usize = 1 << 20;
+const QUOTED_CHARS_MAX: usize = 64;
+
+/// Refuses a body whose tree would take much memory.
+pub fn check_body_size(body: &[u8]) -> Result<(), Problem> {
+    if body.len() > BODY_BYTES_MAX {
+        let message =
+            format!("A consumer's request may have {BODY_BYTES_MAX} bytes. Send it in several parts.");
+        return Err(Problem::new(Code::TooLarge, message));
+    }
+    Ok(())
+}
+
+/// The fields of an object that have not been taken yet.
+pub(super) struct Fields {
+    /// What stands before a field's name in a message, such as `offsets[2].`.
+    place: String,
+    rest: Map<String, Value>,
+    /// The code of a wrong value.
+    code: Code,
+}
+
+impl Fields {
+    /// An empty body has no fields.
+    pub(super) fn parse(body: &[u8], code: Code) -> Result<Self, Problem> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let parsed =
+            if body.trim_ascii().is_empty() { Ok(Value::Null) } else { serde_json::from_slice(body) };
+        let rest = match parsed {
+            Ok(Value::Object(fields)) => fields,
+            Ok(Value::Null) => Map::new(),
+            Ok(_) => return Err(Problem::new(Code::Invalid, "The body must be a JSON object.")),
+            Err(error) => {
+                return Err(Problem::new(Code::BadRequest, format!("The body is not JSON: {error}.")));
+            }
+        };
+        Ok(Self { place: String::new(), rest, code })
+    }
+
+    /// Refuses other fields than these: a misspelt one would change what the request does.
+    pub(super) fn only(self, known: &[&str]) -> Result<Self, Problem> {
+        let is_unknown =
+            |(name, value): &(&String, &Value)| !value.is_null() && !known.contains(&name.as_str());
+        let Some((name, _)) = self.rest.iter().find(is_unknown) else { return Ok(self) };
+        let message = format!(
+            "The field \"{name:.QUOTED_CHARS_MAX$}\" is unknown. This request takes: {}.",
+            known.join(", ")
+        );
+        Err(Problem::new(Code::Invalid, message))
+    }
+
+    /// Lets `alias` stand for `name`, unless both are there.
+    pub(super) fn alias(mut self, alias: &str, name: &str) -> Self {
+        let aliased = self.take(alias);
+        if let Some(value) = self.take(name).or(aliased) {
+            self.rest.insert(name.to_owned(), value);
+        }
+        self
+    }
+
+    pub(super) fn wrong(&self, name: &str, expected: &str) -> Problem {
+        Problem::new(self.code, format!("{}{name} must be {expected}.", self.place))
+    }
+
+    pub(super) fn missing(&self, name: &str) -> Problem {
+        Problem::new(self.code, format!("{}{name} is missing.", self.place))
+    }
+
+    fn take(&mut self, name: &str) -> Option<Value> {
+        self.rest.remove(name).filter(|value| !value.is_null())
+    }
+
+    pub(super) fn text(&mut self, name: &str) -> Result<Option<String>, Problem> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Value::String(text)) => Ok(Some(text)),
+            Some(Value::Array(_) | Value::Object(_)) => Err(self.wrong(name, "a single value")),
+            Some(scalar) => Ok(Some(scalar.to_string())),
+        }
+    }
+
+    /// A text in lower case, for comparing it with keywords.
+    pub(super) fn keyword(&mut self, name: &str) -> Result<Option<String>, Problem> {
+        Ok(self.text(name)?.map(|text| text.trim().to_ascii_lowercase()))
+    }
+
+    pub(super) fn number(&mut self, name: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, Problem> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        // Some languages write each number with a fraction.
+        match text.strip_suffix(".0").unwrap_or(&text).trim().parse() {
+            Ok(number) if range.contains(&number) => Ok(Some(number)),
+            _ => Err(self.wrong(name, &format!("a whole number from {} to {}", range.start(), range.end()))),
+        }
+    }
+
+    pub(super) fn list(&mut self, name: &str) -> Result<Option<Vec<Value>>, Problem> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Value::Array(items)) => Ok(Some(items)),
+            Some(_) => Err(self.wrong(name, "a list")),
+        }
+    }
+
+    pub(super) fn objects(&mut self, name: &str) -> Result<Option<Vec<Self>>, Problem> {
+        let Some(items) = self.list(name)? else { return Ok(None) };
+        let mut objects = Vec::new();
+        for (index, item) in items.into_iter().enumerate() {
+            let Value::Object(rest) = item else {
+                return Err(self.wrong(&format!("{name}[{index}]"), "an object"));
+            };
+            objects.push(Self { place: format!("{name}[{index}]."), rest, code: self.code });
+        }
+        Ok(Some(objects))
+    }
+}
