@@ -1,0 +1,228 @@
+//! An instance's requests to the coordinator of its group. Each is one attempt, and may be dropped halfway.
+
+use super::messages::InstanceId;
+use super::unavailable;
+use crate::records::Gateway;
+use highwater_client::messages::{
+    ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+    TopicPartitions,
+};
+use highwater_client::{ClientError, Connection, ErrorCode, Request, Uuid};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::random::mix;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::millis_i32;
+use highwater_rest::{Code, Problem};
+use std::sync::Arc;
+
+/// The epoch with which a member joins (KIP-848).
+const JOINING: i32 = 0;
+/// The epoch with which it leaves, and that of a consumer that is no member.
+const OUTSIDE: i32 = -1;
+
+/// Offsets of a group, each with the client's metadata.
+pub(super) type Offsets = SortedMap<TopicPartition, (Offset, String)>;
+
+pub(super) struct Coordinator {
+    gateway: Arc<Gateway>,
+    group: String,
+    connection: Option<Connection>,
+    member_id: String,
+    epoch: i32,
+}
+
+impl Coordinator {
+    pub(super) fn new(gateway: Arc<Gateway>, InstanceId { principal, group, name }: &InstanceId) -> Self {
+        // An instance that is created again after its node's death is the same member, so it waits for no session timeout.
+        let identity = principal.bytes().chain([0]).chain(name.bytes());
+        let hash = identity.fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
+        let member_id = format!("{name:.48}-{hash:016x}");
+        Self { gateway, group: group.clone(), connection: None, member_id, epoch: OUTSIDE }
+    }
+
+    pub(super) const fn has_joined(&self) -> bool {
+        self.epoch > JOINING
+    }
+
+    /// Joins if need be, and returns the member's assignment; `None` if the group has removed it.
+    ///
+    /// Each heartbeat says everything, so that a lost answer needs no other handling.
+    pub(super) async fn heartbeat(
+        &mut self,
+        topics: Vec<String>,
+        owned: &[TopicPartition],
+    ) -> Result<Option<SortedSet<TopicPartition>>, Problem> {
+        self.epoch = self.epoch.max(JOINING);
+        let of_topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
+        let request = ConsumerGroupHeartbeatRequest {
+            rebalance_timeout_ms: millis_i32(self.gateway.settings.instance_idle_max),
+            subscribed_topic_names: Some(topics),
+            topic_partitions: Some(by_topic(owned).into_iter().map(of_topic).collect()),
+            ..self.heartbeat_of(self.epoch)
+        };
+        let answer = self.send(&request).await?;
+        if matches!(answer.error_code, ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
+            || (answer.error_code == ErrorCode::GroupIdNotFound && self.has_joined())
+        {
+            self.epoch = JOINING;
+            return Ok(None);
+        }
+        self.heed(answer.error_code, answer.error_message)?;
+        self.epoch = answer.member_epoch;
+        let Some(assignment) = answer.assignment else { return Ok(Some(owned.iter().copied().collect())) };
+        let mut assigned = SortedSet::new();
+        for topic in assignment.topic_partitions {
+            assigned.extend(topic.partitions.iter().map(|index| partition_of(topic.topic_id, *index)));
+        }
+        Ok(Some(assigned))
+    }
+
+    pub(super) async fn leave(&mut self) -> Result<(), Problem> {
+        if self.epoch == OUTSIDE {
+            return Ok(());
+        }
+        let answer = self.send(&self.heartbeat_of(OUTSIDE)).await?;
+        // Any other refusal shows that the group does not have this member.
+        if answer.error_code.is_retriable() {
+            self.heed(answer.error_code, answer.error_message)?;
+        }
+        self.epoch = OUTSIDE;
+        Ok(())
+    }
+
+    fn heartbeat_of(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest {
+            group_id: self.group.clone(),
+            member_id: self.member_id.clone(),
+            member_epoch,
+            ..Default::default()
+        }
+    }
+
+    pub(super) async fn commit(&mut self, offsets: &Offsets) -> Result<(), Problem> {
+        let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
+        for (at, (offset, metadata)) in offsets {
+            let partition = OffsetCommitRequestPartition {
+                partition_index: at.partition.0,
+                committed_offset: offset.0,
+                committed_metadata: Some(metadata.clone()),
+                ..Default::default()
+            };
+            let topic_id = Uuid(at.topic_id.0);
+            match topics.last_mut() {
+                Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
+                _ => topics.push(OffsetCommitRequestTopic {
+                    topic_id,
+                    partitions: vec![partition],
+                    ..Default::default()
+                }),
+            }
+        }
+        let request = OffsetCommitRequest {
+            group_id: self.group.clone(),
+            generation_id_or_member_epoch: self.epoch,
+            member_id: if self.epoch == OUTSIDE { String::new() } else { self.member_id.clone() },
+            topics,
+            ..Default::default()
+        };
+        let answer = self.send(&request).await?;
+        answer
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .try_for_each(|it| self.heed(it.error_code, None))
+    }
+
+    /// Leaves out the partitions that have no committed offset.
+    pub(super) async fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Offsets, Problem> {
+        let mut offsets = Offsets::new();
+        if partitions.is_empty() {
+            return Ok(offsets);
+        }
+        let of_topic = |(topic_id, partition_indexes)| OffsetFetchRequestTopics {
+            topic_id,
+            partition_indexes,
+            ..Default::default()
+        };
+        let group = OffsetFetchRequestGroup {
+            group_id: self.group.clone(),
+            member_id: None,
+            member_epoch: OUTSIDE,
+            topics: Some(by_topic(partitions).into_iter().map(of_topic).collect()),
+        };
+        let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
+        for group in self.send(&request).await?.groups {
+            self.heed(group.error_code, None)?;
+            for topic in group.topics {
+                for found in topic.partitions {
+                    self.heed(found.error_code, None)?;
+                    if found.committed_offset >= 0 {
+                        let committed = (Offset(found.committed_offset), found.metadata.unwrap_or_default());
+                        offsets.insert(partition_of(topic.topic_id, found.partition_index), committed);
+                    }
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Keeps the connection only if it has answered.
+    async fn send<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, Problem> {
+        let unreached = |error| unavailable(format!("The group's coordinator cannot be reached: {error}"));
+        let connection = self.take_connection().await.map_err(unreached)?;
+        let answer = connection.send(request).await.map_err(unreached)?;
+        self.connection = Some(connection);
+        Ok(answer)
+    }
+
+    async fn take_connection(&mut self) -> Result<Connection, ClientError> {
+        let instances = &self.gateway.instances;
+        match self.connection.take() {
+            Some(connection) if !connection.is_closed() => Ok(connection),
+            _ => Box::pin(instances.connect(instances.client.coordinator(&self.group).await?)).await,
+        }
+    }
+
+    fn heed(&mut self, code: ErrorCode, message: Option<String>) -> Result<(), Problem> {
+        if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
+            self.connection = None;
+        }
+        let error = ClientError::Kafka(code, message.map(|text| text.trim_end_matches('.').to_owned()));
+        Err(match code {
+            ErrorCode::None => return Ok(()),
+            ErrorCode::UnknownMemberId if self.epoch == OUTSIDE => Problem::new(
+                Code::IllegalState,
+                "Nothing was committed, since the group has members and this instance is none. Subscribe, or use another group.",
+            ),
+            ErrorCode::UnknownMemberId | ErrorCode::StaleMemberEpoch => partitions_lost(),
+            ErrorCode::OffsetMetadataTooLarge => Problem::new(
+                Code::Invalid,
+                "The metadata of an offset is longer than offset.metadata.max.bytes. Shorten it.",
+            ),
+            _ if code.is_retriable() => unavailable(format!("The group's coordinator is not ready: {error}")),
+            _ => Problem::new(
+                Code::IllegalState,
+                format!("The group refuses this instance: {error}. Change that, or use another group."),
+            ),
+        })
+    }
+}
+
+pub(super) fn partitions_lost() -> Problem {
+    let message = "Nothing was committed, since the group has taken this instance's partitions away. Poll again: the records since \
+                   the last commit are delivered again.";
+    Problem::new(Code::IllegalState, message)
+}
+
+pub(super) const fn partition_of(topic: Uuid, index: i32) -> TopicPartition {
+    TopicPartition { topic_id: TopicId(topic.0), partition: PartitionIndex(index) }
+}
+
+fn by_topic(partitions: &[TopicPartition]) -> SortedMap<Uuid, Vec<i32>> {
+    let mut topics = SortedMap::<Uuid, Vec<i32>>::new();
+    for at in partitions {
+        topics.entry(Uuid(at.topic_id.0)).or_default().push(at.partition.0);
+    }
+    topics
+}

@@ -1,0 +1,236 @@
+//! The node that a request reaches: it creates the instance, or finds its home and passes the request on.
+
+use super::home::Seat;
+use super::instance::Instance;
+use super::messages::{Answer, InstanceId, Question};
+use super::source::check_group;
+use super::{CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
+use crate::records::caller::{Caller, Share};
+use crate::records::{Call, Gateway, Response};
+use bytes::Bytes;
+use highwater_broker::peers::calls::{Receipt, Unanswered};
+use highwater_client::{BrokerId, Uuid};
+use highwater_core::metadata::BrokerState;
+use highwater_rest::instances::{Settings, check_body_size, check_name, created_json};
+use highwater_rest::{Code, ConsumerRoute, Format, Problem, media};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+
+/// How long a node may take to say whether it has an instance.
+const SURVEY_MAX: Duration = Duration::from_millis(1800);
+/// How often a question that waits looks whether the other node is still in the cluster.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// So many homes are remembered. Forgetting one costs a survey.
+const HOMES_MAX: usize = 8192;
+
+/// Answers a request below `/consumers`.
+pub(crate) async fn answer(
+    gateway: &Arc<Gateway>,
+    mut call: Call,
+    group: String,
+    route: ConsumerRoute,
+) -> Result<Response, Problem> {
+    check_name("a group", &group)?;
+    let body = call.body.whole().await?;
+    check_body_size(&body)?;
+    if !body.is_empty() {
+        media::expect_json(call.header("content-type"))?;
+    }
+    let ConsumerRoute::Instance { name, .. } = route else {
+        check_group(&call.caller, &group)?;
+        let name = create(gateway, &call.caller, &group, Settings::parse(&body)?).await?;
+        return Ok(Response::json(media::V2, created_json(&call.base_url(), &group, &name)));
+    };
+    let id = InstanceId { principal: call.caller.principal().to_string(), group, name };
+    let question = Question::Request {
+        host: call.caller.host(),
+        method: call.method().to_owned(),
+        target: call.target().to_owned(),
+        accept: call.header("accept").map(str::to_owned),
+    };
+    let question = question.encode(&id, &body);
+    if let Some(home) = known_home(gateway, &id)
+        && let Some(response) = pass_on(gateway, &call.caller, home, question.clone()).await?
+    {
+        return Ok(response);
+    }
+    let home = find_home(gateway, &id).await?;
+    pass_on(gateway, &call.caller, home, question).await?.ok_or_else(|| not_found(gateway))
+}
+
+/// Returns the name of the new instance.
+async fn create(
+    gateway: &Arc<Gateway>,
+    caller: &Caller,
+    group: &str,
+    settings: Settings,
+) -> Result<String, Problem> {
+    let name =
+        settings.name.clone().unwrap_or_else(|| format!("rest-consumer-{}", Uuid(gateway.node.uuid())));
+    let id =
+        InstanceId { principal: caller.principal().to_string(), group: group.to_owned(), name: name.clone() };
+    let exists = || {
+        let message = "A consumer instance of this name already exists in the group. Use it, delete it, or choose another name.";
+        Problem::new(Code::InstanceExists, message)
+    };
+    // The instance outlives the token of this request. Each later request brings its own.
+    let owner = Caller::passed_on(&gateway.node, caller.principal().clone(), caller.host())?;
+    let mut seat = Seat::reserve(gateway, id).ok_or_else(exists)?;
+    let mut unasked = Vec::new();
+    if settings.name.is_some() {
+        let question = Question::Claim.encode(&seat.id, &[]);
+        unasked = survey(gateway, other_brokers(gateway), question).await.err().ok_or_else(exists)?;
+    }
+    if !seat.occupy(gateway.instances.count.take(caller, 1)?) {
+        return Err(exists());
+    }
+    seat.supersede_at(unasked);
+    tokio::spawn(Instance::new(gateway.clone(), owner, settings, seat).run());
+    Ok(name)
+}
+
+fn known_home(gateway: &Gateway, id: &InstanceId) -> Option<BrokerId> {
+    if gateway.instances.residents.lock().contains_key(id) {
+        return Some(gateway.node.id());
+    }
+    gateway.instances.elsewhere.lock().get(id).copied().filter(|home| is_present(gateway, *home))
+}
+
+async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, Problem> {
+    let found = survey(gateway, other_brokers(gateway), Question::Find.encode(id, &[])).await;
+    let mut homes = gateway.instances.elsewhere.lock();
+    homes.remove(id);
+    let home = found.map_err(|silent| match silent.iter().find(|node| is_present(gateway, **node)) {
+        Some(node) => {
+            unavailable(format!("Node {node} may have this consumer instance, and does not answer"))
+        }
+        None => not_found(gateway),
+    })?;
+    if homes.len() >= HOMES_MAX {
+        homes.clear();
+    }
+    homes.insert(id.clone(), home);
+    Ok(home)
+}
+
+fn not_found(gateway: &Gateway) -> Problem {
+    let message = format!(
+        "Consumer instance not found. An instance belongs to the user who created it, and ends with its node or after {:?} \
+         without a request. Create it again with POST /consumers/GROUP.",
+        gateway.settings.instance_idle_max
+    );
+    Problem::new(Code::InstanceNotFound, message)
+}
+
+/// `None` if that node does not have the instance.
+async fn pass_on(
+    gateway: &Gateway,
+    caller: &Caller,
+    home: BrokerId,
+    question: Bytes,
+) -> Result<Option<Response>, Problem> {
+    let patience = POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
+    let (answer, body, receipt) = match ask(gateway, home, question, patience).await {
+        Ok(answered) => answered,
+        Err(Unanswered::Unserved) => return Ok(None),
+        Err(Unanswered::Unreached) => {
+            return Err(unavailable(format!("Node {home} has this consumer instance, and does not answer")));
+        }
+    };
+    let response = match answer {
+        Answer::Absent | Answer::Present => return Ok(None),
+        Answer::Refused { status, error_code, message } => {
+            return Err(Problem::with_code(status, error_code, message));
+        }
+        Answer::Done { .. } if body.is_empty() => Response::no_content(),
+        Answer::Done { format: None } => Response::json(media::V2, body),
+        Answer::Done { format: Some(format) } => {
+            caller.check_login()?;
+            let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
+            let media = Format::named(&format).map_or(media::V2, Format::media_type);
+            Response::json(media, Bytes::from_owner(CountedBody { body, _share: share }))
+        }
+    };
+    receipt.give();
+    Ok(Some(response))
+}
+
+/// Its memory counts until the socket has taken the last byte.
+struct CountedBody {
+    body: Bytes,
+    _share: Share,
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
+    let image = gateway.node.image();
+    image
+        .brokers()
+        .filter(|(id, broker)| *id != gateway.node.id() && broker.takes_calls())
+        .map(|(id, _)| id)
+        .collect()
+}
+
+/// The instances of a fenced broker count as gone.
+fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
+    let image = gateway.node.image();
+    node == gateway.node.id()
+        || image
+            .broker(node)
+            .is_some_and(|broker| broker.state != BrokerState::Fenced && broker.takes_calls())
+}
+
+/// Asks all of `nodes` at once. Returns the first that has the instance, or else those that have not answered.
+pub(super) async fn survey(
+    gateway: &Arc<Gateway>,
+    nodes: Vec<BrokerId>,
+    question: Bytes,
+) -> Result<BrokerId, Vec<BrokerId>> {
+    let (tell, mut answers) = mpsc::unbounded_channel();
+    for node in nodes {
+        let gateway = gateway.clone();
+        let question = question.clone();
+        let tell = tell.clone();
+        tokio::spawn(async move {
+            let answered = ask(&gateway, node, question, SURVEY_MAX).await;
+            // Another node's answer may have ended the survey.
+            let _ = tell.send((node, answered.map(|(answer, ..)| answer)));
+        });
+    }
+    drop(tell);
+    let mut silent = Vec::new();
+    while let Some((node, answer)) = answers.recv().await {
+        match answer {
+            Ok(Answer::Present) => return Ok(node),
+            Ok(Answer::Absent) | Err(Unanswered::Unserved) => {}
+            Ok(_) | Err(Unanswered::Unreached) => silent.push(node),
+        }
+    }
+    Err(silent)
+}
+
+async fn ask(
+    gateway: &Gateway,
+    node: BrokerId,
+    question: Bytes,
+    patience: Duration,
+) -> Result<(Answer, Bytes, Receipt), Unanswered> {
+    let deadline = Instant::now() + patience;
+    let mut asked = pin!(gateway.node.calls().clone().ask(node, question));
+    while is_present(gateway, node) && Instant::now() < deadline {
+        if let Ok(answered) = timeout(LOOK_INTERVAL, &mut asked).await {
+            let (parts, receipt) = answered?;
+            let (answer, body) = Answer::decode(&parts).ok_or(Unanswered::Unreached)?;
+            return Ok((answer, body, receipt));
+        }
+    }
+    Err(Unanswered::Unreached)
+}

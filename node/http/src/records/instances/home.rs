@@ -1,0 +1,153 @@
+//! The node that has an instance: it keeps the name unique in the cluster, and queues requests for the instance's task.
+//!
+//! A node reserves a name before it claims it from the others, so of two nodes that create it at once, at least one sees the
+//! other. Then the lower node id wins. A node that could not be asked is told later, and the newer instance stays.
+
+use super::entrance::survey;
+use super::messages::{Answer, InstanceId, Question};
+use super::unavailable;
+use crate::records::Gateway;
+use crate::records::caller::Share;
+use bytes::Bytes;
+use highwater_broker::peers::calls::Reply;
+use highwater_client::BrokerId;
+use highwater_rest::{Code, Problem};
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::time::{Instant, sleep};
+
+/// So many requests may wait for one instance.
+const QUEUE_MAX: usize = 64;
+const SUPERSEDE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An entry in the node's table. Removing it closes the queue, which ends the instance.
+#[derive(Debug)]
+pub(super) struct Resident {
+    queue: mpsc::Sender<(Request, Reply)>,
+    /// `None` while the name is only reserved.
+    created: Option<Instant>,
+}
+
+/// A request of an instance's owner.
+pub(super) struct Request {
+    pub(super) host: IpAddr,
+    pub(super) method: String,
+    pub(super) target: String,
+    pub(super) accept: Option<String>,
+    pub(super) body: Bytes,
+}
+
+/// The instance's hold on its [`Resident`]. Dropping it frees the name.
+pub(super) struct Seat {
+    gateway: Arc<Gateway>,
+    pub(super) id: InstanceId,
+    pub(super) requests: mpsc::Receiver<(Request, Reply)>,
+    share: Option<Share>,
+}
+
+impl Seat {
+    /// `None` if the name is in use on this node.
+    pub(super) fn reserve(gateway: &Arc<Gateway>, id: InstanceId) -> Option<Self> {
+        let mut residents = gateway.instances.residents.lock();
+        if residents.contains_key(&id) {
+            return None;
+        }
+        let (queue, requests) = mpsc::channel(QUEUE_MAX);
+        residents.insert(id.clone(), Resident { queue, created: None });
+        Some(Self { gateway: gateway.clone(), id, requests, share: None })
+    }
+
+    /// Whether its entry was removed. The table may then have another one of this name.
+    pub(super) fn is_lost(&self) -> bool {
+        self.requests.is_closed()
+    }
+
+    /// Turns the reservation into an instance. Returns false if another node has won the name meanwhile.
+    pub(super) fn occupy(&mut self, share: Share) -> bool {
+        match self.gateway.instances.residents.lock().get_mut(&self.id) {
+            Some(resident) if !self.is_lost() => resident.created = Some(Instant::now()),
+            _ => return false,
+        }
+        self.share = Some(share);
+        self.gateway.counters.instances.fetch_add(1, Relaxed);
+        true
+    }
+
+    /// Tells these nodes of the instance as soon as they answer, while it lives.
+    pub(super) fn supersede_at(&self, mut nodes: Vec<BrokerId>) {
+        let gateway = self.gateway.clone();
+        let id = self.id.clone();
+        let Some(created) = created_at(&gateway, &id) else { return };
+        tokio::spawn(async move {
+            while !nodes.is_empty() && created_at(&gateway, &id) == Some(created) {
+                let question = Question::Supersede { age_ms: created.elapsed().as_millis() as u64 };
+                nodes = survey(&gateway, nodes, question.encode(&id, &[])).await.err().unwrap_or_default();
+                sleep(SUPERSEDE_INTERVAL).await;
+            }
+        });
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut residents = self.gateway.instances.residents.lock();
+        if !self.is_lost() {
+            residents.remove(&self.id);
+        }
+        if self.share.is_some() {
+            self.gateway.counters.instances.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+fn created_at(gateway: &Gateway, id: &InstanceId) -> Option<Instant> {
+    gateway.instances.residents.lock().get(id)?.created
+}
+
+/// Answers the questions of all entrances, this node's included.
+pub(super) async fn serve(gateway: Weak<Gateway>, mut questions: mpsc::UnboundedReceiver<(Bytes, Reply)>) {
+    while let Some((question, reply)) = questions.recv().await {
+        if let Some(gateway) = gateway.upgrade() {
+            handle(&gateway, &question, reply);
+        }
+    }
+}
+
+fn handle(gateway: &Gateway, question: &Bytes, reply: Reply) {
+    let Some((id, question, body)) = Question::decode(question) else {
+        let why = format!("Node {} must be upgraded before it understands this request", gateway.node.id());
+        return Answer::from(unavailable(why)).post(reply, Bytes::new());
+    };
+    let mut residents = gateway.instances.residents.lock();
+    let Some(resident) = residents.get(&id) else { return Answer::Absent.post(reply, Bytes::new()) };
+    let gives_way = match (&question, resident.created) {
+        (Question::Claim, None) => reply.caller() < gateway.node.id(),
+        (Question::Supersede { age_ms }, Some(created)) => created.elapsed() > Duration::from_millis(*age_ms),
+        _ => false,
+    };
+    let answer = match (question, resident.created) {
+        _ if gives_way => {
+            residents.remove(&id);
+            Answer::Absent
+        }
+        (Question::Claim, _) | (Question::Find, Some(_)) => Answer::Present,
+        (Question::Request { host, method, target, accept }, Some(_)) => {
+            return resident.enqueue(Request { host, method, target, accept, body }, reply);
+        }
+        _ => Answer::Absent,
+    };
+    answer.post(reply, Bytes::new());
+}
+
+impl Resident {
+    fn enqueue(&self, request: Request, reply: Reply) {
+        if let Err(TrySendError::Full((_, reply))) = self.queue.try_send((request, reply)) {
+            let message =
+                format!("{QUEUE_MAX} requests already wait for this consumer instance. Send one at a time.");
+            Answer::from(Problem::new(Code::TooMany, message)).post(reply, Bytes::new());
+        }
+    }
+}

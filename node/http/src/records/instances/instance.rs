@@ -1,0 +1,255 @@
+//! The task of one instance. It carries out requests one at a time, and sends heartbeats between them.
+
+use super::coordinator::{Coordinator, Offsets, partitions_lost};
+use super::fetches::Fetches;
+use super::home::{Request, Seat};
+use super::messages::Answer;
+use super::source::{Source, check_group, name_of, resolve};
+use super::{BACKOFF, LEAVE_MAX, unavailable};
+use crate::records::Gateway;
+use crate::records::caller::Caller;
+use bytes::Bytes;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::security::{Operation, Resource};
+use highwater_host::datetime;
+use highwater_rest::instances::{
+    Command, NamedOffset, NamedPartition, Progress, Settings, assignment_json, offsets_json,
+    subscription_json,
+};
+use highwater_rest::{Code, ConsumerRoute, Problem, Query, Route, media};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often an instance without requests looks after its membership.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a request waits for a topic that another node may just have created.
+const METADATA_LAG_MAX: Duration = Duration::from_millis(300);
+
+/// Work that is awaited in several places. Boxing keeps it out of each caller's future.
+pub(super) type Step<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
+
+pub(super) struct Instance {
+    pub(super) gateway: Arc<Gateway>,
+    /// The owner, at the host of its last request that was let in.
+    pub(super) caller: Caller,
+    pub(super) settings: Settings,
+    pub(super) seat: Seat,
+    pub(super) source: Source,
+    /// The metadata of the time when the source was chosen.
+    pub(super) image_at_start: Arc<MetadataImage>,
+    pub(super) progress: Progress,
+    pub(super) coordinator: Coordinator,
+    pub(super) fetches: Fetches,
+    pub(super) heartbeat_due: Instant,
+    /// Whether a refused automatic commit is in the log.
+    pub(super) has_warned: bool,
+}
+
+impl Instance {
+    pub(super) fn new(gateway: Arc<Gateway>, caller: Caller, settings: Settings, seat: Seat) -> Self {
+        Self {
+            coordinator: Coordinator::new(gateway.clone(), &seat.id),
+            source: Source::Nothing,
+            image_at_start: gateway.node.image(),
+            progress: Progress::default(),
+            fetches: Fetches::default(),
+            heartbeat_due: Instant::now(),
+            has_warned: false,
+            gateway,
+            caller,
+            settings,
+            seat,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut used = Instant::now();
+        while !self.seat.is_lost() {
+            if let Err(problem) = self.keep_up().await {
+                // The next poll meets it again, and tells the client.
+                tracing::debug!(group = self.seat.id.group, instance = self.seat.id.name, %problem, "a consumer instance waits");
+            }
+            let Ok(Some((request, reply))) = timeout(UPKEEP_INTERVAL, self.seat.requests.recv()).await else {
+                self.fetches.discard_arrived();
+                if used.elapsed() < self.gateway.settings.instance_idle_max {
+                    continue;
+                }
+                tracing::info!(
+                    group = self.seat.id.group,
+                    instance = self.seat.id.name,
+                    "an idle consumer instance ends"
+                );
+                break;
+            };
+            match self.admit(&request) {
+                Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
+                Ok(Command::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
+                Ok(command) => match self.carry_out(&command).await {
+                    Ok(_) if matches!(command, Command::Delete) => {
+                        // The name is free before the client hears of it.
+                        drop(self);
+                        return Answer::Done { format: None }.post(reply, Bytes::new());
+                    }
+                    Ok(body) => Answer::Done { format: None }.post(reply, body.into()),
+                    Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
+                },
+            }
+            used = Instant::now();
+        }
+        // A successor on another node has taken over the membership.
+        let is_superseded = self.seat.is_lost() && !self.gateway.is_stopping();
+        if !is_superseded {
+            // Nobody has said that the last answer is done, so it is not committed. If leaving fails, the session times out.
+            let _ = timeout(LEAVE_MAX, self.leave()).await;
+        }
+    }
+
+    /// Reads a request, and checks the permission on the group.
+    fn admit(&mut self, request: &Request) -> Result<Command, Problem> {
+        let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
+        let Route::Consumers { call: ConsumerRoute::Instance { action, .. }, .. } =
+            Route::parse(&request.method, path)?
+        else {
+            return Err(Problem::new(Code::NotFound, "This is not a route of a consumer instance."));
+        };
+        let command = Command::parse(action, &Query::parse(query), &request.body, datetime::parse)?;
+        let caller = match request.host == self.caller.host() {
+            true => self.caller.clone(),
+            false => Caller::passed_on(&self.gateway.node, self.caller.principal().clone(), request.host)?,
+        };
+        let group = &self.seat.id.group;
+        match command {
+            // Whoever has lost its permissions can still clean up.
+            Command::Delete => {}
+            Command::Committed(_) => caller.check(Operation::Describe, Resource::group(group))?,
+            _ => check_group(&caller, group)?,
+        }
+        let format = self.settings.format;
+        if matches!(command, Command::Poll(_)) && !media::accepts_records(request.accept.as_deref(), format) {
+            let message = format!(
+                "This instance has the format {}. Send Accept: {}.",
+                format.name(),
+                format.media_type()
+            );
+            return Err(Problem::new(Code::FormatMismatch, message));
+        }
+        self.caller = caller;
+        Ok(command)
+    }
+
+    /// Tries until the request's time is over. Returns the body of the answer, which may be empty.
+    async fn carry_out(&mut self, command: &Command) -> Result<String, Problem> {
+        let began = Instant::now();
+        let patience = self.gateway.settings.request_timeout;
+        let mut last =
+            unavailable("The group's coordinator or a partition's leader has not answered in time");
+        let attempts = async {
+            loop {
+                match Box::pin(self.attempt(command)).await {
+                    Err(problem) if problem.status == 404 && began.elapsed() < METADATA_LAG_MAX => {
+                        last = problem
+                    }
+                    Err(problem) if problem.is_retriable() && !self.seat.is_lost() => last = problem,
+                    outcome => return outcome,
+                }
+                sleep(BACKOFF).await;
+            }
+        };
+        let outcome = timeout(patience, attempts).await;
+        outcome.unwrap_or(Err(last))
+    }
+
+    async fn attempt(&mut self, command: &Command) -> Result<String, Problem> {
+        match command {
+            Command::Delete | Command::Unsubscribe => {
+                self.progress.finish_records();
+                self.leave().await?;
+                self.source = Source::Nothing;
+            }
+            Command::Subscribe(topics) => self.choose(Source::of(topics)).await?,
+            Command::Assign(named) => self.choose(Source::Partitions(named.clone())).await?,
+            Command::Seek(targets) => self.seek(targets).await?,
+            Command::SeekAll(target) => {
+                let targets = Vec::from_iter(self.assignment().into_iter().map(|named| (named, *target)));
+                self.seek(&targets).await?;
+            }
+            Command::Commit(named) => {
+                return self.commit_by_request(named.as_deref()).await.map(|()| "[]".to_owned());
+            }
+            Command::Committed(named) => {
+                return self.show_committed(named.clone().unwrap_or_else(|| self.assignment())).await;
+            }
+            Command::Subscription => {
+                return Ok(subscription_json(&self.source.topics(&self.gateway, &self.caller).await?));
+            }
+            Command::Assignment => return Ok(assignment_json(&self.assignment())),
+            Command::Poll(_) => unreachable!("a poll sends its own answer"),
+        }
+        Ok(String::new())
+    }
+
+    /// Joins and finds the positions at once. So the first poll has records, and `latest` means the time of this request.
+    async fn choose(&mut self, mut source: Source) -> Result<(), Problem> {
+        source.check(&self.caller)?;
+        if !matches!(self.source, Source::Nothing)
+            && self.source.is_subscription() != source.is_subscription()
+        {
+            let message = "An instance has either a subscription or assigned partitions. DELETE its /subscription first, which ends both.";
+            return Err(Problem::new(Code::IllegalState, message));
+        }
+        let image = self.gateway.node.image();
+        if let Source::Partitions(named) = &source {
+            named.iter().try_for_each(|named| resolve(&image, named).map(drop))?;
+        }
+        // This refuses a wrong pattern.
+        let topics = source.topics(&self.gateway, &self.caller).await?;
+        let earlier = std::mem::replace(&mut self.source, source);
+        self.image_at_start = image;
+        self.fetches = Fetches::default();
+        let joined = self.join(&topics).await;
+        if joined.as_ref().is_err_and(|problem| !problem.is_retriable()) {
+            self.source = earlier;
+        }
+        joined
+    }
+
+    /// The partitions that the next poll reads.
+    fn assignment(&self) -> Vec<NamedPartition> {
+        let image = self.gateway.node.image();
+        let kept = self.progress.cursors().iter().filter(|(_, cursor)| !cursor.is_revoked());
+        kept.filter_map(|(at, _)| name_of(&image, *at)).collect()
+    }
+
+    async fn commit_by_request(&mut self, named: Option<&[NamedOffset]>) -> Result<(), Problem> {
+        if self.progress.has_lost_records_in_hand() {
+            return Err(partitions_lost());
+        }
+        let Some(named) = named else {
+            self.source.check(&self.caller)?;
+            self.commit(self.readable(self.progress.handed_out())).await?;
+            self.progress.finish_records();
+            return Ok(());
+        };
+        let image = self.gateway.node.image();
+        let mut offsets = Offsets::new();
+        for NamedOffset { partition, offset, metadata } in named {
+            self.caller.check_read(&partition.topic)?;
+            offsets.insert(resolve(&image, partition)?, (*offset, metadata.clone()));
+        }
+        self.commit(offsets).await
+    }
+
+    async fn show_committed(&mut self, named: Vec<NamedPartition>) -> Result<String, Problem> {
+        named.iter().try_for_each(|it| self.caller.check(Operation::Describe, Resource::topic(&it.topic)))?;
+        let image = self.gateway.node.image();
+        let partitions = Vec::from_iter(named.iter().filter_map(|it| resolve(&image, it).ok()));
+        let mut committed = self.coordinator.committed(&partitions).await?;
+        let with_offset = |at| {
+            let (offset, metadata) = committed.remove(&at)?;
+            Some(NamedOffset { partition: name_of(&image, at)?, offset, metadata })
+        };
+        Ok(offsets_json(&Vec::from_iter(partitions.into_iter().filter_map(with_offset))))
+    }
+}

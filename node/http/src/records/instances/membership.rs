@@ -1,0 +1,146 @@
+//! Keeps an instance's partitions in step with its group, or with the metadata, and commits.
+//!
+//! A subscriber is a member of the protocol of KIP-848. Its joins never block, and the coordinator notices new topics and partitions.
+
+use super::coordinator::Offsets;
+use super::fetches::Fetches;
+use super::instance::{Instance, Step};
+use super::source::{READING, Source, may_read, resolve};
+use super::{BACKOFF, unavailable};
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::security::Resource;
+use highwater_core::sorted::SortedSet;
+use highwater_rest::Problem;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Shorter than a coordinator asks for: moving a partition takes a heartbeat of each of two members.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(900);
+/// A coordinator assigns at most once a second by default, and a member may get nothing.
+const ASSIGNMENT_WAIT_MAX: Duration = Duration::from_millis(1500);
+
+impl Instance {
+    /// Takes up a new source, and waits a while for a partition of each of `topics` that exists.
+    pub(super) async fn join(&mut self, topics: &[String]) -> Result<(), Problem> {
+        let deadline = Instant::now() + ASSIGNMENT_WAIT_MAX.min(self.gateway.settings.request_timeout / 2);
+        let wanted: SortedSet<_> =
+            topics.iter().filter_map(|name| Some(self.image_at_start.topic(name)?.id)).collect();
+        loop {
+            self.heartbeat_due = Instant::now();
+            self.keep_up().await?;
+            let held = self.progress.cursors().keys().map(|at| at.topic_id).collect();
+            let is_ready =
+                wanted.is_subset(&held) && !self.progress.problem().is_some_and(Problem::is_retriable);
+            if is_ready || Instant::now() >= deadline {
+                return Ok(());
+            }
+            sleep(2 * BACKOFF).await;
+        }
+    }
+
+    /// Does what is due, so that afterwards the instance has its partitions and their positions.
+    pub(super) fn keep_up(&mut self) -> Step<'_> {
+        Box::pin(async move {
+            let is_due = Instant::now() >= self.heartbeat_due;
+            if !is_due && !self.progress.can_release() {
+                return Ok(());
+            }
+            if matches!(self.source, Source::Nothing) || !self.may_use_group() {
+                return self.leave().await;
+            }
+            let updated = self.update_partitions().await;
+            self.heartbeat_due = Instant::now() + HEARTBEAT_INTERVAL;
+            updated?;
+            self.find_positions().await
+        })
+    }
+
+    async fn update_partitions(&mut self) -> Result<(), Problem> {
+        // The second round tells the group what the first has released.
+        loop {
+            if let Source::Partitions(named) = &self.source {
+                let image = self.gateway.node.image();
+                self.progress.assign(&named.iter().filter_map(|it| resolve(&image, it).ok()).collect());
+            } else {
+                self.heartbeat().await?;
+            }
+            if !self.progress.can_release() {
+                return Ok(());
+            }
+            self.commit_automatically().await?;
+            self.progress.release();
+        }
+    }
+
+    async fn heartbeat(&mut self) -> Result<(), Problem> {
+        let topics = self.source.topics(&self.gateway, &self.caller).await?;
+        let owned = Vec::from_iter(self.progress.cursors().keys().copied());
+        let Some(assigned) = self.coordinator.heartbeat(topics, &owned).await? else {
+            self.progress.lose_all();
+            return Err(unavailable("The group has removed this instance, which now joins again"));
+        };
+        self.progress.assign(&assigned);
+        Ok(())
+    }
+
+    pub(super) fn leave(&mut self) -> Step<'_> {
+        Box::pin(async move {
+            self.commit_automatically().await?;
+            self.coordinator.leave().await?;
+            self.progress.lose_all();
+            self.fetches = Fetches::default();
+            Ok(())
+        })
+    }
+
+    fn may_use_group(&self) -> bool {
+        READING
+            .into_iter()
+            .all(|operation| self.caller.allows(operation, Resource::group(&self.seat.id.group)))
+    }
+
+    /// Fails only if another attempt can succeed. As with Kafka's consumers, a refusal stops no reading.
+    pub(super) async fn commit_automatically(&mut self) -> Result<(), Problem> {
+        if !self.settings.commits_automatically || !self.may_use_group() {
+            return Ok(());
+        }
+        match self.commit(self.readable(self.progress.done_and_uncommitted())).await {
+            Err(problem) if !problem.is_retriable() => {
+                if !std::mem::replace(&mut self.has_warned, true) {
+                    let id = &self.seat.id;
+                    tracing::warn!(
+                        group = id.group,
+                        instance = id.name,
+                        "a consumer instance's automatic commit has failed: {problem}"
+                    );
+                }
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Leaves out the topics that are gone, or that the owner may no longer read.
+    pub(super) fn readable(&self, mut offsets: Vec<(TopicPartition, Offset)>) -> Offsets {
+        let image = self.gateway.node.image();
+        offsets.retain(|(at, _)| {
+            image.topic_by_id(at.topic_id).is_some_and(|topic| may_read(&self.caller, &topic.name))
+        });
+        offsets.into_iter().map(|(at, offset)| (at, (offset, String::new()))).collect()
+    }
+
+    pub(super) fn commit(&mut self, offsets: Offsets) -> Step<'_> {
+        Box::pin(async move {
+            if offsets.is_empty() {
+                return Ok(());
+            }
+            self.coordinator.commit(&offsets).await?;
+            for (at, (offset, _)) in offsets {
+                if let Some(cursor) = self.progress.cursor(at) {
+                    cursor.note_commit(offset);
+                }
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,86 @@
+//! What nodes say to each other about instances, as postcard. Variants are only added at the end.
+
+use bytes::Bytes;
+use highwater_broker::peers::calls::Reply;
+use highwater_rest::{Format, Problem};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// Each user has its own names, so nobody can see, use or block the instance of another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct InstanceId {
+    /// The sending node vouches for it.
+    pub(super) principal: String,
+    pub(super) group: String,
+    pub(super) name: String,
+}
+
+/// It follows the [`InstanceId`] that it is about, and the body of a request follows it.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Do you have it?
+    Find,
+    /// The sender is about to create it, unless you have it.
+    Claim,
+    /// The sender created it while it could not ask you. End yours, if that is older.
+    Supersede { age_ms: u64 },
+    /// Carry out this request of its owner.
+    Request { host: IpAddr, method: String, target: String, accept: Option<String> },
+}
+
+/// The first part of an answer. The second is the body for the client.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Answer {
+    Absent,
+    Present,
+    /// The request was carried out. The name of a format says that the body has records.
+    Done {
+        format: Option<String>,
+    },
+    Refused {
+        status: u16,
+        error_code: i32,
+        message: String,
+    },
+}
+
+impl Question {
+    pub(super) fn encode(&self, id: &InstanceId, body: &[u8]) -> Bytes {
+        let mut bytes = postcard::to_allocvec(&(id, self)).expect("nothing that postcard cannot write");
+        bytes.extend_from_slice(body);
+        bytes.into()
+    }
+
+    pub(super) fn decode(bytes: &Bytes) -> Option<(InstanceId, Self, Bytes)> {
+        let ((id, question), body) = postcard::take_from_bytes(bytes).ok()?;
+        Some((id, question, bytes.slice_ref(body)))
+    }
+}
+
+impl Answer {
+    pub(super) fn records(format: Format) -> Self {
+        Self::Done { format: Some(format.name().to_owned()) }
+    }
+
+    /// Returns whether the entrance has taken the answer for its client.
+    pub(super) async fn send(self, reply: Reply, body: Bytes) -> bool {
+        let head = postcard::to_allocvec(&self).expect("nothing that postcard cannot write");
+        reply.send(vec![head.into(), body]).await
+    }
+
+    /// Sends an answer whose loss changes nothing.
+    pub(super) fn post(self, reply: Reply, body: Bytes) {
+        tokio::spawn(self.send(reply, body));
+    }
+
+    pub(super) fn decode(parts: &[Bytes]) -> Option<(Self, Bytes)> {
+        let [head, body, ..] = parts else { return None };
+        Some((postcard::from_bytes(head).ok()?, body.clone()))
+    }
+}
+
+impl From<Problem> for Answer {
+    fn from(Problem { status, error_code, message, .. }: Problem) -> Self {
+        Self::Refused { status, error_code, message }
+    }
+}

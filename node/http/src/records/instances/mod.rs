@@ -1,0 +1,118 @@
+//! Consumer instances of version 2.
+//!
+//! ```text
+//!  any node: entrance ── Question ──▶ the node that created it: home ──▶ the instance's task ──▶ coordinator, leaders
+//! ```
+//!
+//! An instance stays on the node that created it, and the others find it by asking. So it outlives each move of its group's
+//! coordinator, which need not have an HTTP port. Requests take the same way if entrance and home are one node.
+
+mod coordinator;
+mod entrance;
+mod fetches;
+mod home;
+mod instance;
+mod membership;
+mod messages;
+mod poll;
+mod positions;
+mod source;
+
+pub(crate) use entrance::answer;
+
+use super::caller::{Allowance, Limit};
+use super::{Client, Setup};
+use highwater_client::{BrokerId, ClientError, ClientOptions, ClusterOptions, Connection};
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use highwater_rest::{Code, Problem};
+use messages::InstanceId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+/// The pause before something is tried again.
+const BACKOFF: Duration = Duration::from_millis(50);
+/// How long a broker may take for one answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long instances may take to leave their groups.
+const LEAVE_MAX: Duration = Duration::from_secs(2);
+/// A longer `timeout` is cut to this.
+const POLL_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The memory for records that are being read, and as much again for answers that clients have yet to take. A user gets half.
+const MEMORY_BYTES_MAX: usize = 128 << 20;
+/// One fetch or answer counts for at most this, so that a huge record cannot block its partition.
+const CHARGE_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
+/// While so many large fetches are under way, further ones are small.
+const LARGE_FETCHES_MAX: usize = 32;
+
+/// The instances of one node, and where it has found others.
+#[derive(Debug)]
+pub(crate) struct Instances {
+    residents: Mutex<SortedMap<InstanceId, home::Resident>>,
+    elsewhere: Mutex<SortedMap<InstanceId, BrokerId>>,
+    client: Client,
+    count: Arc<Allowance>,
+    reading: Arc<Allowance>,
+    sending: Arc<Allowance>,
+    large_fetches: Semaphore,
+}
+
+impl Instances {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        tokio::spawn(home::serve(setup.gateway.clone(), setup.node.calls().serve()));
+        let memory = |what| {
+            Allowance::new(
+                what,
+                Limit { max: MEMORY_BYTES_MAX, setting: "" },
+                Limit { max: MEMORY_BYTES_MAX / 2, setting: "" },
+            )
+        };
+        Self {
+            residents: Mutex::default(),
+            elsewhere: Mutex::default(),
+            client: setup.new_client(client_options()),
+            count: Allowance::new(
+                "consumer instances",
+                Limit { max: setup.settings.instances_max, setting: "highwater.http.max.consumers" },
+                Limit {
+                    max: setup.settings.instances_per_user_max,
+                    setting: "highwater.http.max.consumers.per.user",
+                },
+            ),
+            reading: memory("bytes in running polls"),
+            sending: memory("bytes in unread answers of polls"),
+            large_fetches: Semaphore::new(LARGE_FETCHES_MAX),
+        }
+    }
+
+    /// Ends all instances, so that their groups need not wait for a session timeout.
+    pub(crate) async fn close(&self) {
+        self.residents.lock().clear();
+        let deadline = Instant::now() + LEAVE_MAX;
+        while self.count.used() > 0 && Instant::now() < deadline {
+            sleep(BACKOFF).await;
+        }
+    }
+
+    /// A connection for one instance. Answers come in order, so on a shared one a waiting request would delay others.
+    async fn connect(&self, broker: BrokerId) -> Result<Connection, ClientError> {
+        let options = &self.client.options().client;
+        if let Ok(connection) = self.client.dedicated(broker, options.clone()).await {
+            return Ok(connection);
+        }
+        // The broker may have come back at another address.
+        self.client.refresh(Some(&[])).await?;
+        self.client.dedicated(broker, options.clone()).await
+    }
+}
+
+fn client_options() -> ClusterOptions {
+    let client = ClientOptions { connect_max: ANSWER_MAX / 2, request_max: ANSWER_MAX, ..Default::default() };
+    ClusterOptions { client, call_max: ANSWER_MAX, retry_backoff: BACKOFF, ..Default::default() }
+}
+
+fn unavailable(why: impl std::fmt::Display) -> Problem {
+    Problem::new(Code::Unavailable, format!("{why}. Try again."))
+}

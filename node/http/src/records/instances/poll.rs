@@ -1,0 +1,316 @@
+//! `GET records`: fetches until there is something to hand out, or the time is over.
+
+use super::fetches::{Arrived, Order};
+use super::instance::Instance;
+use super::messages::Answer;
+use super::source::{Source, check_group, may_read, name_of, resolve};
+use super::{BACKOFF, CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
+use crate::records::caller::Share;
+use crate::records::formats;
+use bytes::Bytes;
+use highwater_broker::peers::calls::Reply;
+use highwater_client::messages::PartitionData;
+use highwater_client::{ErrorCode, LeaderEpoch, Position};
+use highwater_core::client::consumer::{Fetched, read_committed_within};
+use highwater_core::ids::{Offset, ProducerId, TopicPartition};
+use highwater_core::sorted::SortedMap;
+use highwater_rest::formats::StoredRecord;
+use highwater_rest::instances::{NamedPartition, PollLimits};
+use highwater_rest::{Code, Problem};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// An answer ends with the record that reaches this size.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// So much of one partition is decompressed at a time.
+const DECODED_BYTES_MAX: usize = 2 << 20;
+/// After writing so much of an answer, a poll lets other tasks run.
+const TURN_BYTES: usize = 64 << 10;
+/// How often a poll that waits looks for other requests, and for its client.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// However short its timeout, a poll waits this long for records that are already there.
+const FIRST_FETCH_MAX: Duration = Duration::from_secs(1);
+
+/// The answer of a poll, as it grows.
+struct Draft {
+    /// A list without its closing bracket.
+    json: Vec<u8>,
+    records: usize,
+    /// Of stored keys and values.
+    bytes: usize,
+    bytes_max: usize,
+    is_full: bool,
+    memory: Share,
+}
+
+impl Instance {
+    pub(super) async fn poll(&mut self, limits: PollLimits, reply: Reply) {
+        if !reply.is_awaited() {
+            return;
+        }
+        let is_delivered = match self.gather(limits, &reply).await {
+            Ok(mut draft) => {
+                draft.json.push(b']');
+                draft.json.shrink_to_fit();
+                if draft.records > 0 {
+                    self.caller.charge_read(draft.json.len());
+                }
+                Answer::records(self.settings.format).send(reply, draft.json.into()).await
+            }
+            Err(problem) => {
+                Answer::from(problem).post(reply, Bytes::new());
+                false
+            }
+        };
+        if is_delivered {
+            self.progress.hand_out();
+        } else {
+            self.progress.take_back();
+        }
+    }
+
+    async fn gather(&mut self, limits: PollLimits, reply: &Reply) -> Result<Draft, Problem> {
+        let began = Instant::now();
+        let wait = limits.wait.unwrap_or(self.settings.poll_wait).min(POLL_WAIT_MAX);
+        self.begin_poll().await?;
+        let memory = self.gateway.instances.reading.take(&self.caller, 0)?;
+        let mut draft = Draft {
+            json: vec![b'['],
+            records: 0,
+            bytes: 0,
+            bytes_max: limits.bytes_max,
+            is_full: false,
+            memory,
+        };
+        let mut group_problem = None;
+        let mut waits = false;
+        loop {
+            group_problem = self.keep_up().await.err().or(group_problem);
+            let is_throttled = !self.caller.read_pause().is_zero();
+            if !is_throttled {
+                self.begin_fetches(limits.bytes_max, waits);
+            }
+            let arrived =
+                self.fetches.next(wait.saturating_sub(began.elapsed()).clamp(BACKOFF, LOOK_INTERVAL)).await;
+            self.check_permissions()?;
+            let has_advanced = !is_throttled && self.take_arrived(arrived, &mut draft).await;
+            waits = !is_throttled && !has_advanced;
+
+            let has_enough =
+                draft.is_full || (draft.records > 0 && draft.bytes >= self.settings.poll_bytes_min);
+            let is_busy =
+                (has_advanced || self.fetches.is_answer_near()) && began.elapsed() < FIRST_FETCH_MAX;
+            let is_in_the_way = !self.seat.requests.is_empty() && began.elapsed() >= LOOK_INTERVAL;
+            let is_over = (began.elapsed() >= wait || is_in_the_way) && !is_busy;
+            if has_enough
+                || is_over
+                || !reply.is_awaited()
+                || self.seat.is_lost()
+                || self.gateway.is_stopping()
+            {
+                break;
+            }
+            match self.progress.problem() {
+                Some(problem) if !problem.is_retriable() && !is_busy => break,
+                Some(_) => sleep(BACKOFF).await,
+                None => {}
+            }
+        }
+        // An empty list would say that there is nothing to read.
+        let is_outside = self.source.is_subscription() && !self.coordinator.has_joined();
+        let problem = if is_outside { group_problem } else { self.progress.problem().cloned() };
+        match problem {
+            Some(problem) if draft.records == 0 => {
+                // No record is staged, and aborted ones need not be read again.
+                self.progress.hand_out();
+                self.progress.take_lasting_problem();
+                Err(problem)
+            }
+            _ => Ok(draft),
+        }
+    }
+
+    async fn begin_poll(&mut self) -> Result<(), Problem> {
+        self.check_permissions()?;
+        if matches!(self.source, Source::Nothing) {
+            let message =
+                "This instance reads nothing yet. POST to its /subscription or its /assignments first.";
+            return Err(Problem::new(Code::IllegalState, message));
+        }
+        if let Source::Partitions(named) = &self.source {
+            let image = self.gateway.node.image();
+            named.iter().try_for_each(|named| resolve(&image, named).map(drop))?;
+        }
+        self.progress.finish_records();
+        if let Err(problem) = self.commit_automatically().await {
+            tracing::debug!(%problem, "the next poll repeats an automatic commit");
+        }
+        // The records of other partitions must not hide it for ever.
+        if let Some(problem) = self.progress.take_lasting_problem() {
+            return Err(problem);
+        }
+        if !self.progress.is_ready() {
+            self.heartbeat_due = Instant::now();
+        }
+        self.fetches.discard_arrived();
+        Ok(())
+    }
+
+    fn check_permissions(&self) -> Result<(), Problem> {
+        check_group(&self.caller, &self.seat.id.group)?;
+        self.source.check(&self.caller)
+    }
+
+    fn begin_fetches(&mut self, bytes_max: usize, waits: bool) {
+        let image = self.gateway.node.image();
+        let mut by_leader = SortedMap::<_, Vec<_>>::new();
+        for (at, position) in self.progress.in_turn() {
+            let Some((state, named)) = image.partition(at).zip(name_of(&image, at)) else { continue };
+            match state.leader {
+                _ if !may_read(&self.caller, &named.topic) => {}
+                Some(leader) => by_leader.entry(leader).or_default().push((at, state.leader_epoch, position)),
+                None => self.progress.note_problem(at, Some(unavailable(format!("No broker leads {named}")))),
+            }
+        }
+        for (leader, partitions) in by_leader {
+            let order = Order { leader, partitions, isolation: self.settings.isolation, bytes_max, waits };
+            self.fetches.begin(self.gateway.clone(), self.caller.clone(), order);
+        }
+    }
+
+    /// Returns whether a position has changed, so that another fetch may bring more at once.
+    async fn take_arrived(&mut self, mut arrived: Arrived, draft: &mut Draft) -> bool {
+        let image = self.gateway.node.image();
+        let mut has_advanced = false;
+        for (at, position) in self.progress.in_turn() {
+            let Some((asked, data)) = arrived.partitions.remove(&at) else { continue };
+            let Some(named) = name_of(&image, at).filter(|named| may_read(&self.caller, &named.topic)) else {
+                continue;
+            };
+            if asked != position || draft.is_full {
+                continue;
+            }
+            let taken = match data {
+                Ok(data) => self.take_partition(at, &named, position, data, draft).await,
+                Err(problem) => Err(problem),
+            };
+            self.progress.note_problem(at, taken.err());
+            has_advanced |= self.progress.cursors()[&at].next() != Some(position);
+        }
+        // The decoded records are gone, so this gives memory back as a rule.
+        draft.is_full |= draft.count_memory(0).is_err() && draft.records > 0;
+        has_advanced
+    }
+
+    async fn take_partition(
+        &mut self,
+        at: TopicPartition,
+        named: &NamedPartition,
+        position: Position,
+        data: PartitionData,
+        draft: &mut Draft,
+    ) -> Result<(), Problem> {
+        match data.error_code {
+            ErrorCode::None => {}
+            ErrorCode::OffsetOutOfRange => {
+                self.progress.note_out_of_range(at);
+                self.heartbeat_due = Instant::now();
+                return Ok(());
+            }
+            ErrorCode::CorruptMessage if data.readable_from > position.offset.0 => {
+                let why = format!("they are damaged, and the next readable offset is {}", data.readable_from);
+                return Err(unreadable(named, position, &why));
+            }
+            code => return Err(unavailable(format!("The leader of {named} answers {code}"))),
+        }
+        if data.diverging_epoch.end_offset >= 0 {
+            // An unclean election has removed what was read beyond this offset (KIP-320).
+            self.progress.stage(
+                at,
+                None,
+                without_epoch(position.offset.min(Offset(data.diverging_epoch.end_offset))),
+            );
+            return Ok(());
+        }
+        let Some(batches) = data.records.filter(|batches| !batches.is_empty()) else { return Ok(()) };
+        let aborted = data.aborted_transactions.unwrap_or_default();
+        let aborted =
+            aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
+        draft.count_memory(DECODED_BYTES_MAX)?;
+        let fetched = self
+            .gateway
+            .apart(move || read_committed_within(batches, position, aborted, DECODED_BYTES_MAX))
+            .await?;
+        let fetched = fetched.map_err(|error| unreadable(named, position, &error.to_string()))?;
+        self.take_records(at, named, fetched, draft).await
+    }
+
+    async fn take_records(
+        &mut self,
+        at: TopicPartition,
+        named: &NamedPartition,
+        fetched: Fetched,
+        draft: &mut Draft,
+    ) -> Result<(), Problem> {
+        for record in &fetched.records {
+            let bytes =
+                record.key.as_ref().map_or(0, Bytes::len) + record.value.as_ref().map_or(0, Bytes::len);
+            // The first record goes out whatever its size, or it would block its partition.
+            draft.is_full |= draft.records > 0 && draft.bytes + bytes > draft.bytes_max;
+            if draft.is_full {
+                return Ok(());
+            }
+            let stored = StoredRecord {
+                topic: &named.topic,
+                partition: named.index.0,
+                offset: record.offset.0,
+                timestamp: record.timestamp.0,
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &record.headers,
+            };
+            let before = draft.json.len();
+            if draft.records > 0 {
+                draft.json.push(b',');
+            }
+            let shown = formats::show(
+                &self.gateway,
+                &self.caller,
+                self.settings.format.into(),
+                stored,
+                &mut draft.json,
+            )
+            .await;
+            shown.inspect_err(|_| draft.json.truncate(before))?;
+            draft.records += 1;
+            draft.bytes += bytes;
+            draft.is_full =
+                draft.records >= self.settings.poll_records_max || draft.json.len() >= ANSWER_BYTES_MAX;
+            self.progress.stage(at, Some(record.offset), without_epoch(record.offset.plus(1)));
+            if before / TURN_BYTES != draft.json.len() / TURN_BYTES {
+                draft.is_full |= draft.count_memory(DECODED_BYTES_MAX).is_err();
+                tokio::task::yield_now().await;
+            }
+        }
+        self.progress.stage(at, None, fetched.position);
+        Ok(())
+    }
+}
+
+impl Draft {
+    fn count_memory(&mut self, decoded_bytes: usize) -> Result<(), Problem> {
+        self.memory.resize((self.json.len() + decoded_bytes).min(CHARGE_BYTES_MAX))
+    }
+}
+
+const fn without_epoch(offset: Offset) -> Position {
+    Position { offset, leader_epoch: LeaderEpoch::NONE }
+}
+
+fn unreadable(named: &NamedPartition, position: Position, why: &str) -> Problem {
+    let message = format!(
+        "The records of {named} from offset {} on cannot be read: {why}. To skip them, POST to the instance's /positions.",
+        position.offset
+    );
+    Problem::new(Code::Kafka, message)
+}

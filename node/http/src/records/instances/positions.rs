@@ -1,0 +1,137 @@
+//! Where an instance goes on: at the committed offset, by `auto.offset.reset`, or where the client says.
+
+use super::fetches::Fetches;
+use super::instance::{Instance, Step};
+use super::source::{name_of, resolve};
+use super::{client_options, unavailable};
+use crate::records::Client;
+use highwater_client::{Lane, offsets};
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_rest::instances::{NamedPartition, OffsetReset, SeekTarget};
+use highwater_rest::{Code, Problem};
+use tokio::time::Instant;
+
+/// Partitions, by the time that ListOffsets is asked for.
+type Lookups = SortedMap<Timestamp, Vec<TopicPartition>>;
+
+impl Instance {
+    /// A partition whose position cannot be found keeps the reason, and the others are read meanwhile.
+    pub(super) async fn find_positions(&mut self) -> Result<(), Problem> {
+        let image = self.gateway.node.image();
+        let mut lacking = Vec::from_iter(self.progress.cursors().keys().copied());
+        lacking.retain(|at| self.progress.cursors()[at].lacks_position() && image.partition(*at).is_some());
+        let committed = self.coordinator.committed(&lacking).await;
+        let mut lookups = Lookups::new();
+        for at in lacking {
+            let Some((cursor, named)) = self.progress.cursor(at).zip(name_of(&image, at)) else { continue };
+            // All records of a partition that was created later are newer than the subscription.
+            let is_new = !cursor.is_out_of_range && self.image_at_start.partition(at).is_none();
+            match (committed.as_ref().map(|offsets| offsets.get(&at)), self.settings.reset) {
+                (Err(problem), _) => cursor.problem = Some(problem.clone()),
+                (Ok(Some((offset, _))), _) if !cursor.is_out_of_range => {
+                    cursor.seek(*offset);
+                    cursor.note_commit(*offset);
+                }
+                (_, OffsetReset::None) => cursor.problem = Some(no_position(&named, cursor.is_out_of_range)),
+                (_, OffsetReset::Latest) if !is_new => lookups.entry(offsets::LATEST).or_default().push(at),
+                _ => lookups.entry(offsets::EARLIEST).or_default().push(at),
+            }
+        }
+        for (time, partitions) in lookups {
+            for (at, found) in self.list_offsets(&self.gateway.instances.client, &partitions, time).await? {
+                let Some(cursor) = self.progress.cursor(at) else { continue };
+                match found {
+                    Ok(offset) => cursor.seek(offset),
+                    Err(problem) => cursor.problem = Some(problem),
+                }
+            }
+        }
+        committed.map(drop)
+    }
+
+    /// Moves in all of these partitions, or in none.
+    pub(super) async fn seek(&mut self, targets: &[(NamedPartition, SeekTarget)]) -> Result<(), Problem> {
+        let mut found = Vec::new();
+        let mut lookups = Lookups::new();
+        for (named, target) in targets {
+            let at = self.require_assigned(named).await?;
+            match *target {
+                SeekTarget::Offset(offset) => found.push((at, offset)),
+                SeekTarget::Time(time) => lookups.entry(time).or_default().push(at),
+                SeekTarget::Beginning => lookups.entry(offsets::EARLIEST).or_default().push(at),
+                SeekTarget::End => lookups.entry(offsets::LATEST).or_default().push(at),
+            }
+        }
+        // A search by time may wait for an object store, so it shares no connection.
+        let client = self.gateway.new_client(client_options());
+        // LATEST is negative, so it comes after the times that may fall back to it.
+        while let Some((time, partitions)) = lookups.pop_last() {
+            for (at, offset) in self.list_offsets(&client, &partitions, time).await? {
+                match offset? {
+                    Offset(..0) if time.0 >= 0 => lookups.entry(offsets::LATEST).or_default().push(at),
+                    offset => found.push((at, offset)),
+                }
+            }
+        }
+        for (at, offset) in found {
+            if let Some(cursor) = self.progress.cursor(at) {
+                cursor.seek(offset);
+            }
+        }
+        self.fetches = Fetches::default();
+        Ok(())
+    }
+
+    async fn require_assigned(&mut self, named: &NamedPartition) -> Result<TopicPartition, Problem> {
+        self.caller.check_read(&named.topic)?;
+        let at = resolve(&self.gateway.node.image(), named)?;
+        if self.progress.cursor(at).is_none() {
+            self.heartbeat_due = Instant::now();
+            self.keep_up().await?;
+        }
+        if self.progress.cursor(at).is_some() {
+            return Ok(at);
+        }
+        let message =
+            format!("This instance does not read {named}. GET its /assignments to see what it reads.");
+        Err(Problem::new(Code::IllegalState, message))
+    }
+
+    fn list_offsets<'a>(
+        &self,
+        client: &'a Client,
+        partitions: &[TopicPartition],
+        time: Timestamp,
+    ) -> Step<'a, Vec<(TopicPartition, Result<Offset, Problem>)>> {
+        let image = self.gateway.node.image();
+        let named = Vec::from_iter(partitions.iter().filter_map(|at| Some((*at, name_of(&image, *at)?))));
+        let lanes = Vec::from_iter(
+            named.iter().map(|(_, it)| Lane { topic: it.topic.as_str().into(), partition: it.index }),
+        );
+        let isolation = self.settings.isolation;
+        Box::pin(async move {
+            let mut listed = offsets::list_readable(client, &lanes, time, isolation).await;
+            if !listed.as_ref().is_ok_and(|listed| listed.failed.is_none()) {
+                // The client has forgotten the stale leaders by now.
+                listed = offsets::list_readable(client, &lanes, time, isolation).await;
+            }
+            let listed =
+                listed.map_err(|error| unavailable(format!("The leaders cannot be found: {error}")))?;
+            let outcomes = named.into_iter().zip(&lanes).map(|((at, named), lane)| {
+                let offset = listed.offsets.get(lane).map(|found| found.offset);
+                (at, offset.ok_or_else(|| unavailable(format!("No leader tells the offsets of {named}"))))
+            });
+            Ok(outcomes.collect())
+        })
+    }
+}
+
+fn no_position(named: &NamedPartition, is_out_of_range: bool) -> Problem {
+    let why = if is_out_of_range { "The position is outside of" } else { "The group has no offset for" };
+    let message = format!(
+        "{why} {named}, and auto.offset.reset is none. POST to the instance's /positions to set one."
+    );
+    Problem::new(Code::IllegalState, message)
+}

@@ -1,0 +1,159 @@
+//! What an instance was told to read, and which topics and partitions that means now.
+
+use crate::records::Gateway;
+use crate::records::caller::Caller;
+use highwater_core::ids::TopicPartition;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::pattern::{Pattern, PatternLimits};
+use highwater_core::security::{Operation, Resource};
+use highwater_core::sorted::SortedSet;
+use highwater_rest::instances::{NamedPartition, Topics};
+use highwater_rest::{Code, Problem};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// After this time the matching of a pattern lets other work pass.
+const TURN_MAX: Duration = Duration::from_millis(5);
+
+/// What a Kafka consumer needs on its group and its topics. The first implies the second, unless an ACL denies that.
+pub(super) const READING: [Operation; 2] = [Operation::Read, Operation::Describe];
+
+pub(super) enum Source {
+    Nothing,
+    Partitions(Vec<NamedPartition>),
+    Topics(SortedSet<String>),
+    Pattern(Matches),
+}
+
+/// The topics that a pattern matches. The coordinator cannot find them, because it does not know the user.
+pub(super) struct Matches {
+    pattern: String,
+    topics: SortedSet<String>,
+    /// The metadata whose topics were all looked at.
+    seen: Option<Arc<MetadataImage>>,
+}
+
+impl Source {
+    pub(super) fn of(topics: &Topics) -> Self {
+        match topics {
+            Topics::Named(names) => Self::Topics(names.iter().cloned().collect()),
+            Topics::Matching(pattern) => {
+                Self::Pattern(Matches { pattern: pattern.clone(), topics: SortedSet::new(), seen: None })
+            }
+        }
+    }
+
+    pub(super) const fn is_subscription(&self) -> bool {
+        matches!(self, Self::Topics(_) | Self::Pattern(_))
+    }
+
+    /// Refuses a caller who may not read a topic that it has named.
+    pub(super) fn check(&self, caller: &Caller) -> Result<(), Problem> {
+        match self {
+            Self::Nothing | Self::Pattern(_) => Ok(()),
+            Self::Partitions(named) => named.iter().try_for_each(|it| caller.check_read(&it.topic)),
+            Self::Topics(names) => names.iter().try_for_each(|name| caller.check_read(name)),
+        }
+    }
+
+    /// The subscribed topics that the caller may read.
+    pub(super) async fn topics(
+        &mut self,
+        gateway: &Gateway,
+        caller: &Caller,
+    ) -> Result<Vec<String>, Problem> {
+        let topics = match self {
+            Self::Nothing | Self::Partitions(_) => return Ok(Vec::new()),
+            Self::Topics(names) => &*names,
+            Self::Pattern(matches) => {
+                Box::pin(matches.update(gateway)).await?;
+                &matches.topics
+            }
+        };
+        Ok(topics.iter().filter(|name| may_read(caller, name)).cloned().collect())
+    }
+}
+
+impl Matches {
+    /// Looks at the topics that are new. A compiled pattern may take a megabyte, so it is not kept.
+    async fn update(&mut self, gateway: &Gateway) -> Result<(), Problem> {
+        let image = gateway.node.image();
+        if self.seen.as_ref().is_some_and(|seen| seen.offset() == image.offset()) {
+            return Ok(());
+        }
+        self.topics.retain(|name| image.topic(name).is_some());
+        let is_new = |name: &str| self.seen.as_ref().is_none_or(|seen| seen.topic(name).is_none());
+        let mut names: Vec<Arc<str>> = image
+            .topics()
+            .filter(|topic| !topic.is_internal() && is_new(&topic.name))
+            .map(|topic| topic.name.clone())
+            .collect();
+        if self.seen.is_none() || !names.is_empty() {
+            let text = self.pattern.clone();
+            let compiled = gateway.apart(move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
+            let invalid = |error| {
+                Problem::new(
+                    Code::Invalid,
+                    format!("topic_pattern is not a usable regular expression: {error}"),
+                )
+            };
+            let pattern = Arc::new(compiled.map_err(invalid)?);
+            while !names.is_empty() {
+                let pattern = pattern.clone();
+                let (found, rest) = gateway.apart(move || (match_some(&pattern, &mut names), names)).await?;
+                self.topics.extend(found);
+                names = rest;
+            }
+        }
+        self.seen = Some(image);
+        Ok(())
+    }
+}
+
+/// Takes names for one turn, and returns those that match.
+fn match_some(pattern: &Pattern, names: &mut Vec<Arc<str>>) -> Vec<String> {
+    let began = Instant::now();
+    let mut found = Vec::new();
+    while began.elapsed() < TURN_MAX
+        && let Some(name) = names.pop()
+    {
+        if pattern.matches(&name) {
+            found.push(name.to_string());
+        }
+    }
+    found
+}
+
+pub(super) fn check_group(caller: &Caller, group: &str) -> Result<(), Problem> {
+    READING.into_iter().try_for_each(|operation| caller.check(operation, Resource::group(group)))
+}
+
+/// As [`Caller::check_read`], without logging a denial.
+pub(super) fn may_read(caller: &Caller, topic: &str) -> bool {
+    READING.into_iter().all(|operation| caller.allows(operation, Resource::topic(topic)))
+}
+
+pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<TopicPartition, Problem> {
+    let NamedPartition { topic: name, index } = named;
+    let Some(topic) = image.topic(name) else {
+        return Err(Problem::new(
+            Code::TopicNotFound,
+            format!("There is no topic {name}. GET /topics lists them."),
+        ));
+    };
+    if index.0 >= topic.partition_count() {
+        let message = format!(
+            "The topic {name} has no partition {index}. Its last one is {}.",
+            topic.partition_count() - 1
+        );
+        return Err(Problem::new(Code::PartitionNotFound, message));
+    }
+    Ok(TopicPartition { topic_id: topic.id, partition: *index })
+}
+
+/// `None` if the topic was deleted, or if this node has not heard of it yet.
+pub(super) fn name_of(image: &MetadataImage, at: TopicPartition) -> Option<NamedPartition> {
+    image
+        .topic_by_id(at.topic_id)
+        .map(|topic| NamedPartition { topic: topic.name.to_string(), index: at.partition })
+}

@@ -1,0 +1,63 @@
+//! Instances behind a load balancer, while nodes fail.
+
+use super::*;
+use crate::cluster::harness::DevCluster;
+
+#[test]
+fn any_node_serves_an_instance_while_its_own_node_lives() {
+    let cluster = DevCluster::start(&[
+        "--set=offsets.topic.num.partitions=1",
+        // No session ends during the test.
+        "--set=group.consumer.session.timeout.ms=600000",
+        "--set=group.consumer.max.session.timeout.ms=600000",
+    ]);
+    let at = |node| Http::at(&cluster.http_address(node));
+    cluster.cli(&["topic", "create", "t", "--partitions", "3"]);
+    until("the topic", || (1..=3).all(|node| at(node).get("/topics/t").status == 200));
+    one_of_three_gets_a_name(&[1, 2, 3].map(at));
+
+    // This creates the topic of offsets.
+    Instance::subscriber(&at(1), &json!({})).delete();
+    let coordinator = cluster.leader("__consumer_offsets", 0);
+    let home = coordinator % 3 + 1;
+    let third = home % 3 + 1;
+    let reader = Instance::subscriber(&at(home), &json!({"name": "a"})).through(&at(third));
+    for node in 1..=3 {
+        let value = i64::from(node);
+        write(&at(home), "t", node - 1, value..value + 1);
+        assert_eq!(reader.through(&at(node)).read(1), [value]);
+    }
+
+    (0..3).for_each(|partition| write(&at(home), "t", partition, 7..8));
+    cluster.node("kill", coordinator);
+    assert_eq!(reader.read(3), [7, 7, 7]);
+    until("the commit", || reader.post("offsets", &json!({})).status == 200);
+    assert_eq!(reader.committed(2), Some(2));
+    cluster.node("start", coordinator);
+    cluster.whole();
+
+    // A node that comes back gives its instance up for the one that was created meanwhile.
+    cluster.node("pause", home);
+    until("the loss of the instance", || reader.get("subscription").refusal() == (404, 40403));
+    let successor = Instance::create(&at(third), &json!({"name": "a"}));
+    let topics = json!({"topics": ["later", "t"]});
+    until("the subscription", || successor.post("subscription", &topics).status == 204);
+    until("the partitions", || successor.assigned() == 3);
+    cluster.node("resume", home);
+    until("the successor", || successor.through(&at(home)).get("subscription").json() == topics);
+}
+
+fn one_of_three_gets_a_name(nodes: &[Http; 3]) {
+    for round in 0..10 {
+        let create =
+            |http: &Http| http.post("/consumers/race", V2, json!({ "name": round }).to_string()).status;
+        let mut statuses = std::thread::scope(|scope| {
+            nodes
+                .each_ref()
+                .map(|http| scope.spawn(move || create(http)))
+                .map(|thread| thread.join().unwrap())
+        });
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 409, 409]);
+    }
+}

@@ -1,0 +1,50 @@
+//! Instances as members of a group.
+
+use super::*;
+
+#[test]
+fn an_automatic_commit_waits_for_the_next_poll_or_the_deletion() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..2);
+    let reader = Instance::subscriber(&http, &json!({}));
+    reader.read(2);
+    assert_eq!(reader.committed(0), Some(0));
+    write(&http, "t", 0, 2..3);
+    reader.read(1);
+    assert_eq!(reader.committed(0), Some(2));
+
+    let outsider = Instance::create(&http, &json!({}));
+    assert_eq!(outsider.post("offsets", &offset(0, 9)).refusal(), (409, 40903));
+    reader.delete();
+    assert_eq!(outsider.committed(0), Some(3));
+}
+
+#[test]
+fn an_idle_instance_ends_and_its_last_answer_is_delivered_again() {
+    let (broker, http) = start(&serve().set("highwater.http.consumer.idle.ms=4000"));
+    write(&http, "t", 0, 0..2);
+    let first = Instance::subscriber(&http, &json!({}));
+    first.read(2);
+    broker.says("an idle consumer instance ends");
+    assert_eq!(first.get("records").refusal(), (404, 40403));
+    assert_eq!(Instance::subscriber(&http, &json!({})).read(2), [0, 1]);
+}
+
+#[test]
+fn a_partition_moves_only_when_its_records_are_done() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..1);
+    write(&http, "t", 1, 1..2);
+    let first = Instance::subscriber(&http, &json!({"fetch.min.bytes": 2}));
+    assert_eq!(first.poll("timeout=20000"), [0, 1]);
+    let second = Instance::subscriber(&http, &json!({}));
+    until("the revocation", || first.assigned() == 1);
+    assert!(second.poll("timeout=1").is_empty());
+    assert_eq!(second.assigned(), 0);
+
+    write(&http, "t", 0, 10..11);
+    write(&http, "t", 1, 11..12);
+    let mut values = [first.read(1), second.read(1)].concat();
+    values.sort_unstable();
+    assert_eq!(values, [10, 11]);
+}

@@ -1,0 +1,126 @@
+//! One instance: its polls, its positions and its refusals.
+
+use super::*;
+use std::io::{Read, Write};
+use std::net::Shutdown;
+
+const LONG: &str = "timeout=20000";
+
+#[test]
+fn the_first_poll_has_records_and_small_polls_take_turns_among_partitions() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 10..14);
+    write(&http, "t", 1, 20..24);
+    let reader = Instance::subscriber(
+        &http,
+        &json!({"name": "a b/ü", "auto.commit.enable": "false", "max.poll.records": 3}),
+    );
+    assert_eq!(reader.poll("timeout=20000&max_bytes=1"), [10]);
+    assert_eq!(reader.poll("timeout=20000&max_bytes=5"), [20, 21]);
+    assert_eq!(reader.poll(LONG), [11, 12, 13]);
+    reader.tell("offsets", &json!({}));
+    assert_eq!([reader.committed(0), reader.committed(1)], [Some(4), Some(2)]);
+
+    let done =
+        json!({"offsets": [{"topic": "t", "partition": "0", "offset": 1, "metadata": "note", "value": 11}]});
+    reader.tell("offsets", &done);
+    assert_eq!(
+        reader.get("offsets").ok()["offsets"][0],
+        json!({"topic": "t", "partition": 0, "offset": 2, "metadata": "note"})
+    );
+}
+
+#[test]
+fn positions_are_set_by_offset_time_and_end() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let reader = Instance::create(&http, &json!({"auto.offset.reset": "none"}));
+    reader.tell("assignments", &partitions(&[0]));
+    until("the refusal", || reader.get("records").refusal() == (409, 40903));
+    reader.tell("positions", &offset(0, 1));
+    assert_eq!(reader.read(2), [1, 2]);
+    reader.tell("positions", &offset(0, 99));
+    assert!(reader.get("records?timeout=20000").message().contains("outside of partition 0"));
+    reader.tell("positions/beginning", &partitions(&[]));
+    assert_eq!(reader.read(3), [0, 1, 2]);
+
+    let time = |text: &str| json!({"timestamps": [{"topic": "t", "partition": 0, "timestamp": text}]});
+    reader.tell("positions", &time("2001-01-01T00:00:00Z"));
+    assert_eq!(reader.read(3), [0, 1, 2]);
+    for (route, body) in [("positions", time("2200-01-01T00:00:00Z")), ("positions/end", partitions(&[0]))] {
+        reader.tell("positions", &offset(0, 0));
+        reader.tell(route, &body);
+        write(&http, "t", 0, 7..8);
+        assert_eq!(reader.read(1), [7]);
+    }
+}
+
+#[test]
+fn latest_means_the_time_of_the_subscription_also_for_later_topics() {
+    let (broker, http) = start(&serve());
+    write(&http, "t", 0, 0..1);
+    let reader = Instance::create(&http, &json!({"auto.offset.reset": "latest"}));
+    reader.tell("subscription", &json!({"topic_pattern": "[t_].*"}));
+    write(&http, "t", 0, 1..2);
+    broker.command("topic create t2");
+    write(&http, "t2", 0, 2..3);
+    assert_eq!(reader.read(2), [1, 2]);
+    assert_eq!(reader.get("subscription").ok(), json!({"topics": ["t", "t2"]}));
+
+    broker.command("topic delete t2");
+    broker.command("topic create t2");
+    write(&http, "t2", 0, 3..5);
+    assert_eq!(reader.read(2), [3, 4]);
+}
+
+#[test]
+fn a_poll_whose_client_hangs_up_loses_nothing() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let reader = Instance::subscriber(&http, &json!({"fetch.min.bytes": 1000}));
+    let mut stream = http.connect();
+    write!(stream, "GET {}/records?timeout=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n", reader.path).unwrap();
+    // The poll commits where it begins, then reads the records, and waits for more.
+    let observer = Instance::create(&http, &json!({}));
+    until("the poll", || observer.committed(0) == Some(0));
+    stream.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(stream.read(&mut [0]).unwrap_or(0), 0);
+    assert_eq!(reader.read(3), [0, 1, 2]);
+}
+
+#[test]
+fn mistakes_are_refused_with_their_place_and_change_nothing() {
+    let (_broker, http) = start(&serve().set("highwater.http.max.consumers=1"));
+    let check = |reply: Reply, code: i64, part: &str| {
+        assert!(reply.refusal().1 == code && reply.message().contains(part), "{code} {part}: {}", reply.body);
+    };
+    let reader = Instance::create(&http, &json!({"name": "a"}));
+    for (body, code, part) in [
+        (r#"{"name": "a"}"#, 40902, "already exists"),
+        (r#"{"name": ".."}"#, 42204, "name"),
+        (r#"{"format": "xml"}"#, 42204, "format must be"),
+        (r#"{"auto.commit": false}"#, 422, "auto.commit.enable"),
+        (r#"{"name": "#, 400, "column 9"),
+        ("", 50003, "highwater.http.max.consumers"),
+    ] {
+        check(http.post("/consumers/g", V2, body), code, part);
+    }
+    check(reader.get("records"), 40903, "/subscription");
+    check(reader.post("subscription", &json!({"topic_pattern": "("})), 422, "topic_pattern");
+    reader.tell("assignments", &partitions(&[0]));
+    for (route, body, code, part) in [
+        ("subscription", json!({"topics": ["t"]}), 40903, "DELETE"),
+        ("subscription", json!({"topics": ["t", "a b"]}), 422, "topics[1]"),
+        ("assignments", partitions(&[1, 2]), 40402, "no partition 2"),
+        ("positions", offset(1, 0), 40903, "does not read partition 1"),
+        ("offsets", offset(0, i64::MAX), 422, "offsets[0].offset"),
+        ("offsets", json!({"ofsets": []}), 422, "ofsets"),
+    ] {
+        check(reader.post(route, &body), code, part);
+    }
+    assert_eq!(reader.get("assignments").ok(), partitions(&[0]));
+    assert_eq!(reader.committed(0), None);
+    reader.delete();
+    check(reader.get("records"), 40403, "Create it again");
+    Instance::create(&http, &json!({"name": "a"}));
+}
