@@ -45,13 +45,45 @@ impl Mechanism {
     }
 }
 
+/// The claim that binds a token to one record key.
+pub const KEY_CLAIM: &str = "highwater_key";
+
+/// What a valid OAuth token says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claims {
+    /// Whose ACLs and quotas apply.
+    pub user: String,
+    /// When the token expires.
+    pub expires: Timestamp,
+    /// The only record key that its holder may write and follow.
+    pub key: Option<String>,
+}
+
+impl Claims {
+    /// Refuses a bound token. For ports that do not look at keys, where it would have all permissions of its user.
+    pub fn unbound(self) -> Result<Self, String> {
+        match self.key {
+            None => Ok(self),
+            Some(_) => Err(format!(
+                "the token has the claim {KEY_CLAIM}, so it works only at the HTTP port for records; use one without that claim here"
+            )),
+        }
+    }
+}
+
 /// Checks the tokens of OAUTHBEARER.
 pub trait BearerValidator: std::fmt::Debug + Send + Sync {
     /// Whether it has got the provider's keys yet. Until then it can judge no token.
     fn has_keys(&self) -> bool;
 
-    /// The user of a token and when it expires, or why it is refused. Does not block.
-    fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String>;
+    /// What a token says, or why it is refused. Does not block.
+    fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, String>;
+
+    /// The user of a token that is not bound to a key, and when it expires.
+    fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
+        let claims = self.verify(token, now)?.unbound()?;
+        Ok((claims.user, claims.expires))
+    }
 }
 
 /// What a login is checked against.

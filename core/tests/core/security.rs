@@ -278,8 +278,8 @@ impl sasl::BearerValidator for Trusting {
         true
     }
 
-    fn validate(&self, token: &str, _: Timestamp) -> Result<(String, Timestamp), String> {
-        Ok((token.to_owned(), Timestamp(9)))
+    fn verify(&self, token: &str, _: Timestamp) -> Result<sasl::Claims, String> {
+        Ok(sasl::Claims { user: token.to_owned(), expires: Timestamp(9), key: None })
     }
 }
 

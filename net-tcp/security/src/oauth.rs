@@ -5,7 +5,7 @@ use crate::{ascii, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::TokenSource;
 use highwater_core::config::{ConfigMap, list};
-use highwater_core::security::sasl::BearerValidator;
+use highwater_core::security::sasl::{BearerValidator, Claims, KEY_CLAIM};
 use highwater_core::security::{ListenerSettings, Secret, jaas};
 use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
@@ -164,7 +164,7 @@ impl BearerValidator for Jwks {
         !self.keys.read().is_empty()
     }
 
-    fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
+    fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, String> {
         let claims = self.claims(token)?;
         let ms = |claim: &str| {
             claims[claim]
@@ -180,10 +180,20 @@ impl BearerValidator for Jwks {
             return Err("the token is not valid yet".to_owned());
         }
         let user = claims[&self.user_claim].as_str().filter(|user| !user.trim().is_empty());
-        Ok((
-            user.ok_or_else(|| format!("the token lacks the claim {}", self.user_claim))?.to_owned(),
-            expires,
-        ))
+        let user = user.ok_or_else(|| format!("the token lacks the claim {}", self.user_claim))?;
+        Ok(Claims { user: user.to_owned(), expires, key: bound_key(&claims)? })
+    }
+}
+
+/// A provider writes `null` or an empty text for an attribute that an account lacks. Such a token must not count as unbound.
+fn bound_key(claims: &Value) -> Result<Option<String>, String> {
+    match claims.get(KEY_CLAIM) {
+        None => Ok(None),
+        Some(Value::String(key)) if !key.is_empty() => Ok(Some(key.clone())),
+        Some(Value::Number(key)) if key.is_i64() || key.is_u64() => Ok(Some(key.to_string())),
+        Some(_) => {
+            Err(format!("the token's claim {KEY_CLAIM} must be one key: a non-empty string, or an integer"))
+        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! Logins of HTTP clients. Basic takes the passwords of PLAIN and SCRAM, and Bearer the tokens of OAUTHBEARER.
 //!
-//! The registry checks the credentials of every request. The web UI keeps an [`HttpLogin`], which ends as a connection's would.
+//! The credentials of every request are checked. The web UI and streams keep an [`HttpLogin`], which ends as a connection's would.
 
 use super::NodeSecurity;
 use super::revocation::{Account, Standing};
-use crate::config::HttpAccess;
+use crate::config::{HTTP_LISTENER, HttpAccess};
 use crate::runtime::turns::{Steps, Turns, Unfinished};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::security::sasl::{Exchange, Mechanism, Realm, Step};
+use highwater_core::security::sasl::{Claims, Exchange, Mechanism, Realm, Step};
 use highwater_core::security::scram::{Credential, Hash};
 use highwater_core::security::{ANONYMOUS, Secret, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// The client id under which callers of the HTTP port have quotas. Those of the node's own clients for them begin with it.
+pub const HTTP_CLIENT_ID: &str = "highwater-http";
 
 /// What the header `Authorization` holds.
 pub enum HttpCredentials {
@@ -47,6 +50,8 @@ pub struct HttpClient {
 pub struct HttpLogin {
     /// Such as `User:ada`.
     pub principal: Arc<str>,
+    /// The record key to which its token is bound. Only the port for records admits such a token.
+    pub key: Option<String>,
     /// Whether the account of a password is still there.
     standing: Option<Arc<Standing>>,
     /// The end of a token.
@@ -55,7 +60,21 @@ pub struct HttpLogin {
 
 impl HttpLogin {
     fn of(user: &str) -> Self {
-        Self { principal: format!("User:{user}").into(), standing: None, expires: None }
+        Self::lasting(format!("User:{user}").into())
+    }
+
+    fn of_token(Claims { user, expires, key }: Claims) -> Self {
+        Self { key, expires: Some(expires), ..Self::of(&user) }
+    }
+
+    /// A login that rests on no password or token of this node's, and so does not end.
+    pub const fn lasting(principal: Arc<str>) -> Self {
+        Self { principal, key: None, standing: None, expires: None }
+    }
+
+    /// Whether it ends because a token expires.
+    pub const fn is_by_token(&self) -> bool {
+        self.expires.is_some()
     }
 
     /// Whether a password or a token was checked, and not only a certificate.
@@ -100,6 +119,14 @@ impl Steps for Hashing {
 }
 
 impl NodeSecurity {
+    /// The mechanisms whose passwords and tokens a port accepts.
+    pub fn mechanisms_over_http(&self, access: &HttpAccess) -> Vec<Mechanism> {
+        let image = self.view.image();
+        let proofs = access.proofs(self.settings(&image, access.port));
+        let listeners = proofs.credentials.iter().chain(&proofs.certified_credentials);
+        listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
+    }
+
     /// The principal that a client would have at one of the listeners, with its certificate and these credentials.
     pub(crate) async fn identify_over_http(
         &self,
@@ -118,9 +145,7 @@ impl NodeSecurity {
                 self.log_in_over_http(turns, access, &listeners, client.host, credentials).await
             }
             (_, Some(user)) if proofs.certificate => Ok(HttpLogin::of(user)),
-            _ if !access.needs_login => {
-                Ok(HttpLogin { principal: ANONYMOUS.into(), standing: None, expires: None })
-            }
+            _ if !access.needs_login => Ok(HttpLogin::lasting(ANONYMOUS.into())),
             _ if proofs.are_none() => {
                 let message = format!("This port admits {}.", access.nobody());
                 Err(Problem::new(Code::Unauthenticated, message))
@@ -164,7 +189,11 @@ impl NodeSecurity {
                     |account| HttpLogin { standing: Some(self.enter(account)), ..HttpLogin::of(user) };
                 (user.as_str(), account.map(login))
             }
-            HttpCredentials::Bearer(token) => ("", self.check_token(&offered, token)?),
+            HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token)? {
+                // Nobody guesses a signature. So a good token does not wait for the expired ones of others behind its proxy.
+                Ok(login) => return Ok(login),
+                Err(why) => ("", Err(why)),
+            },
         };
         let clock = self.view.clock().steady();
         let delays = self.attempts.lock().delays(self.view.clock().mono(), host, claimed, verdict.is_err());
@@ -242,6 +271,7 @@ impl NodeSecurity {
     /// The outer error is no verdict: clients try again after it, and give up after a refused login.
     fn check_token(
         &self,
+        access: &HttpAccess,
         offered: &[(&str, Mechanism)],
         token: &str,
     ) -> Result<Result<HttpLogin, String>, Problem> {
@@ -251,13 +281,14 @@ impl NodeSecurity {
             if !validator.has_keys() {
                 return Err(Problem::new(Code::Internal, "The OAuth provider has not given its keys yet."));
             }
-            verdict = validator
-                .validate(token, self.view.clock().timestamp())
-                .map(|(user, end)| HttpLogin { expires: Some(end), ..HttpLogin::of(&user) });
+            verdict = validator.verify(token, self.view.clock().timestamp());
             if verdict.is_ok() {
                 break;
             }
         }
-        Ok(verdict)
+        if access.port != HTTP_LISTENER {
+            verdict = verdict.and_then(Claims::unbound);
+        }
+        Ok(verdict.map(HttpLogin::of_token))
     }
 }

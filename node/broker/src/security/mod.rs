@@ -8,7 +8,7 @@ mod revocation;
 mod rights;
 
 pub use attempts::Attempts;
-pub use http::{HttpClient, HttpCredentials, HttpLogin};
+pub use http::{HTTP_CLIENT_ID, HttpClient, HttpCredentials, HttpLogin};
 pub(crate) use login::Session;
 pub use person::{Identity, Permissions, Person};
 pub(crate) use rights::Rights;
@@ -158,8 +158,22 @@ impl NodeSecurity {
         Some(Arc::new(Rights::new(self.clone(), authorizer, principal.clone(), host)))
     }
 
+    /// Counts a request that a bound token does not cover, and logs it unless the same was logged lately. Keys are users' data, and
+    /// stay out of the log.
+    pub fn report_bound_token(&self, principal: &str, host: IpAddr, wish: &str) {
+        self.counters.access_denials.fetch_add(1, Relaxed);
+        let what = format!(
+            "{} at {host} has a token that is bound to a key, and cannot {wish}",
+            principal.escape_debug()
+        );
+        let due = self.refusals.lock().are_due(self.view.clock().mono(), what.clone());
+        if let Some(suppressed) = due {
+            tracing::warn!(request = "HTTP", suppressed, "access denied: {what}");
+        }
+    }
+
     /// Whether the metadata are as new as the process. Older ones may lack a user, or have a right that was taken away.
-    pub(crate) fn is_informed(&self) -> bool {
+    pub fn is_informed(&self) -> bool {
         self.is_informed.load(Relaxed) || {
             let (epoch, image) = (self.view.broker_epoch(), self.view.image());
             let is_informed =

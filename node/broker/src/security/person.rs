@@ -87,7 +87,12 @@ pub struct Permissions(Option<Arc<Rights>>);
 impl Permissions {
     /// Those of a person on this node.
     pub fn of(person: &Person, security: &Arc<NodeSecurity>) -> Self {
-        Self(security.rights(&person.principal(), person.host))
+        Self::of_client(&person.principal(), person.host, security)
+    }
+
+    /// Those of a principal at an address.
+    pub fn of_client(principal: &Arc<str>, host: IpAddr, security: &Arc<NodeSecurity>) -> Self {
+        Self(security.rights(principal, host))
     }
 
     /// Whether any ACL applies.
@@ -100,10 +105,15 @@ impl Permissions {
         self.0.as_ref().is_none_or(|rights| rights.allow(operation, resource))
     }
 
-    /// Counts and logs a denial.
+    /// Counts and logs a denial in the web UI.
     pub fn report(&self, operation: Operation, resource: Resource<'_>) {
+        self.report_of("WebUI", operation, resource);
+    }
+
+    /// Counts and logs the denial of a request of this name.
+    pub fn report_of(&self, request: &str, operation: Operation, resource: Resource<'_>) {
         if let Some(rights) = &self.0 {
-            rights.report("WebUI", operation, resource);
+            rights.report(request, operation, resource);
         }
     }
 }
