@@ -2,7 +2,9 @@
 
 use crate::requests::throttle::Throttles;
 use crate::runtime::counters::Counters;
+use crate::security::HTTP_CLIENT_ID;
 use highwater_core::quota::{Client, QuotaKind};
+use highwater_core::security::NODE;
 use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,8 +49,16 @@ impl Caller {
         Client { user: self.user(), id: self.name() }
     }
 
+    /// A node's client for its HTTP port serves many users, who were charged there. A default quota must not hold them all up.
+    fn is_exempt(&self) -> bool {
+        &*self.principal == NODE && self.name().starts_with(HTTP_CLIENT_ID)
+    }
+
     /// Counts bytes, and says how long the client is to wait.
     pub(crate) fn charge(&self, kind: QuotaKind, bytes: u64) -> Duration {
+        if self.is_exempt() {
+            return Duration::ZERO;
+        }
         self.throttles.bytes(kind, self.client(), bytes)
     }
 
@@ -83,7 +93,8 @@ impl Caller {
 
     /// Begins to take the time of the handler, if anybody has a quota of that.
     pub fn begin(&self) -> Option<Arc<HandlerTime>> {
-        self.throttles.are_requests_timed().then(|| {
+        let is_timed = self.throttles.are_requests_timed() && !self.is_exempt();
+        is_timed.then(|| {
             let began = self.throttles.now();
             Arc::new(HandlerTime { caller: self.clone(), began, took_ns: AtomicU64::new(0) })
         })

@@ -10,10 +10,12 @@
 //! partitions, waits as well. It asks again, as it does on Kafka. With a controller its first answer has the leaders.
 
 use crate::audit::{self, Actor};
+use crate::config::HTTP_LISTENER;
 use crate::controller::ControllerCell;
 use crate::forward::{Forwarder, Heard, Raw, Responder, Unheard};
 use crate::partition::Shell;
 use crate::requests::gathering::{Collected, Gathering};
+use crate::security::HTTP_CLIENT_ID;
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_core::security::NODE;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -25,9 +27,10 @@ use highwater_protocol::messages::{
     FindCoordinatorRequest,
 };
 use highwater_protocol::{ApiKey, ErrorCode, Request, decode_response};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// How long clients wait for topics that the controller creates: as long as they pause before they ask again.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -35,6 +38,8 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const UNDER_WAY_MAX: usize = 10_000;
 
 type Waiting = Arc<Gathering<Collected<()>>>;
+/// Takes the controller's answer.
+type Tell = oneshot::Sender<CreateTopicsResponse>;
 
 /// On whose behalf the controller is asked: the connection, the principal, and the client's name for itself.
 pub(crate) type OnBehalf<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>);
@@ -54,6 +59,11 @@ struct State {
     under_way: SortedMap<String, Vec<Waiting>>,
     /// Since when nothing was heard of those under way.
     silent_since: Instant,
+}
+
+/// A topic with the cluster's default numbers of partitions and replicas.
+fn with_defaults(name: String) -> CreatableTopic {
+    CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() }
 }
 
 impl Creations {
@@ -122,20 +132,21 @@ impl Creations {
             }
         }
         if !new.is_empty() {
-            self.ask_for_topics(client, new);
+            self.ask_for(client, new.into_iter().map(with_defaults).collect(), None);
         }
         waiting.start_until(Collected::new(move |_| answer()), until, &self.shell.timers);
     }
 
-    /// Asks for topics with the cluster's default numbers of partitions and replicas.
-    fn ask_for_topics(self: &Arc<Self>, client: &OnBehalf<'_>, names: Vec<String>) {
-        let topics = names.into_iter().map(|name| CreatableTopic {
-            name,
-            num_partitions: -1,
-            replication_factor: -1,
-            ..Default::default()
-        });
-        self.ask_for(client, topics.collect());
+    /// Has a topic created for a caller of the HTTP port, whose rights and quota the controller checks. `tell` is dropped if the
+    /// topic is under way already, or no controller answers.
+    pub fn create_over_http(self: &Arc<Self>, principal: &str, host: IpAddr, name: String, tell: Tell) {
+        let (new, _) = self.begin(self.shell.clock.mono(), Duration::ZERO, vec![name], &Gathering::new());
+        if !new.is_empty() {
+            let conn =
+                ConnInfo { id: ConnId(0), peer: SocketAddr::new(host, 0), listener: HTTP_LISTENER.into() };
+            let client = (&conn, principal, Some(HTTP_CLIENT_ID.into()));
+            self.ask_for(&client, new.into_iter().map(with_defaults).collect(), Some(tell));
+        }
     }
 
     /// Has the internal topics of a streams group created, unless they are under way. Nobody waits.
@@ -145,15 +156,19 @@ impl Creations {
         let new = SortedSet::from_iter(new);
         topics.retain(|topic| new.contains(&topic.name));
         if !topics.is_empty() {
-            self.ask_for(client, topics);
+            self.ask_for(client, topics, None);
         }
     }
 
-    fn ask_for(self: &Arc<Self>, client: &OnBehalf<'_>, topics: Vec<CreatableTopic>) {
+    fn ask_for(self: &Arc<Self>, client: &OnBehalf<'_>, topics: Vec<CreatableTopic>, tell: Option<Tell>) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let me = self.clone();
         self.ask(client, &request, move |response| {
+            if let (Some(tell), Ok(response)) = (tell, &response) {
+                // The caller may have gone.
+                let _ = tell.send(response.clone());
+            }
             me.tell_outcome(&names, response);
             me.end(&names);
         });

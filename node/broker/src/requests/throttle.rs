@@ -6,12 +6,16 @@ use crate::runtime::clock::Clock;
 use highwater_core::config::BrokerConfig;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quota::{Client, QuotaKind, QuotaTable, Quotas};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+/// Pauses that are over are forgotten whenever their number reaches a multiple of this.
+const PAUSES_PER_SWEEP: usize = 256;
 
 /// All quotas of a node.
 #[derive(Debug)]
@@ -20,6 +24,8 @@ pub struct Throttles {
     are_any: AtomicBool,
     are_requests_timed: AtomicBool,
     quotas: Mutex<Quotas>,
+    /// Until when users of the HTTP port wait. Muting a connection would not slow them down, since they open another.
+    pauses: Mutex<SortedMap<(QuotaKind, Arc<str>), Instant>>,
 }
 
 impl Throttles {
@@ -27,7 +33,7 @@ impl Throttles {
     pub fn new(clock: Clock, config: &BrokerConfig, image: &MetadataImage) -> Self {
         let quotas = Mutex::new(Quotas::new(config.quota_window, config.controller_quota_window));
         let (are_any, are_requests_timed) = (AtomicBool::new(false), AtomicBool::new(false));
-        let throttles = Self { clock, are_any, are_requests_timed, quotas };
+        let throttles = Self { clock, are_any, are_requests_timed, quotas, pauses: Mutex::default() };
         throttles.configure(image);
         throttles
     }
@@ -38,6 +44,7 @@ impl Throttles {
         self.are_any.store(!table.is_empty(), Ordering::Relaxed);
         self.are_requests_timed.store(table.has(QuotaKind::Request), Ordering::Relaxed);
         self.quotas.lock().set_table(Arc::new(table));
+        self.pauses.lock().clear();
     }
 
     /// The time of this node.
@@ -67,8 +74,30 @@ impl Throttles {
         self.quotas.lock().unrecord(self.now(), kind, client, amount);
     }
 
+    /// Notes that a principal is to wait so long before it does more of this kind over HTTP.
+    pub fn pause(&self, kind: QuotaKind, principal: &Arc<str>, wait: Duration) {
+        if wait.is_zero() {
+            return;
+        }
+        let now = self.now();
+        let mut pauses = self.pauses.lock();
+        if pauses.len().is_multiple_of(PAUSES_PER_SWEEP) {
+            pauses.retain(|_, end| now < *end);
+        }
+        let end = pauses.entry((kind, principal.clone())).or_default();
+        *end = (now + wait).max(*end);
+    }
+
+    /// What is left of that pause. A change of quotas ends it.
+    pub fn pause_left(&self, kind: QuotaKind, principal: &Arc<str>) -> Duration {
+        if !self.are_any() {
+            return Duration::ZERO;
+        }
+        self.pauses.lock().get(&(kind, principal.clone())).map_or(Duration::ZERO, |end| end.since(self.now()))
+    }
+
     /// Counts a new connection of an address; one that comes too soon is to be closed after the time in the error.
-    pub(crate) fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
+    pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
         if !self.are_any() {
             return Ok(());
         }
@@ -76,7 +105,7 @@ impl Throttles {
     }
 
     /// Whether anybody has a limit of handler time (`request_percentage`): only then requests are timed.
-    pub(crate) fn are_requests_timed(&self) -> bool {
+    pub fn are_requests_timed(&self) -> bool {
         self.are_requests_timed.load(Ordering::Relaxed)
     }
 
