@@ -15,6 +15,7 @@ use highwater_core::coordinator::group::questions::{
 };
 use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup, ConsumerGroupHeartbeatRequest,
@@ -35,20 +36,61 @@ fn may_describe<'a>(broker: &Access, mut topics: impl Iterator<Item = &'a String
 }
 
 /// Our DescribeGroups also tells of consumer and streams groups. It refuses one with a forbidden topic, as their own requests do.
-pub(super) fn hide_unless_described(broker: &Access, group: &mut DescribedGroup) {
-    let is_classic = group.group_type.is_empty();
-    if is_classic || !broker.is_restricted() {
-        return;
+pub(super) fn hide_forbidden(
+    broker: &Access,
+    mut groups: Vec<DescribedGroup>,
+    then: impl FnOnce(Vec<DescribedGroup>) + Send + 'static,
+) {
+    if !broker.is_restricted() {
+        return then(groups);
     }
+    for group in groups.iter_mut().filter(|group| !group.group_type.is_empty()) {
+        if let Err(error) = may_describe_assigned(broker, group) {
+            refuse(group, error);
+        }
+    }
+    // A streams group that is not ready has no assignment, but the reason names topics of its topology.
+    let held_up = SortedSet::from_iter(
+        groups.iter().filter(|it| !it.obstacle.is_empty()).map(|it| it.group_id.clone()),
+    );
+    if held_up.is_empty() {
+        return then(groups);
+    }
+    let asker = broker.clone();
+    gather(broker, held_up.into_iter().collect(), StreamsDescribe, move |described| {
+        for (group_id, found) in described {
+            let verdict =
+                found.map_err(|code| (code, None)).and_then(|it| may_describe_topology(&asker, &it));
+            let Err(error) = verdict else { continue };
+            for group in groups.iter_mut().filter(|group| group.group_id == group_id) {
+                refuse(group, error.clone());
+            }
+        }
+        then(groups);
+    });
+}
+
+fn refuse(group: &mut DescribedGroup, (error_code, error_message): ApiError) {
+    let group_id = std::mem::take(&mut group.group_id);
+    *group = DescribedGroup { error_code, error_message, group_id, ..Default::default() };
+}
+
+fn may_describe_assigned(broker: &Access, group: &DescribedGroup) -> Result<(), ApiError> {
     let encoded =
         group.members.iter().flat_map(|member| [&member.member_assignment, &member.target_assignment]);
     let assignments =
         encoded.filter_map(|bytes| ConsumerProtocolAssignment::from_versioned_bytes(bytes).ok());
     let assigned = Vec::from_iter(assignments.flat_map(|(assignment, _)| assignment.assigned_partitions));
-    if let Err((error_code, error_message)) = may_describe(broker, assigned.iter().map(|it| &it.topic)) {
-        let group_id = std::mem::take(&mut group.group_id);
-        *group = DescribedGroup { error_code, error_message, group_id, ..Default::default() };
+    may_describe(broker, assigned.iter().map(|it| &it.topic))
+}
+
+fn may_describe_topology(broker: &Access, group: &DescribedStreamsGroup) -> Result<(), ApiError> {
+    for of in group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()) {
+        let internal =
+            of.repartition_source_topics.iter().chain(&of.state_changelog_topics).map(|topic| &topic.name);
+        may_describe(broker, of.source_topics.iter().chain(&of.repartition_sink_topics).chain(internal))?;
     }
+    Ok(())
 }
 
 /// Checks the feature and the member's rights.
@@ -210,17 +252,7 @@ pub(in crate::api) fn consumer_describe(call: Call<'_>, request: ConsumerGroupDe
 pub(in crate::api) fn streams_describe(call: Call<'_>, request: StreamsGroupDescribeRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let shown = move |group: DescribedStreamsGroup| {
-        for of in group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()) {
-            let internal = of
-                .repartition_source_topics
-                .iter()
-                .chain(&of.state_changelog_topics)
-                .map(|topic| &topic.name);
-            may_describe(
-                &broker,
-                of.source_topics.iter().chain(&of.repartition_sink_topics).chain(internal),
-            )?;
-        }
+        may_describe_topology(&broker, &group)?;
         let authorized_operations = operations(
             &broker,
             &group.group_id,

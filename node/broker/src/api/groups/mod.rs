@@ -300,9 +300,10 @@ pub(super) fn describe(call: Call<'_>, mut request: DescribeGroupsRequest) {
         sort_as_asked(&mut groups, &order, |group| &group.group_id);
         for group in &mut groups {
             broker.narrow(&mut group.authorized_operations, Resource::group(&group.group_id));
-            assigned::hide_unless_described(&broker, group);
         }
-        responder.send(&DescribeGroupsResponse { groups, ..Default::default() });
+        assigned::hide_forbidden(&broker, groups, move |groups| {
+            responder.send(&DescribeGroupsResponse { groups, ..Default::default() });
+        });
     });
     for (partition, groups) in asked {
         let part = gathering.clone();

@@ -3,6 +3,7 @@
 mod commands;
 mod logins;
 mod nodes;
+pub(crate) mod random_acls;
 mod web_ui;
 
 #[track_caller]

@@ -1,12 +1,11 @@
 //! For random ACLs, the UI shows and allows just what Kafka's protocol does. No rule is written down here: the same user asks both.
 
 use super::super::super::client::produce_request;
+use super::super::random_acls::{passes, random_acls};
 use super::*;
 use highwater_core::batch::{Builder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
-use highwater_core::random::SplitMix64;
-use highwater_core::security::{Acl, AclFilter, CLUSTER_NAME, Operation, Pattern, Permission, ResourceType};
-use highwater_protocol::ErrorCode;
+use highwater_core::security::{Acl, AclFilter};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each is a topic, a group that has read both topics, and an open transaction.
@@ -15,33 +14,6 @@ const NAMES: [&str; 2] = ["a1", "b1"];
 const SPARE: &str = "a2";
 /// `HIGHWATER_ACL_SEEDS` asks for more.
 const SEEDS: u64 = 18;
-
-fn pick<T: Copy>(random: &mut SplitMix64, among: &[T]) -> T {
-    among[(random.next_u64() % among.len() as u64) as usize]
-}
-
-fn random_acl(random: &mut SplitMix64) -> Acl {
-    use Operation::*;
-    use ResourceType::{Cluster, Group, Topic, TransactionalId};
-    let resource_type = pick(random, &[Topic, Topic, Topic, Group, Group, Cluster, TransactionalId]);
-    let name = if resource_type == Cluster { CLUSTER_NAME } else { pick(random, &["a1", "b1", "a", "*"]) };
-    Acl {
-        resource_type,
-        pattern: if name == "a" { Pattern::Prefixed } else { Pattern::Literal },
-        name: name.to_owned(),
-        principal: pick(random, &["User:ada", "User:ada", "User:ada", "User:*", "User:bob"]).to_owned(),
-        host: pick(random, &["*", "*", "*", "127.0.0.1", "127.0.0.2"]).to_owned(),
-        operation: pick(
-            random,
-            &[All, Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
-        ),
-        permission: if random.next_u64().is_multiple_of(6) { Permission::Deny } else { Permission::Allow },
-    }
-}
-
-fn passes(code: ErrorCode) -> bool {
-    !code.name().ends_with("AUTHORIZATION_FAILED")
-}
 
 fn row<'a>(rows: &'a Value, key: &str, name: &str) -> &'a Value {
     rows.as_array().and_then(|rows| rows.iter().find(|row| row[key] == name)).unwrap_or(&Value::Null)
@@ -302,7 +274,7 @@ impl Comparison {
 }
 
 #[tokio::test]
-async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_consumer_group() {
+async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
     let broker = serve().start();
     let root = connect(&broker, "root").await;
     fill(&root).await;
@@ -321,6 +293,28 @@ async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_consumer_group
     assert_eq!(tab.get("group?name=team").0, 403);
     run(&broker, "root", "acl allow -u ada -o describe --topic b1");
     assert_eq!(tab.get("group?name=team").1["partitions"][0]["topic"], "b1");
+
+    let subtopology = StreamsSubtopology {
+        subtopology_id: "0".to_owned(),
+        source_topics: vec!["merger".to_owned()],
+        ..Default::default()
+    };
+    let join = StreamsGroupHeartbeatRequest {
+        group_id: "app".to_owned(),
+        member_id: "member".to_owned(),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(StreamsTopology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    accept(ask(&root, join).await.error_code).unwrap();
+    run(&broker, "root", "acl allow -u ada -o describe --group app");
+    let names_missing_topic = |view| tab.get(view).1.to_string().contains("merger");
+    assert_eq!(["group?name=app", "groups", "overview"].map(names_missing_topic), [false; 3]);
+    run(&broker, "root", "acl allow -u ada -o describe --topic merger");
+    assert!(names_missing_topic("group?name=app"));
 }
 
 #[tokio::test]
@@ -340,8 +334,7 @@ async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
         differences: Vec::new(),
     };
     for seed in 0..std::env::var("HIGHWATER_ACL_SEEDS").map_or(SEEDS, |count| count.parse().unwrap()) {
-        let mut random = SplitMix64::new(seed);
-        let acls = Vec::from_iter((0..pick(&mut random, &[6, 15, 30])).map(|_| random_acl(&mut random)));
+        let acls = random_acls(seed);
         ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::creation).collect() }).await;
         both.seed = seed;
         both.cluster().await;
