@@ -13,6 +13,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use highwater_broker::config::HttpAccess;
 use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin};
+use highwater_core::security::sasl::Mechanism;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
@@ -79,7 +80,8 @@ impl Logins {
     }
 
     pub(super) fn routes(self: Arc<Self>) -> Router {
-        let routes = Router::new().route(LOGIN_PATH, post(log_in)).route(LOGOUT_PATH, post(log_out));
+        let routes =
+            Router::new().route(LOGIN_PATH, post(log_in).get(ways)).route(LOGOUT_PATH, post(log_out));
         routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).with_state(self)
     }
 
@@ -193,6 +195,20 @@ impl Logins {
             format!("{COOKIE_PREFIX}{node}-{}={value}; HttpOnly; SameSite=Strict{secure}", self.guard.port());
         ([(header::SET_COOKIE, cookie)], live::json(&json!({}))).into_response()
     }
+}
+
+/// What the form offers.
+async fn ways(State(logins): State<Arc<Logins>>) -> Response {
+    let Some(node) = logins.admin.viewer().and_then(|viewer| viewer.node().ok()) else {
+        return live::refused(StatusCode::SERVICE_UNAVAILABLE, Refusal::NodeIsDown.why());
+    };
+    let mechanisms = node.security().mechanisms_over_http(&logins.access);
+    let ways = json!({
+        "user": mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
+        "token": mechanisms.contains(&Mechanism::OAuthBearer),
+        "admin": logins.guard.has_password(),
+    });
+    live::json(&ways).into_response()
 }
 
 async fn log_in(

@@ -6,7 +6,7 @@
 import { field, input, modal, select } from "./action.js";
 import { about } from "./command.js";
 import { h, show } from "./dom.js";
-import { post } from "./live.js";
+import { ask, post } from "./live.js";
 import { problem } from "./parts.js";
 
 const WAYS = [["user", "a user of the cluster"], ["token", "an OAuth token"], ["admin", "the admin password"]];
@@ -27,11 +27,18 @@ export function loginForm() {
   const userField = field("User", user);
   const secretLabel = h("span", null, "Password");
   const outcome = h("div", { class: "preview", role: "alert" });
-  way.oninput = () => {
+  const showFields = () => {
     userField.hidden = way.value !== "user";
     user.required = way.value === "user";
     user.value = "";
     show(secretLabel, way.value === "token" ? "Token" : "Password");
+  };
+  way.oninput = showFields;
+  const offerOnly = (/** @type {Record<string, boolean>} */ works) => {
+    const chosen = way.value;
+    for (const option of [...way.options]) if (!works[option.value]) option.remove();
+    if (way.value !== chosen) showFields();
+    if (way.options.length === 0) show(form, "This cluster's users log in with certificates. Install yours in the browser, and load the page again.");
   };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -45,7 +52,10 @@ export function loginForm() {
       secret.select();
     }
   };
-  return h("form", { id: "login", onsubmit }, field("With", way), userField, field(secretLabel, secret), outcome, h("button", { class: "primary" }, "Log in"));
+  const form = h("form", { id: "login", onsubmit }, field("With", way), userField, field(secretLabel, secret), outcome, h("button", { class: "primary" }, "Log in"));
+  // A node that is starting cannot tell, so all ways stay.
+  ask("login", {}).then(offerOnly, () => {});
+  return form;
 }
 
 /** Who is there, for the header. */

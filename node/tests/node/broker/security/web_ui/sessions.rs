@@ -15,6 +15,7 @@ fn people_log_in_as_users_and_the_admin_password_keeps_its_meaning() {
     }
     has(&stranger.whole("GET /", &Value::Null), &["401", "www-authenticate: Basic"]);
     assert_eq!(stranger.with("User-Agent: Mozilla/5.0").send("GET /", &Value::Null).0, 200, "for the form");
+    assert_eq!(stranger.get("login").1, json!({ "user": true, "token": false, "admin": true }));
     for wrong in [json!({ "user": "root", "password": "ada-pw" }), json!({})] {
         assert_eq!(stranger.send("POST /api/login", &wrong).0, 401);
     }
