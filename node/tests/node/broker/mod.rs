@@ -2,7 +2,7 @@
 
 mod admin;
 mod bootstrap;
-mod client;
+pub(crate) mod client;
 mod clock;
 mod cold_reads;
 mod compaction;
@@ -44,7 +44,7 @@ mod requests;
 mod retention;
 mod roles;
 pub(crate) mod schemas;
-mod security;
+pub(crate) mod security;
 mod serving;
 mod share_consumer;
 mod sharing;

@@ -1,0 +1,20 @@
+//! When two record keys are the same, for streams and for bound tokens.
+//!
+//! Version 2 stores a JSON key with its quotes, a Kafka client writes the same text without them, and a serializer puts a schema's id
+//! before it. Each stored key has exactly one name, so no record belongs to two bound keys.
+
+use crate::formats::framed_string;
+use highwater_schema::json::{self, Value};
+use std::borrow::Cow;
+
+/// The text of a key that is a JSON string or a string with a schema. Any other key is its own name.
+pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {
+    let [b'"', text @ .., b'"'] = stored else { return framed_string(stored).unwrap_or(stored).into() };
+    if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) {
+        return text.into();
+    }
+    match str::from_utf8(stored).ok().and_then(|text| json::parse(text).ok()).map(|json| json.value) {
+        Some(Value::String(text)) => text.into_bytes().into(),
+        _ => stored.into(),
+    }
+}

@@ -1,0 +1,233 @@
+//! Who sends a request, and what that user may do.
+//!
+//! The node's own clients may do everything, so no broker checks anything behind this port. Handlers ask the [`Caller`] before
+//! they look whether a topic or a group exists.
+
+mod allowance;
+mod creation;
+mod quotas;
+
+pub(crate) use allowance::{Allowance, Limit, Share};
+
+use super::Gateway;
+use highwater_broker::node::Node;
+use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin, Permissions};
+use highwater_core::metadata::{is_closed, is_internal};
+use highwater_core::security::sasl::KEY_CLAIM;
+use highwater_core::security::{ANONYMOUS, Operation, Resource, quoted};
+use highwater_rest::{Code, Problem, Query, Route, key};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The query parameter for a token (RFC 6750, section 2.3). A browser's `EventSource` cannot send headers.
+const URL_TOKEN: &str = "access_token";
+
+/// See the [module](self).
+#[derive(Clone)]
+pub(crate) struct Caller(Arc<Identified>);
+
+struct Identified {
+    node: Arc<Node>,
+    login: HttpLogin,
+    host: IpAddr,
+    permissions: Permissions,
+}
+
+/// Authenticates a request. `credentials` are those of its header `Authorization`.
+pub(crate) async fn identify(
+    gateway: &Arc<Gateway>,
+    client: &HttpClient,
+    credentials: Option<HttpCredentials>,
+    route: &Route,
+    query: &Query,
+) -> Result<Caller, Problem> {
+    require_present_metadata(&gateway.node)?;
+    let login = if gateway.access.needs_login {
+        match query.bytes(URL_TOKEN) {
+            Some(_) if credentials.is_some() => {
+                let message = format!("Send either the header Authorization or {URL_TOKEN}, not both.");
+                return Err(Problem::new(Code::BadRequest, message));
+            }
+            Some(token) => log_in_by_url(gateway, client, token).await?,
+            None => log_in(gateway, client, credentials).await?,
+        }
+    } else if client.certified.is_some() {
+        log_in(gateway, client, None).await?
+    } else {
+        // Credentials that a program has for production do no harm where nobody logs in.
+        HttpLogin::lasting(ANONYMOUS.into())
+    };
+    let caller = Caller::new(&gateway.node, login, client.host);
+    let checks_keys = matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
+    if !checks_keys {
+        caller.require_unbound("use this route")?;
+    }
+    Ok(caller)
+}
+
+/// Metadata from before the node's start may lack a user, or have a permission that was taken away.
+fn require_present_metadata(node: &Node) -> Result<(), Problem> {
+    if node.security().is_informed() {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::Unavailable,
+        "This node has just started, and waits for its controller. Try again.",
+    ))
+}
+
+async fn log_in(
+    gateway: &Gateway,
+    client: &HttpClient,
+    credentials: Option<HttpCredentials>,
+) -> Result<HttpLogin, Problem> {
+    let login = Box::pin(gateway.node.schemas().log_in(&gateway.access, client, credentials)).await;
+    login.map_err(|problem| {
+        let is_verdict = problem.code == highwater_registry::Code::Unauthenticated;
+        Problem::new(if is_verdict { Code::Unauthenticated } else { Code::Unavailable }, problem.message)
+    })
+}
+
+async fn log_in_by_url(gateway: &Gateway, client: &HttpClient, token: &[u8]) -> Result<HttpLogin, Problem> {
+    let token = HttpCredentials::Bearer(String::from_utf8_lossy(token).trim().to_owned());
+    let login = log_in(gateway, client, Some(token)).await?;
+    if login.key.is_none() {
+        let message = format!(
+            "Proxies and browsers keep URLs, so {URL_TOKEN} takes only a token with the claim {KEY_CLAIM}. Send this one in the \
+             header Authorization."
+        );
+        return Err(Problem::new(Code::Unauthenticated, message));
+    }
+    Ok(login)
+}
+
+impl Caller {
+    fn new(node: &Arc<Node>, login: HttpLogin, host: IpAddr) -> Self {
+        let host = host.to_canonical();
+        let permissions = Permissions::of_client(&login.principal, host, node.security());
+        Self(Arc::new(Identified { node: node.clone(), login, host, permissions }))
+    }
+
+    /// The caller of one request that another node has authenticated.
+    pub(crate) fn passed_on(node: &Arc<Node>, principal: Arc<str>, host: IpAddr) -> Result<Self, Problem> {
+        require_present_metadata(node)?;
+        Ok(Self::new(node, HttpLogin::lasting(principal), host))
+    }
+
+    pub(crate) fn principal(&self) -> &Arc<str> {
+        &self.0.login.principal
+    }
+
+    pub(crate) fn host(&self) -> IpAddr {
+        self.0.host
+    }
+
+    /// The [name](key::name) of the only key that the caller may write and follow.
+    pub(crate) fn bound_key(&self) -> Option<&str> {
+        self.0.login.key.as_deref()
+    }
+
+    /// Decides by the present ACLs. A denial is neither logged nor counted, so this is for what the caller has not named.
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.permissions.allow(operation, resource)
+    }
+
+    /// Checks a permission on a resource that the caller has named.
+    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Problem> {
+        if self.allows(operation, resource) {
+            return Ok(());
+        }
+        self.0.permissions.report_of("HTTP", operation, resource);
+        let message = format!(
+            "{} lacks the {} permission on {resource}. An administrator can see why with `highwater acl explain`.",
+            self.principal(),
+            operation.word()
+        );
+        Err(Problem::new(Code::Forbidden, message))
+    }
+
+    /// A request that lasts asks this again and again.
+    pub(crate) fn check_login(&self) -> Result<(), Problem> {
+        let Identified { login, node, .. } = &*self.0;
+        if !login.is_by_credentials() || login.holds(node.clock().timestamp()) {
+            return Ok(());
+        }
+        let message = if login.is_by_token() {
+            "The token has expired. Connect again with a new one."
+        } else {
+            "The user was removed. Connect again as another one."
+        };
+        Err(Problem::new(Code::Unauthenticated, message))
+    }
+
+    /// Whether the caller may read a topic now.
+    pub(crate) fn check_read(&self, topic: &str) -> Result<(), Problem> {
+        self.check_records(Operation::Read, topic)
+    }
+
+    /// Whether the caller may write to a topic now.
+    pub(crate) fn check_write(&self, topic: &str) -> Result<(), Problem> {
+        self.check_records(Operation::Write, topic)?;
+        let is_for_brokers = is_internal(topic)
+            && self.0.node.image().topic(topic).is_none_or(|known| is_closed(topic, known.id));
+        if is_for_brokers {
+            let message = format!(
+                "Only the cluster itself writes to the internal topic {topic}. Choose another topic."
+            );
+            return Err(Problem::new(Code::Forbidden, message));
+        }
+        Ok(())
+    }
+
+    fn check_records(&self, operation: Operation, topic: &str) -> Result<(), Problem> {
+        self.check_login()?;
+        self.check(operation, Resource::topic(topic))?;
+        // A Kafka client finds the leaders first, and an ACL can deny just that.
+        self.check(Operation::Describe, Resource::topic(topic))?;
+        if is_internal(topic) {
+            self.require_unbound("use an internal topic")?;
+        }
+        Ok(())
+    }
+
+    /// Whether the caller may write a record whose key is stored as these bytes.
+    pub(crate) fn check_key(&self, stored: Option<&[u8]>) -> Result<(), Problem> {
+        match (self.bound_key(), stored) {
+            (None, _) => Ok(()),
+            (Some(own), Some(stored)) if *key::name(stored) == *own.as_bytes() => Ok(()),
+            (Some(own), Some(_)) => Err(self.beyond_key(own, "write another key")),
+            (Some(own), None) => Err(self.beyond_key(own, "write a record without a key")),
+        }
+    }
+
+    /// The [name](key::name) of the key that a stream shows; `None` if it shows all.
+    pub(crate) fn key_to_follow(&self, asked: Option<&[u8]>) -> Result<Option<Vec<u8>>, Problem> {
+        let Some(own) = self.bound_key() else { return Ok(asked.map(|asked| key::name(asked).into_owned())) };
+        let is_own = |asked: &[u8]| asked == own.as_bytes() || *key::name(asked) == *own.as_bytes();
+        if asked.is_none_or(is_own) {
+            return Ok(Some(own.into()));
+        }
+        Err(self.beyond_key(own, "follow another key"))
+    }
+
+    /// Refuses a bound token. `wish` completes "it cannot".
+    pub(crate) fn require_unbound(&self, wish: &'static str) -> Result<(), Problem> {
+        self.bound_key().map_or(Ok(()), |own| Err(self.beyond_key(own, wish)))
+    }
+
+    fn beyond_key(&self, own: &str, wish: &'static str) -> Problem {
+        self.0.node.security().report_bound_token(self.principal(), self.host(), wish);
+        let message = format!(
+            "This token can only write and follow the key {}. To {wish}, use a token without the claim {KEY_CLAIM}.",
+            quoted(own)
+        );
+        Problem::new(Code::Forbidden, message)
+    }
+}
+
+impl fmt::Debug for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.principal(), self.host())
+    }
+}

@@ -1,0 +1,86 @@
+//! Client quotas. A caller is charged on the node that it talks to, where it shares the rates with its user's Kafka clients.
+//!
+//! As in Kafka, the request that exceeds a quota is served, and the next one waits.
+
+use super::Caller;
+use highwater_broker::requests::throttle::Throttles;
+use highwater_broker::security::HTTP_CLIENT_ID;
+use highwater_core::quota::{Client, QuotaKind};
+use highwater_rest::{Code, Problem};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+/// How long a write may wait for its quota. It holds its body's memory meanwhile.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+impl Caller {
+    /// Charges bytes that are about to be written, or refuses them.
+    pub(crate) async fn admit_write(&self, bytes: usize) -> Result<(), Problem> {
+        let mut patience = WAIT_MAX;
+        loop {
+            let pause = self.throttles().pause_left(QuotaKind::Produce, self.principal());
+            if pause.is_zero() {
+                self.charge(QuotaKind::Produce, bytes);
+                return Ok(());
+            }
+            patience =
+                patience.checked_sub(pause).ok_or_else(|| self.over_quota(QuotaKind::Produce, pause))?;
+            self.0.node.clock().sleep(pause).await;
+        }
+    }
+
+    /// Charges bytes that the caller gets.
+    pub(crate) fn charge_read(&self, bytes: usize) {
+        self.charge(QuotaKind::Fetch, bytes);
+    }
+
+    /// How long the caller gets no records.
+    pub(crate) fn read_pause(&self) -> Duration {
+        self.throttles().pause_left(QuotaKind::Fetch, self.principal())
+    }
+
+    /// Runs a handler under `request_percentage`. The time in which it waits is free.
+    pub(crate) async fn metered<T>(&self, mut handler: Pin<&mut (dyn Future<Output = T> + Send + '_)>) -> T {
+        let throttles = self.throttles();
+        if !throttles.are_requests_timed() {
+            return handler.await;
+        }
+        let pause = throttles.pause_left(QuotaKind::Request, self.principal());
+        if !pause.is_zero() {
+            self.0.node.clock().sleep(pause).await;
+        }
+        poll_fn(|cx| {
+            let began = throttles.now();
+            let polled = handler.as_mut().poll(cx);
+            let wait = throttles.request(self.client(), throttles.now().since(began));
+            throttles.pause(QuotaKind::Request, self.principal(), wait);
+            polled
+        })
+        .await
+    }
+
+    pub(super) fn over_quota(&self, kind: QuotaKind, pause: Duration) -> Problem {
+        let seconds = pause.as_secs() + 1;
+        let message = format!(
+            "{} has exceeded its quota {}, so this was not written. Try again in {seconds} s.",
+            self.principal(),
+            kind.key()
+        );
+        Problem::new(Code::TooMany, message).retry_after(Duration::from_secs(seconds))
+    }
+
+    fn charge(&self, kind: QuotaKind, bytes: usize) {
+        let wait = self.throttles().bytes(kind, self.client(), bytes as u64);
+        self.throttles().pause(kind, self.principal(), wait);
+    }
+
+    fn throttles(&self) -> &Throttles {
+        self.0.node.throttles()
+    }
+
+    fn client(&self) -> Client<'_> {
+        let principal = &**self.principal();
+        Client { user: principal.strip_prefix("User:").unwrap_or(principal), id: HTTP_CLIENT_ID }
+    }
+}

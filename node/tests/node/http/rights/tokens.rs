@@ -1,0 +1,187 @@
+//! A token that is bound to a key meets no other key, at any port.
+
+use super::*;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
+use highwater_broker::runtime::clock::Clock;
+use highwater_rest::key;
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use tempfile::NamedTempFile;
+
+fn signing_key() -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap()
+}
+
+/// Of the super user, so that only the claims limit it.
+fn token(mut claims: Value) -> String {
+    claims["sub"] = "root".into();
+    claims.as_object_mut().unwrap().entry("exp").or_insert(u32::MAX.into());
+    let message = [json!({ "alg": "EdDSA" }), claims]
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signing_key().sign(message.as_bytes())))
+}
+
+fn bound(key: impl Into<Value>) -> String {
+    token(json!({ "highwater_key": key.into() }))
+}
+
+fn file_with(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
+}
+
+/// A broker with the topic `t`, and the file of the provider's keys.
+fn start(serve: Serve) -> (Broker, NamedTempFile) {
+    let public = BASE64_URL_SAFE_NO_PAD.encode(signing_key().public_key());
+    let keys = file_with(&json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": public }] }).to_string());
+    let broker = serve
+        .set("listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN,OAUTHBEARER")
+        .set(&format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", keys.path().display()))
+        .set("sasl.oauthbearer.clock.skew.seconds=0")
+        .start();
+    as_root(&broker, "topic create t --partitions 1");
+    (broker, keys)
+}
+
+#[test]
+fn each_stored_key_has_one_name() {
+    for (stored, name) in [
+        ("rider-7", "rider-7"),
+        (r#""rider-7""#, "rider-7"),
+        (r#""Z\u00fcrich\/7""#, "Zürich/7"),
+        ("\0\0\0\0\x01\x0erider-7", "rider-7"),
+        (r#""\"rider-7\"""#, r#""rider-7""#),
+        (r#""rider-7" "8""#, r#""rider-7" "8""#),
+        (r#""rider-7\""#, r#""rider-7\""#),
+        ("\"", "\""),
+        (r#"{"id":7}"#, r#"{"id":7}"#),
+    ] {
+        assert_eq!(key::name(stored.as_bytes()), name.as_bytes(), "{stored}");
+    }
+}
+
+#[test]
+fn a_bound_token_writes_and_follows_its_key_alone() {
+    let (broker, _keys) = start(serve());
+    let root = http(&broker, "root");
+    let rider = stranger(&broker).bearer(&bound("r7"));
+    let mut live = stranger(&broker).events(&format!("/topics/t/events?access_token={}", bound("r7")));
+    let v3_path = v3_path(&broker, "t");
+    let v3 = |key: &Value, value: i32| {
+        let record =
+            json!({ "key": { "type": "JSON", "data": key }, "value": { "type": "JSON", "data": value } });
+        rider.post(&v3_path, "application/json", record.to_string()).status
+    };
+    for other in [
+        json!("r8"),
+        json!("r77"),
+        json!("R7"),
+        json!("r7 "),
+        json!("\"r7\""),
+        json!(["r7"]),
+        json!(""),
+        Value::Null,
+    ] {
+        let mixed = json!([{ "key": "r7", "value": 0 }, { "key": other, "value": 0 }]);
+        assert_eq!([post(&rider, "t", &mixed).status, v3(&other, 0)], [403, 403], "{other}");
+        post(&root, "t", &json!([{ "key": other, "value": "of another" }])).ok();
+    }
+    assert_eq!(post(&rider, "t", &json!([{ "key": "r7", "value": 1 }])).ok()["offsets"][0]["offset"], 8);
+    let plain =
+        json!({ "records": [{ "key": BASE64_STANDARD.encode("r7"), "value": BASE64_STANDARD.encode("2") }] });
+    rider.post("/topics/t", BINARY, plain.to_string()).ok();
+    assert_eq!(v3(&json!("r7"), 3), 200);
+    let mut late = rider.events("/topics/t/events?key=r7&from=earliest");
+    for events in [&mut live, &mut late] {
+        assert_eq!([(); 3].map(|()| next_value(events).unwrap()), [1, 2, 3]);
+    }
+    post(&stranger(&broker).bearer(&bound(7)), "t", &json!([{ "key": 7, "value": 1 }])).ok();
+
+    for path in [
+        "/topics/t/events?key=r8",
+        "/topics/t/events?key=",
+        "/topics/__consumer_offsets/events",
+        "/topics",
+        "/topics/t",
+        "/brokers",
+    ] {
+        assert_eq!(rider.get(path).status, 403, "{path}");
+    }
+    assert_eq!(instance(&rider, "team").unwrap_err().status, 403);
+    assert_eq!(post(&rider, "new", &json!([{ "key": "r7", "value": 1 }])).status, 404);
+
+    let avro = |http: &Http, key: &str| {
+        let body = json!({ "key_schema": "\"string\"", "value_schema": "\"int\"", "records": [{ "key": key, "value": 4 }] });
+        http.post("/topics/t", AVRO, body.to_string()).status
+    };
+    assert_eq!(avro(&rider, "r7"), 403, "it registers no schema");
+    assert_eq!([avro(&root, "r8"), avro(&rider, "r8"), avro(&rider, "r7")], [200, 403, 200]);
+    assert_eq!(next_value(&mut live), Ok(json!(4)));
+    broker.says("cannot write another key");
+}
+
+#[test]
+fn a_bound_token_opens_no_other_port_and_only_it_may_stand_in_a_url() {
+    let (broker, _keys) = start(serve().under(&["env", "HIGHWATER_LOG=debug"]));
+    let web_ui = Http::at(broker.told("admin").unwrap());
+    let log_in =
+        |token: &str| web_ui.post("/api/login", "application/json", json!({ "token": token }).to_string());
+    let opened_by = |token: &str| {
+        let file = file_with(token);
+        let login = format!(
+            "-X sasl.mechanism=OAUTHBEARER -X sasl.oauthbearer.token.endpoint.url=file:{}",
+            file.path().display()
+        );
+        [
+            broker
+                .command(&format!("acl list -X security.protocol=SASL_PLAINTEXT {login}"))
+                .contains("no rules"),
+            Http::at(broker.told("schemas").unwrap()).bearer(token).get("/subjects").status == 200,
+            web_ui.bearer(token).get("/api/about").status == 200,
+            log_in(token).status == 200,
+            stranger(&broker).bearer(token).get("/topics").status == 200,
+        ]
+    };
+    let unbound = token(json!({}));
+    assert_eq!(opened_by(&unbound), [true; 5]);
+    for key in [json!("r7"), Value::Null, json!(""), json!(["r7"])] {
+        assert_eq!(opened_by(&bound(key.clone())), [false; 5], "{key}");
+    }
+    assert_eq!(web_ui.get("/api/login").ok(), json!({ "user": true, "token": true, "admin": false }));
+    let cookie = log_in(&unbound).header("set-cookie").unwrap().split(';').next().unwrap().to_owned();
+    assert_eq!(web_ui.with_header("Cookie", &cookie).get("/api/about").ok()["user"], "User:root");
+
+    let by_url = |http: Http, token: &str| http.get(&format!("/topics/t/events?access_token={token}")).status;
+    assert_eq!(by_url(stranger(&broker), &unbound), 401);
+    assert_eq!(by_url(stranger(&broker), &format!("{}A", bound("r7"))), 401);
+    assert_eq!(by_url(http(&broker, "root"), &bound("r7")), 400);
+    let log = broker.stop().1;
+    assert!(log.contains("authentication failed") && !log.contains("eyJ"), "{log}");
+}
+
+#[test]
+fn streams_are_limited_for_each_key_and_end_with_their_token() {
+    const PATH: &str = "/topics/t/events";
+    let (broker, _keys) =
+        start(serve().set("highwater.http.max.streams=3").set("highwater.http.max.streams.per.user=1"));
+    let customer = |key: &str| stranger(&broker).bearer(&bound(key));
+    let _open = ["r1", "r2"].map(|key| customer(key).events(PATH));
+    assert_eq!(customer("r1").get(PATH).status, 429);
+
+    // On a busy machine a token can expire on its way.
+    let expiring =
+        |seconds: i64| stranger(&broker).bearer(&token(json!({ "exp": Clock::wall().0 / 1000 + seconds })));
+    let mut events =
+        [2, 8, 30].into_iter().find_map(|seconds| expiring(seconds).try_events(PATH).ok()).unwrap();
+    assert_eq!(next_value(&mut events), Err(401));
+    let deadline = Instant::now() + PATIENCE;
+    let _third = loop {
+        if let Ok(events) = customer("r3").try_events(PATH) {
+            break events;
+        }
+        assert!(Instant::now() < deadline, "the stream that has ended still counts");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert_eq!(customer("r4").get(PATH).status, 503);
+}
