@@ -231,6 +231,32 @@ impl Schema {
         }
     }
 
+    /// As [`Schema::decode`], in the JSON that Confluent's REST Proxy gives: that of Avro's and Protobuf's specifications.
+    pub fn decode_standard(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode_standard(payload),
+            Parsed::Protobuf(schema) => schema.decode_standard(payload),
+            Parsed::Json(schema) => schema.decode(payload),
+        }
+    }
+
+    /// The reverse of [`Schema::decode_standard`]. With Protobuf it writes the file's first message.
+    pub fn encode_standard(&self, json: &str) -> Result<Vec<u8>, Unencodable> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.encode_standard(json),
+            Parsed::Protobuf(_) | Parsed::Json(_) => self.encode(json, None),
+        }
+    }
+
+    /// What `RecordNameStrategy` calls it: the full name of Avro's type or Protobuf's first message, or a JSON schema's title.
+    pub fn record_name(&self) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.record_name(),
+            Parsed::Protobuf(schema) => schema.record_name(),
+            Parsed::Json(schema) => schema.record_name(),
+        }
+    }
+
     /// The Protobuf message of a record, unless it is the file's first. Its JSON does not tell.
     pub fn other_message(&self, payload: &[u8]) -> Option<&str> {
         match &self.0 {

@@ -16,6 +16,7 @@ mod warnings;
 use std::collections::BTreeSet;
 
 use self::model::{Shape, TypeId, Types};
+use self::record::Dialect;
 use crate::{Direction, Finding, Invalid, Source, Undecodable, Unencodable, json};
 
 /// A parsed Avro schema. [`Schema`](crate::Schema) describes the methods.
@@ -111,12 +112,24 @@ impl AvroSchema {
 
     /// Turns a record into one line of JSON.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
-        record::decode(&self.types, self.root, payload)
+        record::decode(&self.types, self.root, payload, Dialect::Readable)
     }
 
     /// Turns JSON into a record. `branch` picks a type of a top-level union by its name.
     pub fn encode(&self, json: &str, branch: Option<&str>) -> Result<Vec<u8>, Unencodable> {
-        record::encode(&self.types, self.root, json, branch)
+        record::encode(&self.types, self.root, json, branch, Dialect::Readable)
+    }
+
+    pub(crate) fn decode_standard(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        record::decode(&self.types, self.root, payload, Dialect::Standard)
+    }
+
+    pub(crate) fn encode_standard(&self, json: &str) -> Result<Vec<u8>, Unencodable> {
+        record::encode(&self.types, self.root, json, None, Dialect::Standard)
+    }
+
+    pub(crate) fn record_name(&self) -> Option<String> {
+        Some(self.types[self.root].named.as_ref()?.name.full().to_owned())
     }
 }
 

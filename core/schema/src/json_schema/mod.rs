@@ -87,6 +87,10 @@ impl JsonSchema {
         )
     }
 
+    pub(crate) fn record_name(&self) -> Option<String> {
+        Some(read(&self.text).ok()?.get("title")?.as_str()?.to_owned())
+    }
+
     pub(crate) fn top_level_fields(&self) -> Vec<String> {
         let root = read(&self.text).ok();
         let properties = root.as_ref().and_then(|root| root.get("properties")?.as_object());

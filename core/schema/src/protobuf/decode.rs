@@ -20,20 +20,24 @@ use crate::Undecodable;
 use crate::json::{shortened, write_string};
 use crate::limits::RECORD_BYTES_MAX;
 
-/// What becomes of the fields that a writer leaves out because they are zero.
+/// Which fields the JSON has, and under which names.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Zeros {
-    Omitted,
-    Written,
+pub(super) enum Dialect {
+    /// The fields that were written.
+    Sparse,
+    /// Also the scalars that a writer leaves out because they are zero.
+    WithZeros,
+    /// Also empty lists and maps, and all fields under their JSON names, such as `riderId`.
+    Standard,
 }
 
 pub(super) fn decode(
     types: &Types,
     message: MessageId,
     bytes: &[u8],
-    zeros: Zeros,
+    dialect: Dialect,
 ) -> Result<String, Undecodable> {
-    let mut decoder = Decoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0, zeros };
+    let mut decoder = Decoder { types, out: String::with_capacity(2 * bytes.len()), depth: 0, dialect };
     decoder.message(message, &[Raw::Bytes(bytes)])?;
     Ok(decoder.out)
 }
@@ -53,14 +57,14 @@ struct Decoder<'a> {
     types: &'a Types,
     out: String,
     depth: usize,
-    zeros: Zeros,
+    dialect: Dialect,
 }
 
 /// The fields of one message, ordered by number. A field has an entry for each time that it was written.
 struct Content<'a> {
     known: Vec<(&'a Field, Raw<'a>)>,
     unknown: Vec<(i32, Raw<'a>)>,
-    /// Only with [`Zeros::Written`].
+    /// Empty with [`Dialect::Sparse`].
     zero: Vec<&'a Field>,
 }
 
@@ -110,16 +114,18 @@ impl<'a> Decoder<'a> {
             content.keep_last_of_oneofs();
         }
         content.known.sort_by_key(|(field, _)| field.number);
-        if self.zeros == Zeros::Written {
+        if self.dialect != Dialect::Sparse {
             let is_absent =
                 |number| content.known.binary_search_by_key(&number, |(field, _)| field.number).is_err();
-            let is_plain =
-                |field: &Field| !field.is_repeated() && !matches!(field.value_type, Type::Message(_));
-            content.zero = message
-                .fields
-                .iter()
-                .filter(|it| it.omits_zero && is_plain(it) && is_absent(it.number))
-                .collect();
+            let shows_zero = |field: &Field| {
+                if field.is_repeated() {
+                    self.dialect == Dialect::Standard
+                } else {
+                    field.omits_zero && !matches!(field.value_type, Type::Message(_))
+                }
+            };
+            content.zero =
+                message.fields.iter().filter(|it| shows_zero(it) && is_absent(it.number)).collect();
         }
         content.unknown.sort_by_key(|(number, _)| *number);
         Ok(content)
@@ -153,6 +159,12 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
+    fn key_of(&mut self, field: &Field) -> Result<(), Undecodable> {
+        let is_extension = field.name.starts_with('[');
+        let has_json_name = self.dialect == Dialect::Standard && !is_extension;
+        self.key(if has_json_name { &field.json_name } else { &field.name })
+    }
+
     fn put(&mut self, value: impl Display) {
         write!(self.out, "{value}").expect("a string takes all that is written");
     }
@@ -175,11 +187,11 @@ impl<'a> Decoder<'a> {
             let field = written[0].0;
             values.clear();
             values.extend(written.iter().map(|(_, value)| *value));
-            self.key(&field.name)?;
+            self.key_of(field)?;
             self.field(field, &values).map_err(|error| within(&field.name, error))?;
         }
         for field in &content.zero {
-            self.key(&field.name)?;
+            self.key_of(field)?;
             self.field(field, &[])?;
         }
         for written in content.unknown.chunk_by(|a, b| a.0 == b.0) {

@@ -164,12 +164,21 @@ impl ProtobufSchema {
     /// Turns message indexes and a message into one line of JSON.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Undecodable> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes, decode::Zeros::Omitted)
+        decode::decode(&self.types, message, bytes, decode::Dialect::Sparse)
     }
 
     pub(crate) fn decode_with_zeros(&self, payload: &[u8]) -> Result<String, Undecodable> {
         let (message, bytes) = indexes::read(self, payload)?;
-        decode::decode(&self.types, message, bytes, decode::Zeros::Written)
+        decode::decode(&self.types, message, bytes, decode::Dialect::WithZeros)
+    }
+
+    pub(crate) fn decode_standard(&self, payload: &[u8]) -> Result<String, Undecodable> {
+        let (message, bytes) = indexes::read(self, payload)?;
+        decode::decode(&self.types, message, bytes, decode::Dialect::Standard)
+    }
+
+    pub(crate) fn record_name(&self) -> Option<String> {
+        Some(self.types.message(*self.record_messages().first()?).name.full.clone())
     }
 
     pub(crate) fn other_message(&self, payload: &[u8]) -> Option<&str> {

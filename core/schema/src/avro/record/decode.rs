@@ -1,8 +1,9 @@
 //! Turns a binary record into JSON, in one pass and without a tree of values.
 
 use super::wire::{Malformed, Reader, write_bytes};
-use super::{is_bare, scalar, union};
+use super::{Dialect, is_bare, scalar, union};
 use crate::Undecodable;
+use crate::avro::logical::Logical;
 use crate::avro::model::{Primitive, Record, Shape, TypeId, Types};
 use crate::avro::path::Path;
 use crate::json::write_string;
@@ -13,7 +14,12 @@ const JSON_BYTES_FREE: usize = 1 << 20;
 /// One byte, such as a null in a union, can bring a long field name with it.
 const JSON_BYTES_PER_BYTE: usize = 256;
 
-pub(in crate::avro) fn decode(types: &Types, root: TypeId, payload: &[u8]) -> Result<String, Undecodable> {
+pub(in crate::avro) fn decode(
+    types: &Types,
+    root: TypeId,
+    payload: &[u8],
+    dialect: Dialect,
+) -> Result<String, Undecodable> {
     let mut with_length = Vec::new();
     let payload = if is_bare(&types[root]) {
         write_bytes(&mut with_length, payload);
@@ -27,7 +33,8 @@ pub(in crate::avro) fn decode(types: &Types, root: TypeId, payload: &[u8]) -> Re
         .saturating_add(JSON_BYTES_FREE)
         .min(RECORD_BYTES_MAX);
     let budget = Budget::new(bytes_max as u64).with_depth_max(AVRO_VALUE_DEPTH_MAX);
-    let mut decoder = Decoder { types, reader: Reader(payload), out: String::new(), bytes_max, budget };
+    let mut decoder =
+        Decoder { types, dialect, reader: Reader(payload), out: String::new(), bytes_max, budget };
     decoder.value(root, &Path::Root)?;
     match decoder.reader.0.len() {
         0 => Ok(decoder.out),
@@ -41,6 +48,7 @@ pub(in crate::avro) fn decode(types: &Types, root: TypeId, payload: &[u8]) -> Re
 
 struct Decoder<'a> {
     types: &'a Types,
+    dialect: Dialect,
     reader: Reader<'a>,
     out: String,
     /// Every value prints something, so this bounds the time as well.
@@ -79,7 +87,10 @@ impl Decoder<'_> {
                 let index = self.index(enumeration.symbols.len(), "the enum has no symbol", path)?;
                 write_string(&mut self.out, &enumeration.symbols[index]);
             }
-            _ => scalar::decode(leaf, &mut self.reader, &mut self.out).map_err(malformed(path))?,
+            _ => {
+                let logical = if self.dialect == Dialect::Readable { Logical::of(leaf) } else { None };
+                scalar::decode(leaf, logical, &mut self.reader, &mut self.out).map_err(malformed(path))?;
+            }
         }
         Ok(())
     }
@@ -125,13 +136,18 @@ impl Decoder<'_> {
 
     fn union(&mut self, branches: &[TypeId], path: &Path<'_>) -> Result<(), Undecodable> {
         let branch = branches[self.index(branches.len(), "the union has no branch", path)?];
-        if !union::needs_tag(self.types, branches, branch, self.reader, &mut self.budget)
-            .map_err(exhausted(path))?
-        {
-            return self.value(branch, path);
-        }
+        let types = self.types;
+        let tag = match self.dialect {
+            Dialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
+                .map_err(exhausted(path))?
+                .then(|| union::tag_of(types, branches, branch)),
+            // Confluent prints a value by its own type, so a union at the top leaves no trace.
+            Dialect::Standard if matches!(path, Path::Root) || types[branch].is(Primitive::Null) => None,
+            Dialect::Standard => Some(types[branch].full_name().into()),
+        };
+        let Some(tag) = tag else { return self.value(branch, path) };
         self.open('{', path)?;
-        self.key(&union::tag_of(self.types, branches, branch));
+        self.key(&tag);
         self.value(branch, path)?;
         self.close('}');
         Ok(())

@@ -1,7 +1,7 @@
 //! Turns JSON into a binary record.
 
 use super::wire::{Reader, write_bytes, write_count};
-use super::{is_bare, scalar, union};
+use super::{Dialect, is_bare, scalar, union};
 use crate::Unencodable;
 use crate::avro::listed;
 use crate::avro::logical::Logical;
@@ -19,13 +19,14 @@ pub(in crate::avro) fn encode(
     root: TypeId,
     text: &str,
     branch: Option<&str>,
+    dialect: Dialect,
 ) -> Result<Vec<u8>, Unencodable> {
     if text.len() > RECORD_BYTES_MAX {
         return Err(Unencodable::new(format!("the value has more than {RECORD_BYTES_MAX} bytes")));
     }
     let json = json::parse(text)?;
     let budget = Budget::new(STEPS_MAX + 16 * text.len() as u64).with_depth_max(AVRO_VALUE_DEPTH_MAX);
-    let mut encoder = Encoder { types, out: Vec::new(), budget, in_default: false, gave_up: false };
+    let mut encoder = Encoder { types, dialect, out: Vec::new(), budget, in_default: false, gave_up: false };
     let mut written = root;
     if let Some(name) = branch {
         let branches = types.branches(&root);
@@ -52,6 +53,7 @@ pub(in crate::avro) fn encode(
 
 struct Encoder<'a> {
     types: &'a Types,
+    dialect: Dialect,
     out: Vec<u8>,
     budget: Budget,
     /// Whether the JSON is a default from the schema. A default gives the stored value, whatever the logical type.
@@ -104,10 +106,20 @@ impl Encoder<'_> {
         let leaf = &self.types[id];
         let logical = if self.in_default { None } else { Logical::of(leaf) };
         let before = self.out.len();
-        let encoded = scalar::encode(leaf, logical, json, &mut self.out);
+        let is_standard = self.dialect == Dialect::Standard;
+        let encoded = match logical {
+            Some(logical) if is_standard => scalar::encode_standard(leaf, logical, json, &mut self.out),
+            _ => scalar::encode(leaf, logical, json, &mut self.out),
+        };
         let read = json.as_str().or(json.as_number().map(|number| number.as_str())).map_or(0, str::len);
         self.pay_for_bytes(read.max(self.out.len() - before), path)?;
-        encoded.ok_or_else(|| mismatch(&scalar::expectation(leaf, logical), json, path))
+        encoded.ok_or_else(|| {
+            let mut expected = scalar::expectation(leaf, logical);
+            if is_standard && matches!(logical, Some(Logical::Decimal { .. } | Logical::BigDecimal)) {
+                expected.push_str(", as a number without quotes (a string stands for the stored bytes)");
+            }
+            mismatch(&expected, json, path)
+        })
     }
 
     fn record(&mut self, record: &Record, members: &Object, path: &Path<'_>) -> Result<(), Unencodable> {
@@ -178,7 +190,14 @@ impl Encoder<'_> {
             self.budget.spend(branches.len())?;
             return Ok((0..branches.len()).map(|index| (index, json)).collect());
         }
-        union::candidates(self.types, branches, json, &mut self.budget)
+        let mut candidates = union::candidates(self.types, branches, json, &mut self.budget)?;
+        // Here `{"Name": value}` names a branch, even if a record of the union has just that field.
+        if self.dialect == Dialect::Standard
+            && let Some(tagged) = candidates.iter().position(|(_, inner)| !std::ptr::eq(*inner, json))
+        {
+            candidates[..=tagged].rotate_right(1);
+        }
+        Ok(candidates)
     }
 
     fn pay_for_bytes(&mut self, bytes: usize, path: &Path<'_>) -> Result<(), Unencodable> {

@@ -9,6 +9,8 @@
 //! | date, time, timestamp | ISO 8601, or the stored number if it is out of range | the stored number |
 //! | uuid, duration | their usual strings | |
 //!
+//! That is [`Dialect::Readable`]. Programs for Confluent's REST Proxy speak [`Dialect::Standard`].
+//!
 //! The broker decodes records of any producer, so the crate `apache-avro` is not used. Its version 0.23 builds a tree of
 //! values, which takes 460 MB for a record of 22 bytes that holds arrays of nulls. It refuses records that nest more than
 //! 32 levels deep unless a setting of the whole process is changed, and its debug build alone takes 44 CPU seconds.
@@ -25,6 +27,16 @@ pub(super) use decode::decode;
 pub(super) use encode::encode;
 
 use super::model::{Primitive, Shape, Type};
+
+/// A way to write Avro's values in JSON.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    /// See the [module](self).
+    Readable,
+    /// The JSON encoding of Avro's specification: a union names its branch, and a logical type shows its stored value.
+    /// `encode` also takes the readable forms that cannot be mistaken for these.
+    Standard,
+}
 
 /// Confluent's serializers write no length if the whole schema is `bytes`.
 const fn is_bare(root: &Type) -> bool {

@@ -10,8 +10,12 @@ use crate::json::{Json, Value, java_double, write_string};
 use crate::{format_guid, parse_guid};
 
 /// Reads an int, long, float, double, string, bytes or fixed value, and appends it as JSON.
-pub(super) fn decode(scalar: &Type, reader: &mut Reader<'_>, out: &mut String) -> Result<(), Malformed> {
-    let logical = Logical::of(scalar);
+pub(super) fn decode(
+    scalar: &Type,
+    logical: Option<Logical>,
+    reader: &mut Reader<'_>,
+    out: &mut String,
+) -> Result<(), Malformed> {
     match scalar.shape {
         Shape::Primitive(Primitive::Int) => print_integer(reader.int()?.into(), logical, out),
         Shape::Primitive(Primitive::Long) => print_integer(reader.long()?, logical, out),
@@ -119,6 +123,22 @@ pub(super) fn encode(scalar: &Type, logical: Option<Logical>, json: &Json, out: 
         _ => return None,
     }
     Some(())
+}
+
+/// As [`encode`], but a logical type also takes its stored value. For a decimal, a string means only that.
+pub(super) fn encode_standard(scalar: &Type, logical: Logical, json: &Json, out: &mut Vec<u8>) -> Option<()> {
+    match (logical, json.as_str()) {
+        // As bytes, "12.50" would be stored as 2112952865.76, which its sender hardly means.
+        (Logical::Decimal { .. } | Logical::BigDecimal, Some(text)) if looks_like_a_fraction(text) => None,
+        (Logical::Decimal { .. } | Logical::BigDecimal, Some(_)) => encode(scalar, None, json, out),
+        _ => encode(scalar, Some(logical), json, out).or_else(|| encode(scalar, None, json, out)),
+    }
+}
+
+fn looks_like_a_fraction(text: &str) -> bool {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    unsigned.split_once(['.', ',']).is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction))
 }
 
 fn integer(json: &Json, logical: Option<Logical>) -> Option<i64> {

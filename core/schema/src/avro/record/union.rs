@@ -165,7 +165,7 @@ fn peek_scalar(scalar: &Type, mut ahead: Reader<'_>) -> Option<Json> {
         return Some(symbol.as_str().into());
     }
     let mut text = String::new();
-    scalar::decode(scalar, &mut ahead, &mut text).ok()?;
+    scalar::decode(scalar, Logical::of(scalar), &mut ahead, &mut text).ok()?;
     json::parse(&text).ok()
 }
 
