@@ -1,0 +1,105 @@
+//! Turns the keys or the values of a request into the bytes of a schema, one at a step.
+
+use super::{Part, text};
+use crate::{Code, Problem};
+use bytes::Bytes;
+use highwater_schema::Schema;
+use highwater_schema::frame::{self, SchemaId};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// How many numbers, strings, lists and objects one key or value may have. The encoders need about 100 bytes for each.
+const VALUES_MAX: usize = 500_000;
+/// Defaults can make a record much longer than its JSON, and only the JSON counts against the port's memory.
+const BYTES_FREE: usize = 1 << 20;
+const BYTES_PER_JSON_BYTE: usize = 8;
+/// Stands in the place of the id until the schema is registered.
+const PENDING_ID: SchemaId = SchemaId::Id(i32::MAX);
+
+/// Names a key or value in a message, such as `records[3].value`.
+pub type Place = fn(usize, Part) -> String;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub struct Encoding {
+    schema: Arc<Schema>,
+    part: Part,
+    place: Place,
+    /// The JSON of each record; `None` is null.
+    texts: Vec<Option<Bytes>>,
+    encoded: Vec<u8>,
+    /// Where each record that is done lies in `encoded`.
+    ranges: Vec<Option<Range<usize>>>,
+    bytes_max: usize,
+}
+
+impl Encoding {
+    /// Has encoded nothing yet.
+    pub fn new(schema: Arc<Schema>, part: Part, texts: Vec<Option<Bytes>>, place: Place) -> Self {
+        let json_bytes: usize = texts.iter().flatten().map(Bytes::len).sum();
+        let bytes_max = BYTES_FREE + BYTES_PER_JSON_BYTE * json_bytes;
+        Self {
+            schema,
+            part,
+            place,
+            encoded: Vec::new(),
+            ranges: Vec::with_capacity(texts.len()),
+            texts,
+            bytes_max,
+        }
+    }
+
+    /// Whether all records are encoded.
+    pub const fn is_done(&self) -> bool {
+        self.ranges.len() == self.texts.len()
+    }
+
+    /// Encodes the next record.
+    pub fn step(&mut self) -> Result<(), Problem> {
+        let index = self.ranges.len();
+        let Some(json) = &self.texts[index] else {
+            self.ranges.push(None);
+            return Ok(());
+        };
+        let refusal =
+            |code, why: String| Problem::new(code, format!("{} {why}.", (self.place)(index, self.part)));
+        if json.len() > VALUES_MAX && text::count_values(json) > VALUES_MAX {
+            return Err(refusal(
+                Code::TooLarge,
+                format!("has more than {VALUES_MAX} JSON values: split it, or send it as binary data"),
+            ));
+        }
+        let json = str::from_utf8(json).map_err(|_| refusal(Code::BadRequest, "is not UTF-8".to_owned()))?;
+        let payload = self
+            .schema
+            .encode_standard(json)
+            .map_err(|why| refusal(Code::Conversion, format!("does not fit its schema: {why}")))?;
+        let start = self.encoded.len();
+        if start + payload.len() > self.bytes_max {
+            let why = format!(
+                "brings the encoded records above {} bytes: send fewer, or write out the fields that have defaults",
+                self.bytes_max
+            );
+            return Err(refusal(Code::TooLarge, why));
+        }
+        self.encoded.append(&mut frame::join(PENDING_ID, &payload));
+        self.ranges.push(Some(start..self.encoded.len()));
+        Ok(())
+    }
+
+    /// A record's bytes as they will be stored, but for the schema's id.
+    pub fn bytes_of(&self, index: usize) -> Option<&[u8]> {
+        Some(&self.encoded[self.ranges[index].clone()?])
+    }
+
+    /// The bytes of all records, with this id.
+    pub fn finish(mut self, id: i32) -> Vec<Option<Bytes>> {
+        assert!(self.is_done(), "each record was encoded");
+        let head = frame::join(SchemaId::Id(id), &[]);
+        for range in self.ranges.iter().flatten() {
+            self.encoded[range.start..][..head.len()].copy_from_slice(&head);
+        }
+        let encoded = Bytes::from(self.encoded);
+        self.ranges.into_iter().map(|range| Some(encoded.slice(range?))).collect()
+    }
+}

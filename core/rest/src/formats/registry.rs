@@ -1,0 +1,302 @@
+//! What the port asks the schema registry, and what the answers mean.
+
+use super::{Part, UsedSchema};
+use crate::{Code, Problem};
+use bytes::Bytes;
+use highwater_core::coordinator::schemas::Subject;
+use highwater_core::sorted::SortedSet;
+use highwater_registry::Response;
+use highwater_schema::frame::SchemaId;
+use highwater_schema::json::{self, Json, write_string};
+use highwater_schema::limits::{REFERENCES_BYTES_MAX, REFERENCES_MAX};
+use highwater_schema::{Kind, Schema, Source};
+use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
+use std::collections::VecDeque;
+
+/// A call of the registry's API that is answered with one version of a subject.
+#[derive(Clone, Debug)]
+pub struct Question {
+    pub method: &'static str,
+    /// The path with its query.
+    pub target: String,
+    pub body: Bytes,
+    /// The answer to a registration does not repeat the subject, nor that to a call by id the id.
+    subject: String,
+    id: i32,
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug)]
+pub struct Version {
+    pub subject: Subject,
+    pub number: i32,
+    /// 0 if it was asked for by its GUID.
+    pub id: i32,
+    pub kind: Kind,
+    /// Whether it is soft deleted.
+    pub is_deleted: bool,
+    /// The name of a rule by which writers must encrypt.
+    pub(super) encryption_rule: Option<String>,
+    guid: String,
+    text: String,
+    references: VecDeque<Reference>,
+}
+
+#[derive(Clone, Debug)]
+struct Reference {
+    name: String,
+    subject: Subject,
+    version: i32,
+}
+
+/// Why there is no schema. Each has a sentence.
+#[derive(Clone, Debug)]
+pub enum Refusal {
+    /// There is no such subject, version or schema.
+    Absent(String),
+    Forbidden(String),
+    /// The text is no schema.
+    Invalid(String),
+    /// The registry does not answer now.
+    Away(String),
+    /// Any other reason, which a retry does not change.
+    Other(String),
+}
+
+impl Question {
+    fn get(target: String) -> Self {
+        Self { method: "GET", target, body: Bytes::new(), subject: String::new(), id: 0 }
+    }
+
+    /// A schema by its id. The registry prefers the version and the context of `subject`.
+    pub fn by_id(id: SchemaId, subject: &str) -> Self {
+        match id {
+            SchemaId::Id(id) => {
+                Self { id, ..Self::get(format!("/schemas/ids/{id}?subject={}", escaped(subject))) }
+            }
+            SchemaId::Guid(_) => Self::get(format!("/schemas/guids/{id}")),
+        }
+    }
+
+    /// A version by its number, or else the latest.
+    pub fn by_version(subject: &str, number: Option<i32>) -> Self {
+        let which = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+        Self::get(format!("/subjects/{}/versions/{which}", escaped(subject)))
+    }
+
+    /// The version that has this text.
+    pub fn by_text(subject: &str, kind: Kind, text: &str) -> Self {
+        Self::look_up(subject, kind, text, &VecDeque::new())
+    }
+
+    /// The version of `subject` that has the same schema as another version.
+    pub fn by_example(subject: &str, example: &Version) -> Self {
+        Self::look_up(subject, example.kind, &example.text, &example.references)
+    }
+
+    fn look_up(subject: &str, kind: Kind, text: &str, references: &VecDeque<Reference>) -> Self {
+        let references = references.iter().map(|reference| {
+            let name = Json::from(reference.name.as_str());
+            let subject = Json::from(reference.subject.to_string().as_str());
+            format!(r#"{{"name":{name},"subject":{subject},"version":{}}}"#, reference.version)
+        });
+        let mut body = format!(
+            r#"{{"schemaType":"{kind}","references":[{}],"schema":"#,
+            Vec::from_iter(references).join(",")
+        );
+        write_string(&mut body, text);
+        body.push('}');
+        let target = format!("/subjects/{}", escaped(subject));
+        Self { method: "POST", target, body: body.into(), subject: subject.to_owned(), id: 0 }
+    }
+
+    /// Registers what this look-up has not found.
+    pub fn into_registration(self) -> Self {
+        assert_eq!(self.method, "POST", "only a look-up has a schema");
+        Self { target: self.target + "/versions", ..self }
+    }
+
+    /// Reads the registry's response.
+    pub fn answer(&self, response: &Response) -> Result<Version, Refusal> {
+        let unreadable = || Refusal::Other("The schema registry's answer cannot be read.".to_owned());
+        let body = str::from_utf8(&response.body)
+            .ok()
+            .and_then(|text| json::parse(text).ok())
+            .ok_or_else(unreadable)?;
+        if response.status == 200 {
+            return self.version(&body).ok_or_else(unreadable);
+        }
+        let message = text(&body, "message").ok_or_else(unreadable)?.to_owned();
+        let has_code = |code: highwater_registry::Code| number(&body, "error_code") == Some(code as i32);
+        Err(match response.status {
+            404 => Refusal::Absent(message),
+            403 => Refusal::Forbidden(message),
+            _ if has_code(highwater_registry::Code::InvalidSchema) => Refusal::Invalid(message),
+            // A schema that a damaged disk has lost must not hold up its readers for ever.
+            _ if has_code(highwater_registry::Code::Internal) => Refusal::Other(message),
+            429 | 500.. => Refusal::Away(message),
+            _ => Refusal::Other(message),
+        })
+    }
+
+    fn version(&self, body: &Json) -> Option<Version> {
+        let subject = Subject::parse(text(body, "subject").unwrap_or(&self.subject));
+        let mut references = VecDeque::new();
+        for reference in list(body, "references") {
+            references.push_back(Reference {
+                name: text(reference, "name")?.to_owned(),
+                subject: Subject::parse_in(&subject.context, text(reference, "subject")?),
+                version: number(reference, "version")?,
+            });
+        }
+        Some(Version {
+            subject,
+            number: number(body, "version")?,
+            id: number(body, "id").unwrap_or(self.id),
+            kind: text(body, "schemaType")?.parse().ok()?,
+            is_deleted: is_set(body, "deleted"),
+            encryption_rule: body.get("ruleSet").and_then(encryption_rule),
+            guid: text(body, "guid")?.to_owned(),
+            text: text(body, "schema")?.to_owned(),
+            references,
+        })
+    }
+}
+
+impl Version {
+    /// Is the same for all versions that have this schema, and differs if an id is given anew.
+    pub fn fingerprint(&self) -> String {
+        format!("{} {} {}", self.guid, self.id, self.subject.context)
+    }
+
+    /// What a response tells of it.
+    pub fn used(&self) -> UsedSchema {
+        UsedSchema {
+            id: self.id,
+            version: self.number,
+            subject: self.subject.to_string().into(),
+            kind: self.kind,
+        }
+    }
+}
+
+impl Refusal {
+    /// The sentence.
+    pub fn into_message(self) -> String {
+        let (Self::Absent(message)
+        | Self::Forbidden(message)
+        | Self::Invalid(message)
+        | Self::Away(message)
+        | Self::Other(message)) = self;
+        message
+    }
+
+    /// What a writer is told.
+    pub fn into_problem(self, part: Part) -> Problem {
+        match self {
+            Self::Absent(why) => part.unusable_schema(&format!("{why} Register it first, or send its text.")),
+            Self::Forbidden(why) => Problem::new(Code::Forbidden, why),
+            Self::Invalid(why) => {
+                Problem::new(Code::InvalidSchema, format!("The {}'s schema is refused. {why}", part.name()))
+            }
+            Self::Away(why) => Problem::new(Code::Unavailable, why),
+            Self::Other(why) => part.unusable_schema(&why),
+        }
+    }
+}
+
+/// Collects the texts that a schema refers to, directly or not, in the order in which the registry parses them.
+#[derive(Debug)]
+pub struct Sources {
+    root: Version,
+    /// The versions whose references are being followed, each with the name under which it is used.
+    path: Vec<(String, Version)>,
+    /// The name of the reference that is being asked for.
+    asked: String,
+    names: SortedSet<String>,
+    /// Names and texts, each behind those that it uses.
+    found: Vec<(String, String)>,
+    bytes: usize,
+}
+
+impl Sources {
+    /// Begins with this schema.
+    pub fn of(root: Version) -> Self {
+        Self {
+            root,
+            path: Vec::new(),
+            asked: String::new(),
+            names: SortedSet::new(),
+            found: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The next reference to ask for, whose answer goes to [`Sources::add`]. `None` if all are there.
+    pub fn next_question(&mut self) -> Option<Question> {
+        loop {
+            let user = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
+            let Some(Reference { name, subject, version }) = user.references.pop_front() else {
+                let (name, complete) = self.path.pop()?;
+                self.found.push((name, complete.text));
+                continue;
+            };
+            // The first reference of a name counts, which also ends cycles.
+            if self.names.insert(name.clone()) {
+                self.asked = name;
+                let question = Question::by_version(&subject.to_string(), Some(version));
+                return Some(Question::get(question.target + "?deleted=true"));
+            }
+        }
+    }
+
+    /// Takes the answer to the last question.
+    pub fn add(&mut self, version: Version) -> Result<(), Refusal> {
+        self.bytes += version.text.len();
+        if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCES_BYTES_MAX {
+            return Err(Refusal::Other("It refers to too many other schemas.".to_owned()));
+        }
+        self.path.push((std::mem::take(&mut self.asked), version));
+        Ok(())
+    }
+
+    /// The size of all texts.
+    pub fn text_bytes(&self) -> usize {
+        self.root.text.len() + self.bytes
+    }
+
+    /// Parses the schema. That can take long.
+    pub fn parse(&self) -> Result<Schema, Refusal> {
+        let sources = Vec::from_iter(self.found.iter().map(|(name, text)| Source { name, text }));
+        Schema::parse(self.root.kind, &self.root.text, &sources)
+            .map_err(|why| Refusal::Invalid(format!("Invalid schema: {why}")))
+    }
+}
+
+fn encryption_rule(rule_set: &Json) -> Option<String> {
+    let encrypts = |rule: &&Json| {
+        text(rule, "type").is_some_and(|kind| kind.starts_with("ENCRYPT")) && !is_set(rule, "disabled")
+    };
+    let rule = list(rule_set, "domainRules").iter().chain(list(rule_set, "encodingRules")).find(encrypts)?;
+    Some(text(rule, "name").unwrap_or_default().to_owned())
+}
+
+fn escaped(subject: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(subject, NON_ALPHANUMERIC)
+}
+
+fn text<'a>(object: &'a Json, key: &str) -> Option<&'a str> {
+    object.get(key)?.as_str()
+}
+
+fn number(object: &Json, key: &str) -> Option<i32> {
+    object.get(key)?.as_number()?.as_i64()?.try_into().ok()
+}
+
+fn is_set(object: &Json, key: &str) -> bool {
+    object.get(key).and_then(Json::as_bool) == Some(true)
+}
+
+fn list<'a>(object: &'a Json, key: &str) -> &'a [Json] {
+    object.get(key).and_then(Json::as_array).unwrap_or_default()
+}

@@ -1,0 +1,73 @@
+//! Writes JSON to a buffer, without a tree of values.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use highwater_schema::limits::DEPTH_MAX;
+use serde_json::value::RawValue;
+
+/// Appends `bytes` without their spaces and line breaks if they are JSON. Otherwise it appends nothing, and returns false.
+///
+/// JSON that nests too deeply counts as none, because the reader's parser would fail on the whole response.
+pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
+    if serde_json::from_slice::<&RawValue>(bytes).is_err() {
+        return false;
+    }
+    let start = out.len();
+    let mut depth = 0;
+    let mut copied = 0;
+    for (at, byte) in outside_of_strings(bytes) {
+        match byte {
+            b'[' | b'{' if depth == DEPTH_MAX => {
+                out.truncate(start);
+                return false;
+            }
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            b' ' | b'\t' | b'\r' | b'\n' => {
+                out.extend_from_slice(&bytes[copied..at]);
+                copied = at + 1;
+            }
+            _ => {}
+        }
+    }
+    out.extend_from_slice(&bytes[copied..]);
+    true
+}
+
+/// About how many values a JSON text has.
+pub(super) fn count_values(json: &[u8]) -> usize {
+    outside_of_strings(json).filter(|(_, byte)| matches!(byte, b',' | b'[' | b'{')).count()
+}
+
+/// The bytes of a JSON text that belong to no string, with their places.
+fn outside_of_strings(json: &[u8]) -> impl Iterator<Item = (usize, u8)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        while *json.get(at)? == b'"' {
+            at += 1;
+            while *json.get(at)? != b'"' {
+                at += if json[at] == b'\\' { 2 } else { 1 };
+            }
+            at += 1;
+        }
+        at += 1;
+        Some((at - 1, json[at - 1]))
+    })
+}
+
+pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
+    serde_json::to_writer(out, text).expect("a vector takes all bytes");
+}
+
+pub(super) fn write_number(out: &mut Vec<u8>, number: i64) {
+    serde_json::to_writer(out, &number).expect("a vector takes all bytes");
+}
+
+/// Appends a string of Base64.
+pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    STANDARD.encode_slice(bytes, &mut out[start..]).expect("three bytes take four digits");
+    out.push(b'"');
+}

@@ -1,0 +1,36 @@
+//! Test clusters have the port, and hand out its address.
+
+use super::next_record;
+use crate::http::client::{Http, JSON};
+use highwater_test::{Cluster, Options};
+
+#[test]
+fn a_stream_of_a_test_cluster_resumes_at_the_same_address_when_its_node_dies() {
+    let cluster = Cluster::start_with(Options { nodes: 3, ..Default::default() }).unwrap();
+    cluster.create_topic("t", 1).unwrap();
+    let http = Http::at(cluster.rest_proxy());
+    let write =
+        |value: i32| http.post("/topics/t", JSON, format!(r#"{{"records":[{{"value":{value}}}]}}"#)).ok();
+    write(1);
+    let mut events = http.events("/topics/t/events?from=earliest");
+    assert_eq!(next_record(&mut events)["value"], 1);
+
+    cluster.kill(1).unwrap();
+    write(2);
+    let mut events = http.with_header("Last-Event-ID", &events.last_id.unwrap()).events("/topics/t/events");
+    assert_eq!(next_record(&mut events)["value"], 2);
+
+    cluster.restart(1).unwrap();
+    write(3);
+    assert_eq!(next_record(&mut events)["value"], 3);
+}
+
+#[test]
+fn the_command_of_a_test_is_told_the_address() {
+    let mut test = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let ran =
+        test.args(["test", "--", "sh", "-c", "echo $REST_PROXY_URL $SCHEMA_REGISTRY_URL"]).output().unwrap();
+    let said = String::from_utf8_lossy(&ran.stdout);
+    let (records, schemas) = said.trim().split_once(' ').expect("two addresses");
+    assert!(records.starts_with("http://127.0.0.1:") && records != schemas, "{ran:?}");
+}

@@ -1,0 +1,50 @@
+//! The JSON of Avro's and Protobuf's specifications, which programs for Confluent's proxy speak.
+
+use highwater_schema::{Kind, Schema};
+
+const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":20,"scale":2}"#;
+
+fn record_of(field_type: &str) -> Schema {
+    let text = format!(r#"{{"type":"record","name":"R","fields":[{{"name":"f","type":{field_type}}}]}}"#);
+    Schema::parse(Kind::Avro, &text, &[]).unwrap()
+}
+
+#[test]
+fn avro_is_given_in_its_standard_form_and_also_taken_in_the_plain_one() {
+    let lookalike = r#"[{"type":"record","name":"A","fields":[{"name":"int","type":"int"}]},"int"]"#;
+    let cases: [(&str, &str, &str, &[u8]); 7] = [
+        (r#"["null","string"]"#, r#"{"string":"a"}"#, r#""a""#, b"\x02\x02a"),
+        (r#"["null","string"]"#, "null", "null", b"\0"),
+        (r#"["null",{"type":"enum","name":"x.E","symbols":["A"]}]"#, r#"{"x.E":"A"}"#, r#""A""#, b"\x02\0"),
+        (r#"{"type":"int","logicalType":"date"}"#, "2", r#""1970-01-03""#, b"\x04"),
+        (DECIMAL, r#""\u0004\u00CE""#, "12.30", b"\x04\x04\xce"),
+        (DECIMAL, r#""1""#, "0.49", b"\x021"),
+        (lookalike, r#"{"int":1}"#, "1", b"\x02\x02"),
+    ];
+    for (field_type, standard, plain, bytes) in cases {
+        let schema = record_of(field_type);
+        let [standard, plain] = [standard, plain].map(|value| format!(r#"{{"f":{value}}}"#));
+        assert_eq!(schema.encode_standard(&standard).unwrap(), bytes, "{standard}");
+        assert_eq!(schema.encode_standard(&plain).unwrap(), bytes, "{plain}");
+        assert_eq!(schema.decode_standard(bytes).unwrap(), standard);
+    }
+}
+
+#[test]
+fn a_decimal_in_quotes_is_not_taken_for_its_bytes() {
+    for json in [r#"{"f":"12.30"}"#, r#"{"f":"-12,5"}"#] {
+        let refusal = record_of(DECIMAL).encode_standard(json).unwrap_err().to_string();
+        assert!(refusal.contains("without quotes"), "{refusal}");
+    }
+}
+
+#[test]
+fn protobuf_has_its_json_names_and_its_empty_fields() {
+    let text = r#"syntax = "proto3"; package p;
+        message M { int64 rider_id = 1; double lat = 2; repeated M stops = 3; map<string, int32> tags = 4; optional bool late = 5; M next = 6; }"#;
+    let schema = Schema::parse(Kind::Protobuf, text, &[]).unwrap();
+    let standard = r#"{"riderId":"7","lat":0.0,"stops":[],"tags":{}}"#;
+    assert_eq!(schema.decode_standard(b"\0\x08\x07").unwrap(), standard);
+    assert_eq!(schema.encode_standard(standard).unwrap(), b"\0\x08\x07");
+    assert_eq!(schema.record_name().unwrap(), "p.M");
+}
