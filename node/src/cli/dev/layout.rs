@@ -27,6 +27,10 @@ const PEER_PORTS_BEHIND: u16 = 100;
 const SCHEMAS_PORTS_BEHIND: u16 = 705;
 const SCHEMAS_PORT: u16 = 8081;
 
+/// The same for the ports that take records over HTTP.
+const HTTP_PORTS_BEHIND: u16 = 805;
+const HTTP_PORT: u16 = 8082;
+
 const HOST: &str = "127.0.0.1";
 
 /// A local cluster, as it is kept in its directory.
@@ -145,10 +149,14 @@ impl Layout {
             // A node that comes back has its page where browsers look for it.
             words.extend(["--page-port".into(), page.to_string().into()]);
         }
-        let schemas =
-            if port == CLIENT_PORT { Some(SCHEMAS_PORT) } else { port.checked_add(SCHEMAS_PORTS_BEHIND) };
-        if let Some(schemas) = schemas {
-            words.extend(["--schemas-port".into(), schemas.to_string().into()]);
+        for (flag, usual, behind) in [
+            ("--schemas-port", SCHEMAS_PORT, SCHEMAS_PORTS_BEHIND),
+            ("--http-port", HTTP_PORT, HTTP_PORTS_BEHIND),
+        ] {
+            let wish = if port == CLIENT_PORT { Some(usual) } else { port.checked_add(behind) };
+            if let Some(wish) = wish {
+                words.extend([flag.into(), wish.to_string().into()]);
+            }
         }
         if let Some(parent) = self.parent {
             words.extend(["--parent".into(), parent.to_string().into()]);
@@ -166,8 +174,8 @@ impl Layout {
         Ok(words)
     }
 
-    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry and a web UI that acts,
-    /// where nothing else is said.
+    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry, records over HTTP and
+    /// a web UI that acts, where nothing else is said.
     fn defaults(&self) -> Result<Vec<String>, CliError> {
         let mut loader = Loader::new();
         if let Some(config) = &self.config {
@@ -190,8 +198,10 @@ impl Layout {
         let has_effect = |name: &str| BROKER.definition(name).is_some_and(|d| d.class == Class::Implemented);
         let unsaid = defaults.iter().filter(|(name, _)| has_effect(name) && !said.contains_key(*name));
         let mut settings: Vec<String> = unsaid.map(|(name, value)| format!("{name}={value}")).collect();
-        if !said.contains_key("highwater.schemas.listener") {
-            settings.push(format!("highwater.schemas.listener={HOST}:0"));
+        for listener in ["highwater.schemas.listener", "highwater.http.listener"] {
+            if !said.contains_key(listener) {
+                settings.push(format!("{listener}={HOST}:0"));
+            }
         }
         if !said.contains_key("highwater.admin.write") && std::env::var_os("HIGHWATER_ADMIN_WRITE").is_none()
         {

@@ -78,6 +78,8 @@ struct Ready {
     page: Option<String>,
     /// The URL of the first node's schema registry.
     schemas: Option<String>,
+    /// The URL at which the first node takes records over HTTP.
+    http: Option<String>,
 }
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
@@ -178,15 +180,23 @@ impl Dev {
         let Layout { nodes, dir, .. } = &self.layout;
         let page = self.nodes.iter().find_map(NodeProcess::page);
         let schemas = self.nodes.iter().find_map(NodeProcess::schemas);
-        let ready =
-            Ready { bootstrap: self.layout.bootstrap(), nodes: *nodes, data_dir: dir.clone(), page, schemas };
+        let http = self.nodes.iter().find_map(NodeProcess::http);
+        let ready = Ready {
+            bootstrap: self.layout.bootstrap(),
+            nodes: *nodes,
+            data_dir: dir.clone(),
+            page,
+            schemas,
+            http,
+        };
         output.print_or_end(&ready, |ready| {
-            let Ready { bootstrap, nodes, data_dir, page, schemas } = ready;
+            let Ready { bootstrap, nodes, data_dir, page, schemas, http } = ready;
             let page = page.as_ref().map(|page| format!(" page={page}")).unwrap_or_default();
-            // The directory stays last: it may hold spaces.
             let schemas = schemas.as_ref().map(|url| format!(" schemas={url}")).unwrap_or_default();
+            let http = http.as_ref().map(|url| format!(" http={url}")).unwrap_or_default();
+            // The directory stays last: it may hold spaces.
             format!(
-                "ready bootstrap={bootstrap} nodes={nodes}{page}{schemas} data_dir={}\n",
+                "ready bootstrap={bootstrap} nodes={nodes}{page}{schemas}{http} data_dir={}\n",
                 data_dir.display()
             )
         })?;

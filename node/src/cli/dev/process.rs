@@ -99,6 +99,11 @@ impl NodeProcess {
         self.told("schemas=")
     }
 
+    /// The URL at which it takes records over HTTP, as it said when it was ready.
+    pub(in crate::cli) fn http(&self) -> Option<String> {
+        self.told("http=")
+    }
+
     fn told(&self, key: &str) -> Option<String> {
         let line = read(&self.place.join("out"))?;
         line.split_whitespace().find_map(|word| word.strip_prefix(key)).map(str::to_owned)
