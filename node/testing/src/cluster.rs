@@ -3,7 +3,7 @@
 use crate::nodes::host::Host;
 use crate::sweep::{Link, Report};
 use crate::trouble::plan::Origin;
-use crate::{Error, Options, Setup, World, registry};
+use crate::{Error, Options, Setup, World, http};
 use highwater_core::sync::Mutex;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -17,6 +17,7 @@ pub struct Cluster {
     world: World,
     proxies: Host,
     schema_registry: String,
+    rest_proxy: String,
     runner: Option<Link>,
     failed_test: Mutex<Option<String>>,
     tells_unmet: bool,
@@ -39,17 +40,31 @@ impl Cluster {
         let proxies = Host::start("hw-proxies".to_owned())?;
         let access = setup.access.clone();
         let world = proxies.wait_for(World::start(setup, Ipv4Addr::LOCALHOST.into()))?;
-        let schema_registry = proxies.wait_for(registry::open(world.clone(), access))?;
+        let schema_registry = proxies.wait_for(http::open_registry(world.clone(), access.clone()))?;
+        let rest_proxy = proxies.wait_for(http::open_records(world.clone(), access))?;
         // `cargo test` gives each test a thread with its name.
         if let Some(test) = thread::current().name().filter(|name| *name != "main") {
             world.begin_test(test);
         }
-        Ok(Self { world, proxies, schema_registry, runner, failed_test: Mutex::default(), tells_unmet: true })
+        Ok(Self {
+            world,
+            proxies,
+            schema_registry,
+            rest_proxy,
+            runner,
+            failed_test: Mutex::default(),
+            tells_unmet: true,
+        })
     }
 
     /// For `schema.registry.url`. The address stays the same when nodes die.
     pub fn schema_registry(&self) -> &str {
         &self.schema_registry
+    }
+
+    /// The URL for records over HTTP. The address stays the same when nodes die.
+    pub fn rest_proxy(&self) -> &str {
+        &self.rest_proxy
     }
 
     /// For `highwater test`, which tells of faults that met no request by itself.

@@ -22,11 +22,11 @@
 pub mod access;
 #[cfg(not(madsim))]
 mod cluster;
+#[cfg(not(madsim))]
+mod http;
 mod nodes;
 mod options;
 mod proxy;
-#[cfg(not(madsim))]
-mod registry;
 #[cfg(not(madsim))]
 mod runner;
 mod service;

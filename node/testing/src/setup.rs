@@ -32,7 +32,7 @@ const SHORT_WAITS: [(&str, &str); 12] = [
 ];
 
 /// The beginnings of settings that a test cluster decides for itself.
-const OWN_SETTINGS: [&str; 11] = [
+const OWN_SETTINGS: [&str; 13] = [
     "listener",
     "advertised.",
     "sasl.",
@@ -42,6 +42,8 @@ const OWN_SETTINGS: [&str; 11] = [
     "broker.id",
     "process.roles",
     "highwater.admin.",
+    "highwater.http.listener",
+    "highwater.http.tls",
     "highwater.peer.",
     "highwater.schemas.",
 ];

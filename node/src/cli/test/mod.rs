@@ -56,7 +56,7 @@ const FIRST_LIMIT: Duration = Duration::from_secs(3600);
       also runs a service, and kills it between two of its requests
 
 The command finds the cluster in HIGHWATER_BOOTSTRAP, KAFKA_BOOTSTRAP_SERVERS, SPRING_KAFKA_BOOTSTRAP_SERVERS and KAFKA_BROKERS.
-Its schema registry is at SCHEMA_REGISTRY_URL.
+Its schema registry is at SCHEMA_REGISTRY_URL, and it takes records over HTTP at REST_PROXY_URL.
 The file highwater-test.toml of your project can hold defaults for the flags.
 The exit code is the command's. With --seeds it is 1 if a run fails, or if no seed causes a fault.")]
 pub(super) struct TestArgs {

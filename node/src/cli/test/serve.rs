@@ -23,7 +23,7 @@ pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError
     control::serve(&cluster, async |url| {
         let mut ends = Ends::hear(true, Some(parent))?;
         let mut variables = clients.variables.clone();
-        variables.extend(variables::of_schema_registry(cluster.schema_registry()));
+        variables.extend(variables::of_http_ports(&cluster));
         let ready = json!({
             "bootstrap": cluster.bootstrap(),
             "url": url,
@@ -32,6 +32,7 @@ pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError
             "java": clients.java,
             "variables": variables,
             "schema_registry": cluster.schema_registry(),
+            "rest_proxy": cluster.rest_proxy(),
         });
         json_line(&mut io::stdout(), &ready)?;
         tokio::select! {

@@ -88,7 +88,7 @@ impl Trials<'_> {
         let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
             let mut environment = Vec::from(addresses);
             environment.extend(self.args.client_variables.clone());
-            environment.extend(variables::of_schema_registry(cluster.schema_registry()));
+            environment.extend(variables::of_http_ports(&cluster));
             environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
             let (end, _family) = self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
             // The command's other processes are killed only after their clusters have reported.

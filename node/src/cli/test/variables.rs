@@ -1,5 +1,6 @@
 //! The variables in which the command and its services find the cluster.
 
+use highwater_test::Cluster;
 use std::fmt;
 use std::process::Command;
 
@@ -8,6 +9,8 @@ const USUAL: [&str; 4] =
     ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
 /// The schema registry: a habit of most projects; Spring Boot.
 const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERTIES_SCHEMA_REGISTRY_URL"];
+/// Records over HTTP. A broker would take a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
+const REST_PROXY: &str = "REST_PROXY_URL";
 const BOOTSTRAP: &str = "{bootstrap}";
 const HOST: &str = "{host}";
 const PORT: &str = "{port}";
@@ -60,9 +63,11 @@ impl fmt::Display for Variable {
     }
 }
 
-/// The variables that name the schema registry. Services find it at the same address as the command.
-pub(super) fn of_schema_registry(url: &str) -> [(String, String); 2] {
-    SCHEMA_REGISTRY.map(|name| (name.to_owned(), url.to_owned()))
+/// The variables that name the cluster's HTTP ports. Services find them at the same addresses as the command.
+pub(super) fn of_http_ports(cluster: &Cluster) -> impl Iterator<Item = (String, String)> {
+    let of_registry = SCHEMA_REGISTRY.map(|name| (name, cluster.schema_registry()));
+    let all = of_registry.into_iter().chain([(REST_PROXY, cluster.rest_proxy())]);
+    all.map(|(name, url)| (name.to_owned(), url.to_owned()))
 }
 
 /// Sets the usual variables and the chosen ones. A later one wins.

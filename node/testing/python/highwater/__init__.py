@@ -60,6 +60,8 @@ class Cluster:
     """The same as variables, for a process that the test starts."""
     schema_registry: str
     """For `schema.registry.url`."""
+    rest_proxy: str
+    """The URL for records over HTTP."""
     page: str | None
     """The address of the web UI, with `page=True`."""
 
@@ -96,8 +98,9 @@ class Cluster:
             raise HighwaterError(self._end().strip() or f"highwater ended with code {self._process.returncode}")
         ready = json.loads(line)
         self.bootstrap, self._url, self.page = ready["bootstrap"], ready["url"], ready.get("page")
-        # A program of an older release has no registry.
+        # A program of an older release has neither of these ports.
         self.schema_registry = ready.get("schema_registry", "")
+        self.rest_proxy = ready.get("rest_proxy", "")
         self.client_settings = {"bootstrap.servers": self.bootstrap, **ready.get("librdkafka", {})}
         self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **ready.get("variables", {})}
         MARKS.add(self._url)

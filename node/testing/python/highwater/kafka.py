@@ -154,6 +154,7 @@ class RedpandaContainer(KafkaContainer):
 
     redpanda_port = 9092
     schema_registry_port = 8081
+    rest_proxy_port = 8082
 
     def __init__(self, image: str = "redpandadata/redpanda", **kwargs: Any) -> None:
         super().__init__(image, self.redpanda_port, **kwargs)
@@ -164,6 +165,8 @@ class RedpandaContainer(KafkaContainer):
     def get_exposed_port(self, port: int | str) -> int:
         if str(port).removesuffix("/tcp") == str(self.schema_registry_port):
             return int(self.get_schema_registry_address().rpartition(":")[2])
+        if str(port).removesuffix("/tcp") == str(self.rest_proxy_port):
+            return int(self.cluster.rest_proxy.rpartition(":")[2])
         return super().get_exposed_port(port)
 
 

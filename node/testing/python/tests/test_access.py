@@ -80,3 +80,18 @@ def test_the_schema_registry_has_the_clusters_tls_and_login(kafka: Cluster) -> N
         return registry.getresponse().status
 
     assert [register("ada:wrong"), register(os.environ["SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO"])] == [401, 200]
+
+
+@pytest.mark.highwater(tls=True, login=("ada", PASSWORD))
+def test_records_over_http_have_the_clusters_tls_and_login(kafka: Cluster) -> None:
+    assert os.environ["REST_PROXY_URL"] == kafka.rest_proxy
+    trust = ssl.create_default_context(cafile=kafka.client_settings["ssl.ca.location"])
+
+    def write(password: str) -> int:
+        proxy = http.client.HTTPSConnection(urlsplit(kafka.rest_proxy).netloc, context=trust)
+        login = base64.b64encode(f"ada:{password}".encode()).decode()
+        headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+        proxy.request("POST", "/topics/orders", json.dumps({"records": [{"value": "pizza"}]}), headers)
+        return proxy.getresponse().status
+
+    assert [write("wrong"), write(PASSWORD)] == [401, 200]

@@ -44,6 +44,7 @@ def test_redpanda_has_a_schema_registry_and_needs_no_wait() -> None:
         assert wait_for_logs(redpanda, "Started", timeout=5) == 0
         host, port = redpanda.get_container_host_ip(), redpanda.get_exposed_port(8081)
         assert redpanda.get_schema_registry_address() == f"http://{host}:{port}"
+        assert redpanda.cluster.rest_proxy == f"http://{host}:{redpanda.get_exposed_port(8082)}"
         assert redpanda.get_bootstrap_server() == f"{host}:{redpanda.get_exposed_port(9092)}"
         registry = HTTPConnection(host, port)
         registry.request("GET", "/subjects")

@@ -1,6 +1,8 @@
 //! The production broker on a machine that is made of memory.
 
 pub(crate) mod direct;
+#[cfg(not(madsim))]
+pub(crate) mod gateway;
 pub(crate) mod host;
 mod memory;
 pub(crate) mod network;
@@ -126,7 +128,7 @@ impl Machine {
                 disk: memory.clone(),
                 open_meta_store: Box::new(|_| Ok(memory)),
                 open_peers: highwater_broker::peers::over(
-                    PeerDial(network.clone(), id),
+                    PeerDial { network: network.clone(), from: id, to: Port::Peers },
                     network.listen(Port::Peers(id)),
                 ),
                 move_door: None,
@@ -136,6 +138,8 @@ impl Machine {
                 (LISTENER.to_owned(), network.listen(Port::Clients(id))),
                 (SERVICE_LISTENER.to_owned(), network.listen(Port::Services(id))),
                 (DIRECT_LISTENER.to_owned(), network.listen(Port::Direct(id))),
+                #[cfg(not(madsim))]
+                (highwater_core::transport::PEER_LISTENER.to_owned(), network.listen(Port::Gateways(id))),
             ];
             let runtime = Runtime { clock: time.clock(), workers: Workers::Tasks };
             Broker::start_on(runtime, setup, platform, listeners).map_err(|error| error.to_string())

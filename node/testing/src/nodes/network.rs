@@ -20,6 +20,9 @@ pub(crate) enum Port {
     Services(i32),
     Direct(i32),
     Peers(i32),
+    /// For the clients through which nodes serve records over HTTP.
+    #[cfg(not(madsim))]
+    Gateways(i32),
 }
 
 #[derive(Debug, Default)]
@@ -89,16 +92,22 @@ pub(super) const fn peer_port(node: i32) -> u16 {
 }
 
 /// Connects a node to another one.
-pub(super) struct PeerDial(pub(super) Arc<Network>, pub(super) i32);
+pub(super) struct PeerDial {
+    pub(super) network: Arc<Network>,
+    pub(super) from: i32,
+    /// Which of the other node's ports.
+    pub(super) to: fn(i32) -> Port,
+}
 
 impl Dial for PeerDial {
     type Stream = DuplexStream;
 
     async fn dial(&self, _host: &str, port: u16) -> io::Result<DuplexStream> {
         let other = i32::from(port) - i32::from(peer_port(0));
-        let (network, ends) = (self.0.clone(), [self.1, other]);
+        let network = self.network.clone();
+        let ends = [self.from, other];
         network.carry(&ends, async {}).await;
-        let mut far = network.connect(Port::Peers(other)).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let mut far = network.connect((self.to)(other)).ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, mut between) = duplex(BUFFER_BYTES);
         tokio::spawn(async move { network.carry(&ends, copy_bidirectional(&mut between, &mut far)).await });
         Ok(near)

@@ -63,6 +63,11 @@ public final class Cluster implements AutoCloseable {
         return (String) ready.get("schema_registry");
     }
 
+    /** The URL for records over HTTP. */
+    public String restProxy() {
+        return (String) ready.get("rest_proxy");
+    }
+
     /** The address of the web UI, if the cluster was started with {@code --page}. */
     public Optional<String> page() {
         return Optional.ofNullable((String) ready.get("page"));
