@@ -529,3 +529,19 @@ tests:
             exp_annotations:
               summary: A producer still writes to orders at the source, after its promotion.
               runbook_url: docs/operations.md#a-mirror-lacks-records
+
+  - name: HttpFailing
+    interval: 1m
+    input_series:
+      - { series: 'highwater_http_requests_total{job="highwater",instance="n1",route="produce",status="200"}', values: 0+100x90 }
+      - { series: 'highwater_http_requests_total{job="highwater",instance="n1",route="produce",status="422"}', values: 0+100x90 }
+      - { series: 'highwater_http_requests_total{job="highwater",instance="n1",route="produce",status="503"}', values: 0x30 100+100x60 }
+    alert_rule_test:
+      - { eval_time: 40m, alertname: HighwaterHttpFailing, exp_alerts: [] }
+      - eval_time: 41m
+        alertname: HighwaterHttpFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: n1 fails over 5% of its HTTP requests for records.
+              runbook_url: docs/operations.md#http-requests-fail

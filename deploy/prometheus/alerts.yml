@@ -180,6 +180,15 @@ groups:
           runbook_url: docs/operations.md#a-transaction-stays-open
 
   # The times suit the default intervals: 15 minutes for records, and one for the metadata.
+      - alert: HighwaterHttpFailing
+        expr: sum without (route, status) (rate(highwater_http_requests_total{status=~"5.."}[5m])) > 0.05 * sum without (route, status) (rate(highwater_http_requests_total[5m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} fails over 5% of its HTTP requests for records."
+          runbook_url: docs/operations.md#http-requests-fail
+
   - name: highwater-store
     rules:
       - alert: HighwaterStoreFailing

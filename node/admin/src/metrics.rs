@@ -1,6 +1,7 @@
 //! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
 //! each up to a limit, so that a page does not grow with them.
 
+mod http;
 mod latency;
 mod mirrors;
 mod quorum;
@@ -79,6 +80,7 @@ impl Collector for Metrics {
                 page.disk_faults(node)?;
                 page.connections(server)?;
                 page.security(node, server, viewer.keys.expiry())?;
+                page.http(node)?;
                 page.peers(node)?;
                 page.cluster(node)
             }

@@ -2,9 +2,11 @@
 
 use super::clock::Clock;
 use super::latency::Latency;
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 /// Kafka's keys are below this.
 const KEYS: usize = 96;
@@ -33,6 +35,7 @@ pub struct Counters {
     pub unclean_elections: AtomicU64,
     /// Whether the watcher of the disk takes it for stalled.
     pub is_disk_stalled: AtomicBool,
+    http: OnceLock<Arc<HttpCounters>>,
 }
 
 impl Default for Counters {
@@ -49,6 +52,7 @@ impl Default for Counters {
             access_denials: AtomicU64::new(0),
             unclean_elections: AtomicU64::new(0),
             is_disk_stalled: AtomicBool::new(false),
+            http: OnceLock::new(),
         }
     }
 }
@@ -72,6 +76,48 @@ impl Counters {
             let count = self.requests.get(at)?.load(Relaxed);
             (count > 0).then_some((*key, count))
         })
+    }
+
+    /// The counters of the port for records over HTTP. From now on the node's metrics have them.
+    pub fn open_http(&self) -> Arc<HttpCounters> {
+        self.http.get_or_init(Arc::default).clone()
+    }
+
+    /// The same, if the node has that port.
+    pub fn http(&self) -> Option<&HttpCounters> {
+        self.http.get().map(Arc::as_ref)
+    }
+}
+
+/// What the port for records over HTTP holds, and has done.
+#[derive(Debug, Default)]
+pub struct HttpCounters {
+    responses: Mutex<SortedMap<(&'static str, u16), u64>>,
+    /// Connections that are open.
+    pub connections: AtomicU64,
+    /// Event streams that are open.
+    pub streams: AtomicU64,
+    /// Those of them that read older records on their own.
+    pub streams_behind: AtomicU64,
+    /// Consumer instances that live on this node.
+    pub instances: AtomicU64,
+    /// Records that were stored.
+    pub records_written: AtomicU64,
+    /// Records that were sent as events.
+    pub events_sent: AtomicU64,
+    /// Fetch requests that fed streams.
+    pub stream_fetches: AtomicU64,
+}
+
+impl HttpCounters {
+    /// Counts a response. `route` names a family of routes, and holds nothing that a client chooses.
+    pub fn count_response(&self, route: &'static str, status: u16) {
+        *self.responses.lock().entry((route, status)).or_default() += 1;
+    }
+
+    /// How many responses there were, by route and status.
+    pub fn responses(&self) -> SortedMap<(&'static str, u16), u64> {
+        self.responses.lock().clone()
     }
 }
 

@@ -4,6 +4,7 @@ use super::markdown::{code, prose, table};
 use super::subjects::{Subjects, subject};
 use crate::broker::harness::{PATIENCE, Serve};
 use crate::broker::schemas::register_one;
+use crate::http::client::Http;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
@@ -34,12 +35,13 @@ const SUBJECTS: Subjects = &[
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),
     ("Schema registry", "highwater_schema"),
+    ("Records over HTTP", "highwater_http"),
     ("Connections between nodes", "highwater_peer"),
     ("Process", "process_ highwater_build highwater_log_lines highwater_metrics"),
 ];
 
 /// Labels with more values than a table has room for.
-const OPEN_LABELS: [&str; 7] = ["api", "cluster", "group", "mirror", "status", "topic", "version"];
+const OPEN_LABELS: [&str; 8] = ["api", "cluster", "group", "mirror", "route", "status", "topic", "version"];
 
 /// A histogram has a series with each of these behind its name.
 const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
@@ -186,7 +188,8 @@ fn page() -> String {
     succeed(&mut command(dir, "secure init ."));
     let settings = dir.join("node-1.properties").display().to_string();
     let broker = Serve::at(&dir.join("data"))
-        .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0"])
+        .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0", "--http", "127.0.0.1:0"])
+        .set("highwater.http.tls=false")
         .set("group.initial.rebalance.delay.ms=0")
         .set("highwater.scrub.initial.delay.ms=0")
         .set(&format!("highwater.tiering.url=file://{}", dir.join("store").display()))
@@ -202,6 +205,7 @@ fn page() -> String {
         &broker,
         &std::fs::read_to_string(dir.join("admin.properties")).expect("the settings are there"),
     );
+    assert_eq!(Http::at(broker.told("http").expect("the port is open")).get("/topics").status, 401);
     succeed(&mut client("topic create docs"));
     succeed(&mut client("produce docs --raw --file ca.pem"));
     succeed(&mut client("consume docs --group readers --from earliest"));
