@@ -56,7 +56,7 @@ fn nodes_log_in_with_the_same_account_or_as_super_users() {
     second.command("produce orders --file Cargo.toml");
     let admin = first.told("admin").unwrap();
     let page = |path| http_page_at(admin.parse().unwrap(), admin, path).1;
-    has(&page("/api/records?topic=orders"), &["[dependencies]"]);
+    has(&page("/api/records?topic=orders"), &["[lints]"]);
     has(&page("/api/doors"), &["the listener for nodes", "nodes that authenticate as node"]);
     first.says("authentication failed for user \"node\": the password is wrong");
     first.says("authentication failed for user \"ada\"");
