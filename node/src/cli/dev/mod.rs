@@ -48,7 +48,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set \
 say otherwise. Nodes talk to each other a hundred ports above those for clients. Each node serves the schema \
-registry; the ready line says where. The web UI may change things, unless highwater.admin.write=false. \
+registry and records over HTTP; the ready line says where. The web UI may change things, unless highwater.admin.write=false. \
 Ctrl-C stops all in good order, \
 a second one at once. A node that dies stays dead: `highwater dev-node start` starts it again.")]
 pub(super) struct DevArgs {
