@@ -203,6 +203,23 @@ impl Seat {
         self.lobby.state.lock().promote(self.number, Standing::Settled);
     }
 
+    /// A caller that had settled is idle, and may be evicted like one that has sent nothing.
+    pub fn unsettle(&self) {
+        let mut state = self.lobby.state.lock();
+        let occupant =
+            state.occupants.get_mut(&self.number).expect("a seat has its occupant until it is dropped");
+        if occupant.standing != Standing::Settled {
+            return;
+        }
+        let rank = Rank { has_spoken: false, number: self.number };
+        occupant.standing = Standing::Evictable(rank);
+        let host = occupant.host;
+        state.change(host, |ranks| _ = ranks.insert(rank));
+        drop(state);
+        // A newcomer may be waiting for somebody to evict.
+        self.lobby.left.notify_waiters();
+    }
+
     /// Ready once the connection has to close.
     pub(crate) fn poll_evicted(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lobby.state.lock();
