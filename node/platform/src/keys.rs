@@ -2,7 +2,7 @@
 
 use crate::handshakes::Handshakes;
 use crate::node_login::NodeLogin;
-use highwater_broker::config::{ADMIN_LISTENER, Demand, HostPort, NodeConfig, Port, SCHEMAS_LISTENER};
+use highwater_broker::config::{ADMIN_LISTENER, Demand, HostPort, HttpAccess, NodeConfig, Port};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::Node;
 use highwater_broker::view::View;
@@ -70,6 +70,8 @@ pub struct Keys {
     pub admin: Option<Arc<Certified>>,
     /// TLS of the schema registry's port.
     pub schemas: Option<Arc<Certified>>,
+    /// TLS of the HTTP port for records.
+    pub http: Option<Arc<Certified>>,
     bearers: Vec<(String, Arc<Jwks>)>,
 }
 
@@ -117,10 +119,13 @@ impl Keys {
         }
         keys.weaker_controllers = door.of_controllers.map(|protocol| (addresses, protocol));
         keys.admin = Self::of_admin(config)?;
-        if config.doors.row(&Port::Schemas).is_some_and(|door| door.has_tls) {
-            let role = config.doors.schemas.trusts_as.clone().map_or(Role::Listener, Role::TrustingAs);
-            keys.schemas = Some(Certified::load(config, "the schema registry", SCHEMAS_LISTENER, role)?);
-        }
+        let of_http_port = |port: Port, access: &HttpAccess| {
+            let has_tls = config.doors.row(&port).is_some_and(|door| door.has_tls);
+            let role = access.trusts_as.clone().map_or(Role::Listener, Role::TrustingAs);
+            has_tls.then(|| Certified::load(config, &port.to_string(), access.port, role)).transpose()
+        };
+        keys.schemas = of_http_port(Port::Schemas, &config.doors.schemas)?;
+        keys.http = of_http_port(Port::Http, &config.doors.http)?;
         Ok(keys)
     }
 
@@ -136,6 +141,7 @@ impl Keys {
             .chain(self.peers.iter().map(|(_, peers)| peers))
             .chain(&self.admin)
             .chain(&self.schemas)
+            .chain(&self.http)
     }
 
     /// When the first of the certificates expires, in seconds since 1970.

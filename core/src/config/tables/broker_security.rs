@@ -31,6 +31,12 @@ definitions! {
     "highwater.admin.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
         "Whether the web UI, metrics and health are served by HTTPS. They use the ssl settings of a \
          listener named admin.";
+    "highwater.http.origins", List, Some(""), Valid::Any, Medium, ReadOnly, Implemented,
+        "Origins whose web pages may use the HTTP port for records, such as https://app.example.com, or * \
+         for all. Other pages are refused.";
+    "highwater.http.tls", Boolean, Some("false"), Valid::Any, Medium, ReadOnly, Implemented,
+        "Whether the HTTP port for records is served by HTTPS. It uses the ssl settings of a listener named \
+         http.";
     "highwater.peer.login", String, None, Valid::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "Authentication between nodes, with username and password of sasl.jaas.config. A running cluster goes \
          from 'none' over 'accepted' and 'preferred' to 'required'. If it is not set, Kafka's settings \

@@ -55,6 +55,26 @@ definitions! {
     "highwater.fetch.pacing", Boolean, Some("true"), Valid::Any, Medium, ReadOnly, Accepted,
         "Whether earlier releases hold back consumers of librdkafka that pause. Set fetch.queue.backoff.ms=10 in \
          such a consumer instead.";
+    "highwater.http.consumer.idle.ms", Int, Some("300000"), Valid::AtLeast(1), Low, ReadOnly, Implemented,
+        "Milliseconds without a request after which a consumer instance of the HTTP port is deleted.";
+    "highwater.http.listener", String, None, Valid::Any, Medium, ReadOnly, Implemented,
+        "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If it is not set, or \
+         none, the node has no such port.";
+    "highwater.http.max.consumers", Int, Some("1000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Consumer instances that the HTTP port of one node holds. A low limit of open files allows fewer.";
+    "highwater.http.max.consumers.per.user", Int, Some("100"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Consumer instances that one authenticated user may have on one node.";
+    "highwater.http.max.request.bytes", Int, Some("16777216"),
+        Valid::Between(1024, 268_435_456), Low, ReadOnly, Implemented,
+        "Bytes that the body of a request to the HTTP port may have, also after decompression.";
+    "highwater.http.max.streams", Int, Some("20000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Event streams that may be open at the HTTP port of one node. A low limit of open files allows fewer.";
+    "highwater.http.max.streams.per.user", Int, Some("10000"), Valid::AtLeast(0), Low, ReadOnly, Implemented,
+        "Event streams that one authenticated user may have open on one node.";
+    "highwater.http.request.timeout.ms", Int, Some("15000"), Valid::AtLeast(1), Low, ReadOnly, Implemented,
+        "Milliseconds for which a request to the HTTP port waits for the cluster before it gets status 503.";
+    "highwater.http.stream.heartbeat.ms", Int, Some("15000"), Valid::AtLeast(10), Low, ReadOnly, Implemented,
+        "Milliseconds between two heartbeats of an idle event stream. Keep it below the idle timeout of proxies.";
     "highwater.peer.advertised.listener", String, None, Valid::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT that other nodes are told to connect to. If it is not set, they are told the one in \
          highwater.peer.listener.";

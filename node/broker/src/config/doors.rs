@@ -4,7 +4,7 @@
 //! `config explain` and the page show it.
 
 use super::node_door::{Demand, LOGIN, NodeDoor, TLS};
-use super::{AdminListener, HttpAccess, NodeConfig};
+use super::{AdminListener, HostPort, HttpAccess, NodeConfig};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::{
     ANONYMOUS, Acls, Authorizer, ClientAuth, ListenerSettings, Operation, Resource, SecurityProtocol, Subject,
@@ -25,6 +25,8 @@ pub enum Port {
     Metrics,
     /// The schema registry.
     Schemas,
+    /// Records over HTTP.
+    Http,
 }
 
 impl fmt::Display for Port {
@@ -35,6 +37,7 @@ impl fmt::Display for Port {
             Self::Page => f.write_str("the page"),
             Self::Metrics => f.write_str("metrics and health"),
             Self::Schemas => f.write_str("the schema registry"),
+            Self::Http => f.write_str("the HTTP port"),
         }
     }
 }
@@ -83,6 +86,8 @@ pub struct Doors {
     pub page_users: Option<HttpAccess>,
     /// Who gets in at the schema registry.
     pub schemas: HttpAccess,
+    /// Who gets in at the HTTP port for records.
+    pub http: HttpAccess,
     /// Whether some client must log in, or ACLs limit what clients do.
     limits_clients: bool,
 }
@@ -91,6 +96,8 @@ pub struct Doors {
 pub const SCHEMAS_LISTENER: &str = "SCHEMAS";
 /// The same for the admin port.
 pub const ADMIN_LISTENER: &str = "ADMIN";
+/// The same for the HTTP port for records.
+pub const HTTP_LISTENER: &str = "HTTP";
 
 const EVERYTHING: &str = "everything";
 
@@ -118,14 +125,21 @@ impl Doors {
         let page_users = if listeners_that_ask > 0 { page_users(fixed, names.clone()) } else { None };
         rows.extend(admin_doors(config, page_needs_password, page_users.as_ref()));
         // A listener that asks nothing may be bound to loopback, so it is no reason to let strangers in here.
-        let schemas = HttpAccess::of(fixed, SCHEMAS_LISTENER, names, listeners_that_ask > 0);
-        rows.extend(schemas_door(config, &schemas));
+        let schemas = HttpAccess::of(fixed, SCHEMAS_LISTENER, names.clone(), listeners_that_ask > 0);
+        if let Some(at) = &config.schemas {
+            rows.push(http_door(fixed, Port::Schemas, at, &schemas, "highwater.schemas.tls"));
+        }
+        let http = HttpAccess::of(fixed, HTTP_LISTENER, names, listeners_that_ask > 0);
+        if let Some(at) = &config.http {
+            rows.push(http_door(fixed, Port::Http, at, &http, "highwater.http.tls"));
+        }
         Self {
             rows,
             nodes,
             page_needs_password,
             page_users,
             schemas,
+            http,
             limits_clients: has_acls || listeners_that_ask > 0,
         }
     }
@@ -177,7 +191,9 @@ fn how_to_close(port: &Port) -> String {
             format!("whoever reaches it may do everything: set {TLS}=required or {LOGIN}=required")
         }
         Port::Page | Port::Metrics => "set highwater.admin.password".to_owned(),
-        Port::Schemas => format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no permissions"),
+        Port::Schemas | Port::Http => {
+            format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no permissions")
+        }
     }
 }
 
@@ -201,11 +217,15 @@ fn client_door(fixed: &ConfigMap, listener: &super::Listener, proof: Option<Stri
     door_of_users(fixed, Port::Clients(listener.name.clone()), listener.bind.to_string(), has_tls, proof)
 }
 
-fn schemas_door(config: &NodeConfig, access: &HttpAccess) -> Option<DoorRow> {
-    let fixed = &config.fixed;
-    let address = config.schemas.as_ref()?.to_string();
-    let has_tls = fixed.get("highwater.schemas.tls").is_some_and(|value| value == "true");
-    let settings = ListenerSettings::fixed(fixed, SCHEMAS_LISTENER);
+fn http_door(
+    fixed: &ConfigMap,
+    port: Port,
+    at: &HostPort,
+    access: &HttpAccess,
+    tls_setting: &str,
+) -> DoorRow {
+    let has_tls = fixed.get(tls_setting).is_some_and(|value| value == "true");
+    let settings = ListenerSettings::fixed(fixed, access.port);
     let proofs = access.proofs(settings);
     let needs_certificate = has_tls && settings.client_auth() == ClientAuth::Required;
     let proof = if needs_certificate && proofs.certificate {
@@ -217,11 +237,11 @@ fn schemas_door(config: &NodeConfig, access: &HttpAccess) -> Option<DoorRow> {
     } else if has_tls {
         Some(format!("the users of the listeners, with {}", proofs.in_words()))
     } else if proofs.credentials.is_empty() {
-        Some("nobody, until highwater.schemas.tls=true lets clients show their certificates".to_owned())
+        Some(format!("nobody, until {tls_setting}=true lets clients show their certificates"))
     } else {
         Some("the users of the listeners, with a password or a token".to_owned())
     };
-    Some(door_of_users(fixed, Port::Schemas, address, has_tls, proof))
+    door_of_users(fixed, port, at.to_string(), has_tls, proof)
 }
 
 /// A door behind which each user has its own rights.

@@ -1,6 +1,6 @@
 //! Who gets in at an HTTP port: whoever shows there all that one of the client listeners requires.
 
-use super::ADMIN_LISTENER;
+use super::{ADMIN_LISTENER, HTTP_LISTENER};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::{ClientAuth, ListenerSettings};
 
@@ -54,7 +54,11 @@ impl HttpAccess {
 
     /// What messages call the port.
     pub(crate) fn title(&self) -> &'static str {
-        if self.port == ADMIN_LISTENER { "the web UI" } else { "the schema registry" }
+        match self.port {
+            ADMIN_LISTENER => "the web UI",
+            HTTP_LISTENER => "the HTTP port",
+            _ => "the schema registry",
+        }
     }
 
     /// Who gets in while the port accepts no proof at all.

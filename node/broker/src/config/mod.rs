@@ -11,6 +11,7 @@ mod explain;
 mod flags;
 mod foreign;
 mod hidden;
+mod http;
 mod http_access;
 mod images;
 mod listeners;
@@ -21,9 +22,10 @@ mod roles;
 mod security;
 mod toml_file;
 
-pub use doors::{ADMIN_LISTENER, DoorRow, Doors, Port, SCHEMAS_LISTENER};
+pub use doors::{ADMIN_LISTENER, DoorRow, Doors, HTTP_LISTENER, Port, SCHEMAS_LISTENER};
 pub use explain::{Explanation, TopicSetting, explain, group_settings, topic_settings};
 pub use highwater_host::{CLIENT_PORT, HostPort, text};
+pub use http::HttpSettings;
 pub use http_access::HttpAccess;
 pub use listeners::Listener;
 pub use loader::Loader;
@@ -43,6 +45,7 @@ use std::path::PathBuf;
 
 /// Where other nodes connect.
 const PEER_LISTENER_SETTING: &str = "highwater.peer.listener";
+const SCHEMAS_LISTENER_SETTING: &str = "highwater.schemas.listener";
 
 /// Where a value was written down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +111,8 @@ pub struct NodeConfig {
     pub admin_may_write: bool,
     /// `highwater.schemas.listener`
     pub schemas: Option<HostPort>,
+    /// `highwater.http.listener`
+    pub http: Option<HostPort>,
     /// `highwater.peer.listener`
     pub peer: HostPort,
     /// `highwater.peer.advertised.listener`
@@ -163,12 +168,9 @@ impl Loader {
         self.checked(security::check_secrets(&fixed));
         let data_dir = self.checked(data_dir(&fixed));
         let admin = self.checked(admin_listener(&fixed));
-        let mut schemas = self.checked(schemas_listener(&fixed));
-        if !roles.broker && matches!(schemas, Some(Some(_))) {
-            self.warnings
-                .push("highwater.schemas.listener has no effect: only brokers serve the registry".to_owned());
-            schemas = Some(None);
-        }
+        let schemas = self.port_of_brokers(&fixed, roles, SCHEMAS_LISTENER_SETTING, "the registry");
+        let http = self.port_of_brokers(&fixed, roles, "highwater.http.listener", "records");
+        self.errors.extend(http::wrong_origins(&fixed));
         let voters = self.checked(quorum::voters(&fixed));
         let own = voters.iter().flatten().find(|voter| Some(voter.id) == node_id);
         let peer = self.checked(peer(&fixed, &origins, own));
@@ -212,7 +214,8 @@ impl Loader {
                 .filter(|password| !password.is_empty())
                 .map(str::to_owned),
             admin_may_write: effective(&fixed, "highwater.admin.write") == Some("true"),
-            schemas: schemas.expect(all),
+            schemas,
+            http,
             peer,
             peer_advertised,
             voters: voters.expect(all),
@@ -224,6 +227,22 @@ impl Loader {
             warnings: self.warnings,
         };
         Ok(config.with_doors())
+    }
+
+    /// The address of a port that only brokers open. Controllers often share the brokers' file, so for them it is no error.
+    fn port_of_brokers(
+        &mut self,
+        fixed: &ConfigMap,
+        roles: Roles,
+        setting: &str,
+        serves: &str,
+    ) -> Option<HostPort> {
+        let address = self.checked(optional_listener(fixed, setting)).flatten()?;
+        if !roles.broker {
+            self.warnings.push(format!("{setting} has no effect: only brokers serve {serves}"));
+            return None;
+        }
+        Some(address)
     }
 
     /// Each setting for itself, with where it was written.
@@ -355,13 +374,17 @@ fn admin_listener(fixed: &ConfigMap) -> Result<AdminListener, String> {
     }
 }
 
-/// Where the schema registry is opened, if anywhere.
-pub(crate) fn schemas_listener(fixed: &ConfigMap) -> Result<Option<HostPort>, String> {
-    const SETTING: &str = "highwater.schemas.listener";
-    if fixed.get(SETTING).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
+/// Whether the settings open the schema registry's port.
+pub(crate) fn has_schemas_listener(fixed: &ConfigMap) -> bool {
+    matches!(optional_listener(fixed, SCHEMAS_LISTENER_SETTING), Ok(Some(_)))
+}
+
+/// Where a port is opened, if anywhere.
+fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, String> {
+    if fixed.get(setting).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
         return Ok(None);
     }
-    host_port(fixed, SETTING)
+    host_port(fixed, setting)
 }
 
 /// Where other nodes connect, and where they are told to: as set, else as Kafka's settings say of controllers.

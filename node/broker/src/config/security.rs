@@ -2,7 +2,7 @@
 
 use super::node_door::{self, Demand, LOGIN};
 use super::text::{self, Legacy};
-use super::{Listener, NodeConfig};
+use super::{HttpSettings, Listener, NodeConfig, Port};
 use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, first_users, is_placeholder, jaas};
@@ -80,6 +80,14 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
              {entry}=org.apache.kafka.common.security.plain.PlainLoginModule required username=\"NAME\" \
              password=\"PASSWORD\"; on all nodes"
         ));
+    }
+    let is_http_open = config.doors.row(&Port::Http).is_some_and(|door| door.is_open);
+    if is_http_open && HttpSettings::of(&config.fixed).allows_any_site() {
+        warnings.push(
+            "with * or null in highwater.http.origins and no authentication, any web page can read and write records through \
+             a browser that reaches the HTTP port: name your own sites instead"
+                .to_owned(),
+        );
     }
     for user in Authorizer::super_users(&config.fixed) {
         if !user.starts_with("User:") || user.matches("User:").count() > 1 {

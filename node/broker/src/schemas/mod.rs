@@ -15,7 +15,7 @@ mod peers;
 mod work;
 
 use crate::audit::{self, Actor};
-use crate::config::{HttpAccess, schemas_listener};
+use crate::config::{HttpAccess, has_schemas_listener};
 use crate::controller::ControllerCell;
 use crate::partition::Shell;
 use crate::registration::Membership;
@@ -146,7 +146,7 @@ impl Schemas {
         let schemas = Arc::new_cyclic(|me: &Weak<Self>| Self {
             me: me.clone(),
             clock: shell.clock.steady(),
-            is_open: matches!(schemas_listener(view.fixed()), Ok(Some(_))),
+            is_open: has_schemas_listener(view.fixed()),
             is_stopped: AtomicBool::new(false),
             calls_bytes: AtomicUsize::new(0),
             asked: Mutex::new(OpenQuestions::new(seed)),
