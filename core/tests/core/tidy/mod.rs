@@ -135,7 +135,11 @@ fn nothing_is_shared_by_the_process() {
 #[test]
 fn core_has_no_clock_thread_file_or_socket() {
     let found = offences(
-        |s| ["core/src/", "core/batch/src/", "core/protocol/src/"].iter().any(|dir| s.path.starts_with(dir)),
+        |s| {
+            ["core/src/", "core/batch/src/", "core/protocol/src/", "core/rest/src/"]
+                .iter()
+                .any(|dir| s.path.starts_with(dir))
+        },
         &[
             "std::fs",
             "std::net::Tcp",

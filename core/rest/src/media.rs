@@ -1,0 +1,111 @@
+//! Media types. In version 2 they say how keys and values are embedded in a body.
+
+use crate::{Code, Problem};
+use highwater_schema::json::shortened;
+
+/// A body of version 2 that has no records.
+pub const V2: &str = "application/vnd.kafka.v2+json";
+/// Every body of version 3.
+pub const JSON: &str = "application/json";
+/// Server-sent events.
+pub const EVENTS: &str = "text/event-stream";
+
+/// How keys and values are embedded in a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// As Base64.
+    Binary,
+    Json,
+    Avro,
+    JsonSchema,
+    Protobuf,
+}
+
+impl Format {
+    const ALL: [Self; 5] = [Self::Binary, Self::Json, Self::Avro, Self::JsonSchema, Self::Protobuf];
+
+    /// The name in a consumer's settings.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Binary => "binary",
+            Self::Json => "json",
+            Self::Avro => "avro",
+            Self::JsonSchema => "jsonschema",
+            Self::Protobuf => "protobuf",
+        }
+    }
+
+    /// The format of this name, in any case.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The type of a body with such records.
+    pub const fn media_type(self) -> &'static str {
+        match self {
+            Self::Binary => "application/vnd.kafka.binary.v2+json",
+            Self::Json => "application/vnd.kafka.json.v2+json",
+            Self::Avro => "application/vnd.kafka.avro.v2+json",
+            Self::JsonSchema => "application/vnd.kafka.jsonschema.v2+json",
+            Self::Protobuf => "application/vnd.kafka.protobuf.v2+json",
+        }
+    }
+}
+
+/// Whether a header's value is this type, with any parameters.
+fn is(value: &str, media: &str) -> bool {
+    value.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media)
+}
+
+fn format_of(content_type: &str) -> Option<Format> {
+    if is(content_type, JSON) {
+        return Some(Format::Json);
+    }
+    Format::ALL.into_iter().find(|format| is(content_type, format.media_type()))
+}
+
+fn unsupported(content_type: Option<&str>, advice: &str) -> Problem {
+    let message = match content_type {
+        Some(given) => format!("The Content-Type '{}' is not supported here. {advice}", shortened(given)),
+        None => format!("The request has no Content-Type. {advice}"),
+    };
+    Problem::new(Code::WrongMediaType, message)
+}
+
+/// The format of the records that are written. It is never guessed, since a string can be both JSON and Base64.
+pub fn format_of_records(content_type: Option<&str>) -> Result<Format, Problem> {
+    let advice = "Send Content-Type: application/json, or application/vnd.kafka.FORMAT.v2+json with json, binary, avro, \
+                  jsonschema or protobuf as FORMAT.";
+    content_type.and_then(format_of).ok_or_else(|| unsupported(content_type, advice))
+}
+
+/// Refuses a body that is declared to be something other than JSON.
+pub fn expect_json(content_type: Option<&str>) -> Result<(), Problem> {
+    if content_type.is_none_or(|given| is(given, V2) || format_of(given).is_some()) {
+        return Ok(());
+    }
+    Err(unsupported(content_type, "Send Content-Type: application/json."))
+}
+
+/// Whether an `Accept` header names this very type, with a weight above zero.
+pub fn lists(accept: &str, media: &str) -> bool {
+    let is_zero_weight = |parameter: &str| {
+        let weight = parameter.trim().strip_prefix("q=");
+        weight.is_some_and(|weight| weight.bytes().all(|digit| matches!(digit, b'0' | b'.')))
+    };
+    accept.split(',').any(|range| is(range, media) && !range.split(';').any(is_zero_weight))
+}
+
+/// Whether a client takes records of this format. One that names no format takes any.
+pub fn accepts_records(accept: Option<&str>, format: Format) -> bool {
+    let accept = accept.unwrap_or_default();
+    let fitting = [format.media_type(), V2, JSON, "application/*", "*/*"];
+    accept.trim().is_empty() || fitting.iter().any(|media| lists(accept, media))
+}
+
+/// The type under which a JSON body of the type `own` is sent. Some libraries decode only the type that they asked for.
+pub fn negotiate(accept: Option<&str>, own: &'static str) -> &'static str {
+    let Some(accept) = accept else { return own };
+    let mut offered = [own, V2, JSON].into_iter().chain(Format::ALL.map(Format::media_type));
+    offered.find(|media| lists(accept, media)).unwrap_or(own)
+}

@@ -1,0 +1,198 @@
+//! What a method and a path ask for.
+
+use crate::{Code, Problem};
+use highwater_schema::json::shortened;
+use percent_encoding::percent_decode_str;
+
+/// See the [module](self). Names are percent-decoded, and not checked further.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// `GET /`, with which tools test their connection.
+    Root,
+    Metadata(MetadataRoute),
+    Produce {
+        topic: String,
+        partition: Option<i32>,
+    },
+    ProduceV3 {
+        cluster: String,
+        topic: String,
+    },
+    Events {
+        topic: String,
+    },
+    Consumers {
+        group: String,
+        call: ConsumerRoute,
+    },
+}
+
+/// A question about the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MetadataRoute {
+    Topics,
+    Topic { topic: String },
+    Partitions { topic: String },
+    Partition { topic: String, partition: i32 },
+    Offsets { topic: String, partition: i32 },
+    Brokers,
+    Clusters,
+    Cluster { cluster: String },
+}
+
+/// A request below `/consumers/GROUP`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConsumerRoute {
+    Create,
+    Instance { name: String, action: InstanceAction },
+}
+
+/// A request to one consumer instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InstanceAction {
+    Delete,
+    Commit,
+    Committed,
+    Subscribe,
+    Subscription,
+    Unsubscribe,
+    Assign,
+    Assignment,
+    Seek,
+    SeekToBeginning,
+    SeekToEnd,
+    Records,
+}
+
+impl Route {
+    /// `path` has no query.
+    pub fn parse(method: &str, path: &str) -> Result<Self, Problem> {
+        if let Some(route) = Self::find(method, path)? {
+            return Ok(route);
+        }
+        let methods = Self::methods(path);
+        if methods.is_empty() {
+            return Err(Problem::new(
+                Code::NotFound,
+                "There is no such route. This port serves /topics, /topics/TOPIC, /topics/TOPIC/partitions, \
+                 /topics/TOPIC/events, /consumers/GROUP, /brokers, /v3/clusters and /v3/clusters/ID/topics/TOPIC/records.",
+            ));
+        }
+        Err(Problem::new(
+            Code::WrongMethod,
+            format!("This route takes {methods}, not {}.", shortened(method)),
+        ))
+    }
+
+    /// The methods that a path takes, as in the header `Allow`.
+    pub fn methods(path: &str) -> String {
+        let mut methods = vec!["GET", "HEAD", "POST", "DELETE"];
+        methods.retain(|method| matches!(Self::find(method, path), Ok(Some(_))));
+        methods.join(", ")
+    }
+
+    /// The label in metrics.
+    pub const fn label(&self) -> &'static str {
+        match self {
+            Self::Root | Self::Metadata(_) => "metadata",
+            Self::Produce { .. } | Self::ProduceV3 { .. } => "produce",
+            Self::Events { .. } => "events",
+            Self::Consumers { .. } => "consumers",
+        }
+    }
+
+    fn find(method: &str, path: &str) -> Result<Option<Self>, Problem> {
+        // Tools join a base URL and a path with one slash too many. An empty segment inside is a missing name.
+        let segments = Vec::from_iter(path.trim_matches('/').split_terminator('/'));
+        if segments.contains(&"") {
+            return Ok(None);
+        }
+        let segments = match segments.as_slice() {
+            // Confluent Cloud and Confluent Server have version 3 below /kafka.
+            ["kafka", "v3", ..] => &segments[1..],
+            all => all,
+        };
+        Ok(Some(match (method, segments) {
+            ("POST", ["topics", topic]) => Self::Produce { topic: name(topic)?, partition: None },
+            ("POST", ["topics", topic, "partitions", partition]) => {
+                Self::Produce { topic: name(topic)?, partition: Some(index(partition)?) }
+            }
+            ("POST", ["v3", "clusters", cluster, "topics", topic, "records"]) => {
+                Self::ProduceV3 { cluster: name(cluster)?, topic: name(topic)? }
+            }
+            ("POST", ["consumers", group]) => {
+                Self::Consumers { group: name(group)?, call: ConsumerRoute::Create }
+            }
+            (_, ["consumers", group, "instances", instance, rest @ ..]) => {
+                let Some(action) = InstanceAction::find(method, rest) else { return Ok(None) };
+                Self::Consumers {
+                    group: name(group)?,
+                    call: ConsumerRoute::Instance { name: name(instance)?, action },
+                }
+            }
+            ("GET" | "HEAD", []) => Self::Root,
+            ("GET" | "HEAD", ["topics", topic, "events"]) => Self::Events { topic: name(topic)? },
+            ("GET" | "HEAD", _) => return Ok(MetadataRoute::find(segments)?.map(Self::Metadata)),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl MetadataRoute {
+    fn find(segments: &[&str]) -> Result<Option<Self>, Problem> {
+        Ok(Some(match segments {
+            ["topics"] => Self::Topics,
+            ["topics", topic] => Self::Topic { topic: name(topic)? },
+            ["topics", topic, "partitions"] => Self::Partitions { topic: name(topic)? },
+            ["topics", topic, "partitions", partition] => {
+                Self::Partition { topic: name(topic)?, partition: index(partition)? }
+            }
+            ["topics", topic, "partitions", partition, "offsets"] => {
+                Self::Offsets { topic: name(topic)?, partition: index(partition)? }
+            }
+            ["brokers"] => Self::Brokers,
+            ["v3", "clusters"] => Self::Clusters,
+            ["v3", "clusters", cluster] => Self::Cluster { cluster: name(cluster)? },
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl InstanceAction {
+    /// HEAD is not among the methods: a poll would move past records that nobody has seen.
+    fn find(method: &str, segments: &[&str]) -> Option<Self> {
+        Some(match (method, segments) {
+            ("DELETE", []) => Self::Delete,
+            ("POST", ["offsets"]) => Self::Commit,
+            ("GET", ["offsets"]) => Self::Committed,
+            ("POST", ["subscription"]) => Self::Subscribe,
+            ("GET", ["subscription"]) => Self::Subscription,
+            ("DELETE", ["subscription"]) => Self::Unsubscribe,
+            ("POST", ["assignments"]) => Self::Assign,
+            ("GET", ["assignments"]) => Self::Assignment,
+            ("POST", ["positions"]) => Self::Seek,
+            ("POST", ["positions", "beginning"]) => Self::SeekToBeginning,
+            ("POST", ["positions", "end"]) => Self::SeekToEnd,
+            ("GET", ["records"]) => Self::Records,
+            _ => return None,
+        })
+    }
+}
+
+fn name(segment: &str) -> Result<String, Problem> {
+    let decoded = percent_decode_str(segment).decode_utf8().map_err(|_| {
+        Problem::new(
+            Code::BadRequest,
+            format!("'{}' in the path must be percent-encoded UTF-8.", shortened(segment)),
+        )
+    })?;
+    Ok(decoded.into_owned())
+}
+
+fn index(segment: &str) -> Result<i32, Problem> {
+    segment.parse().ok().filter(|index| *index >= 0).ok_or_else(|| {
+        let message =
+            format!("There is no partition '{}': partitions are numbered from 0.", shortened(segment));
+        Problem::new(Code::PartitionNotFound, message)
+    })
+}
