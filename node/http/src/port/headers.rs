@@ -1,0 +1,82 @@
+//! What the headers of a request say about who asks.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_broker::security::HttpCredentials;
+use highwater_registry::{Code, Problem};
+use hyper::header::HeaderMap;
+use std::net::IpAddr;
+
+/// The `WWW-Authenticate` that asks for a password. Java's clients send none without it.
+pub(crate) const BASIC_CHALLENGE: &str = "Basic realm=\"Highwater\", charset=\"UTF-8\"";
+
+/// A header that is no UTF-8 reads as a replacement character: to take it as absent would select a default.
+pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
+}
+
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    text(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+}
+
+/// Whether DNS rebinding may have made a port on loopback part of a page's own site. Clients other than browsers may use any
+/// name, such as that of a container's host.
+pub(crate) fn may_be_rebound(headers: &HeaderMap) -> bool {
+    is_browser(headers) && !names_this_machine(text(headers, "host").unwrap_or_default())
+}
+
+/// Whether a `Host` is one that nobody else can give to this machine.
+fn names_this_machine(host: &str) -> bool {
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.split(':').next().unwrap_or_default(),
+    };
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    name == "localhost" || name.ends_with(".localhost") || name.parse::<IpAddr>().is_ok()
+}
+
+pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, Problem> {
+    let Some(header) = headers.get("authorization") else { return Ok(None) };
+    let read = || {
+        let (scheme, value) = header.to_str().ok()?.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(HttpCredentials::Bearer(value.trim().to_owned()));
+        }
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+        // Some clients use the alphabet for URLs.
+        let bytes = BASE64_STANDARD.decode(value.trim().replace('-', "+").replace('_', "/")).ok()?;
+        // Others write Latin-1, as HTTP once said.
+        let pair = String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
+        let (user, password) = pair.split_once(':')?;
+        Some(HttpCredentials::Basic(user.to_owned(), password.to_owned()))
+    };
+    let unreadable =
+        || Problem::new(Code::Unauthenticated, "The header Authorization is neither Basic nor Bearer.");
+    read().map(Some).ok_or_else(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn passwords_come_in_several_spellings() {
+        let password = |value| match credentials(&headers(&[("authorization", value)])) {
+            Ok(Some(HttpCredentials::Basic(user, password))) => Some(format!("{user} {password}")),
+            _ => None,
+        };
+        assert_eq!(password("Basic bWU6czrDqQ=="), Some("me s:\u{e9}".to_owned()));
+        assert_eq!(password("basic bWU6czrp"), Some("me s:\u{e9}".to_owned()), "Latin-1");
+        assert_eq!(password("Basic bWU6Pz8_"), Some("me ???".to_owned()));
+        assert_eq!(
+            ["Basic ?", "Basic bWU=", "Digest bWU6cw==", "Basic"].map(password),
+            [None, None, None, None]
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! An HTTP/1 server in front of a [`Service`]. It knows connections, and no routes.
+//!
+//! Sockets and services are boxed, so that hyper is compiled once, and in this optimised crate.
+
+pub(crate) mod body;
+mod connection;
+pub(crate) mod headers;
+mod relay;
+mod visit;
+mod wire;
+
+pub(crate) use visit::Visit;
+
+use body::Content;
+use highwater_broker::config::HttpAccess;
+use highwater_broker::security::HttpClient;
+use highwater_core::sync::Mutex;
+use highwater_net_tcp::{AcceptTrouble, Listen, Lobby, Seat, Stream, contained};
+use hyper::body::Incoming;
+use std::fmt;
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a handshake of TLS may take.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Who gets in.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// What clients must show.
+    pub access: HttpAccess,
+    /// Whether the port is bound to loopback, so that no other name can honestly lead to it.
+    pub is_local: bool,
+}
+
+/// What answers at a port.
+pub(crate) trait Service: Send + Sync {
+    fn port(&self) -> &Port;
+
+    /// The future is dropped if the client hangs up.
+    fn exchange(
+        self: Arc<Self>,
+        visit: Arc<Visit>,
+        request: hyper::Request<Incoming>,
+    ) -> Boxed<'static, hyper::Response<Content>>;
+
+    /// Decides about a new connection. One that is refused is closed after the time in the error.
+    fn admit(&self, _host: IpAddr) -> Result<(), Duration> {
+        Ok(())
+    }
+
+    /// The gauge of open connections, if the service has one.
+    fn connections(&self) -> Option<&AtomicU64> {
+        None
+    }
+}
+
+/// A connection after its handshake.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
+
+/// What the connections of one port share.
+pub(crate) struct Port {
+    /// What the log calls it.
+    title: &'static str,
+    /// How long a client may take no byte of a response, which holds memory meanwhile.
+    stall_max: Duration,
+    /// The connections that cannot be evicted.
+    settled: AtomicUsize,
+    /// Each connection holds a receiver.
+    is_stopping: watch::Sender<bool>,
+    handshakes: Mutex<AcceptTrouble>,
+}
+
+impl Port {
+    pub(crate) fn new(title: &'static str, stall_max: Duration) -> Self {
+        Self {
+            title,
+            stall_max,
+            settled: AtomicUsize::new(0),
+            is_stopping: watch::Sender::new(false),
+            handshakes: Mutex::default(),
+        }
+    }
+
+    /// How many authenticated requests are under way, including streams.
+    pub(crate) fn requests_open(&self) -> usize {
+        self.settled.load(Relaxed)
+    }
+
+    /// Closes the listener, idle connections and endless responses. Other requests get their responses.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.is_stopping.borrow()
+    }
+
+    /// Waits for [`Self::stop`].
+    pub(crate) async fn stopping(&self) {
+        // It cannot fail, since this port has the sender.
+        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    /// Waits until all connections have ended.
+    pub(crate) async fn drained(&self) {
+        self.is_stopping.closed().await;
+    }
+
+    fn tell_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
+        if let Some(before) = self.handshakes.lock().arises(Instant::now()) {
+            tracing::warn!(before, "a handshake of TLS from {host} has failed at {}: {error}", self.title);
+        }
+    }
+}
+
+/// Accepts connections until the port stops. Beyond `connections_max`, a new one replaces one that is idle or has not
+/// authenticated. If there is none, clients wait in the listener's backlog.
+pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, connections_max: usize) {
+    let lobby = Lobby::new(service.port().title, connections_max);
+    let mut failures = AcceptTrouble::default();
+    let accepting = async {
+        loop {
+            let (stream, peer, seat) = lobby.accept(&mut listener, &mut failures).await;
+            spawn(service.clone(), Box::new(stream), peer.ip().to_canonical(), seat);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = service.port().stopping() => {}
+        () = accepting => {}
+    }
+}
+
+fn spawn(service: Arc<dyn Service>, stream: Box<dyn Stream>, host: IpAddr, seat: Seat) {
+    let seat = Arc::new(seat);
+    let meeting = Box::pin(meet(service, stream, host, seat.clone()));
+    tokio::spawn(async move { seat.attend(meeting).await });
+}
+
+async fn meet(service: Arc<dyn Service>, mut stream: Box<dyn Stream>, host: IpAddr, seat: Arc<Seat>) {
+    if let Err(pause) = service.admit(host) {
+        return sleep(pause).await;
+    }
+    match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
+        Ok(Ok(certified)) => {
+            attend(service, Box::new(stream), HttpClient { host, certified }, Some(seat)).await
+        }
+        Ok(Err(error)) => service.port().tell_failed_handshake(host, &error),
+        Err(error) => service.port().tell_failed_handshake(host, &error),
+    }
+}
+
+/// Serves one connection to its end.
+pub(crate) fn attend(
+    service: Arc<dyn Service>,
+    socket: Box<dyn Socket>,
+    client: HttpClient,
+    seat: Option<Arc<Seat>>,
+) -> Boxed<'static, ()> {
+    let visit = Visit::begin(service, client, seat);
+    Box::pin(contained("an HTTP connection", connection::converse(visit, socket)))
+}
