@@ -1,0 +1,183 @@
+//! One request: the checks that all routes share, its handler, and the headers of its response.
+
+use super::request_body::{Sender, Unread};
+use super::{
+    Call, Gateway, RequestBody, Response, caller, events, instances, node_stops, origins, topics, write,
+};
+use crate::port::body::{self, Content};
+use crate::port::headers::{BASIC_CHALLENGE, credentials, text};
+use crate::port::{Boxed, Port, Service, Visit};
+use highwater_rest::{Code, Problem, Query, Route, media};
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+impl Service for Gateway {
+    fn port(&self) -> &Port {
+        &self.port
+    }
+
+    fn exchange(
+        self: Arc<Self>,
+        visit: Arc<Visit>,
+        request: hyper::Request<Incoming>,
+    ) -> Boxed<'static, hyper::Response<Content>> {
+        let (head, body) = request.into_parts();
+        Box::pin(exchange(self, visit, Arc::new(head), body))
+    }
+
+    fn admit(&self, host: IpAddr) -> Result<(), Duration> {
+        self.node.throttles().admit_connection(host)
+    }
+
+    fn connections(&self) -> Option<&AtomicU64> {
+        Some(&self.counters.connections)
+    }
+}
+
+async fn exchange(
+    gateway: Arc<Gateway>,
+    visit: Arc<Visit>,
+    head: Arc<Parts>,
+    body: Incoming,
+) -> hyper::Response<Content> {
+    let route = Route::parse(head.method.as_str(), head.uri.path());
+    let label = route.as_ref().map_or("other", Route::label);
+    let is_stream = matches!(route, Ok(Route::Events { .. }));
+    let (unread, mut rest) = Unread::new(body);
+    let outcome = answer(&gateway, visit, &head, route, unread).await;
+    gateway.counters.count_response(
+        label,
+        outcome.as_ref().map_or_else(|problem| problem.status, |response| response.status),
+    );
+    let response = match outcome {
+        Ok(response) => response,
+        // EventSource gives up for good after any status but 200, and reconnects after a stream that ends.
+        Err(problem) if is_stream && problem.is_retriable() && is_reconnecting(&head) => {
+            Response::json(media::EVENTS, highwater_rest::events::retry_later(&problem))
+        }
+        Err(problem) => problem.into(),
+    };
+    let mut http = with_headers(response, &head);
+    origins::grant(&gateway.settings, &head, http.headers_mut());
+    if let Ok(mut rest) = rest.try_recv()
+        && !body::discard(&mut rest, head.headers.contains_key(header::EXPECT)).await
+    {
+        http.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    http
+}
+
+/// The login comes before the body, so that a stranger holds no memory.
+async fn answer(
+    gateway: &Arc<Gateway>,
+    visit: Arc<Visit>,
+    head: &Arc<Parts>,
+    route: Result<Route, Problem>,
+    body: Unread,
+) -> Result<Response, Problem> {
+    origins::check(&gateway.settings, &head.headers, gateway.is_local)?;
+    // A preflight has no credentials. It passes for any path, so that the page can read the refusal of a wrong one.
+    if head.method == Method::OPTIONS {
+        return Ok(Response::no_content());
+    }
+    let route = route?;
+    let query = Query::parse(head.uri.query().unwrap_or_default());
+    // Where nobody logs in, credentials that are meant for a proxy on the way do no harm.
+    let credentials = if gateway.access.needs_login { credentials(&head.headers)? } else { None };
+    let caller = caller::identify(gateway, &visit.client, credentials, &route, &query).await?;
+    check_room(gateway)?;
+    visit.settle();
+    let body = RequestBody::new(
+        Sender { gateway: gateway.clone(), visit, caller: caller.clone() },
+        &head.headers,
+        body,
+    )?;
+    let call = Call { caller: caller.clone(), query, body, head: head.clone(), has_tls: gateway.has_tls };
+    caller.metered(dispatch(gateway, call, route).as_mut()).await
+}
+
+/// Keeps a few connections free, on which newcomers hear a refusal. Otherwise they would wait in the listener's backlog.
+fn check_room(gateway: &Gateway) -> Result<(), Problem> {
+    if gateway.is_stopping() {
+        return Err(node_stops());
+    }
+    let requests_max = (gateway.connections_max - gateway.connections_max.div_ceil(32)).max(1);
+    if gateway.port.requests_open() >= requests_max {
+        let message = format!(
+            "This node has {requests_max} requests and streams under way. Try again later or at another node, or raise its \
+             limit of open files (ulimit -n)."
+        );
+        return Err(Problem::new(Code::Unavailable, message));
+    }
+    Ok(())
+}
+
+fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Result<Response, Problem>> {
+    match route {
+        Route::Root => Box::pin(async { Ok(Response::json(media::V2, "{}")) }),
+        Route::Metadata(route) => Box::pin(topics::answer(gateway, call, route)),
+        Route::Produce { topic, partition } => Box::pin(write::v2(gateway, call, topic, partition)),
+        Route::ProduceV3 { cluster, topic } => Box::pin(write::v3(gateway, call, cluster, topic)),
+        Route::Events { topic } => Box::pin(events::open(gateway, call, topic)),
+        Route::Consumers { group, call: route } => Box::pin(instances::answer(gateway, call, group, route)),
+    }
+}
+
+/// Whether an `EventSource` resumes its stream.
+fn is_reconnecting(request: &Parts) -> bool {
+    let takes_events =
+        text(&request.headers, "accept").is_some_and(|accept| media::lists(accept, media::EVENTS));
+    takes_events && request.headers.contains_key("last-event-id")
+}
+
+fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content> {
+    let value = HeaderValue::from_static;
+    let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let is_whole = matches!(response.content, Content::Whole(_));
+    let mut http = hyper::Response::new(response.content);
+    *http.status_mut() = status;
+    let headers = http.headers_mut();
+    if response.media == media::EVENTS {
+        // Without the character set, Python's requests decodes text as Latin-1.
+        headers.insert(header::CONTENT_TYPE, value("text/event-stream; charset=utf-8"));
+        headers.insert(header::CONNECTION, value("close"));
+    } else if status != StatusCode::NO_CONTENT {
+        headers.insert(
+            header::CONTENT_TYPE,
+            value(media::negotiate(text(&request.headers, "accept"), response.media)),
+        );
+    }
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, value("nosniff"));
+    if !is_whole {
+        // Proxies must neither buffer nor compress a stream.
+        headers.insert(header::CACHE_CONTROL, value("no-store, no-transform"));
+        headers.insert("x-accel-buffering", value("no"));
+    } else if request.method != Method::POST {
+        headers.insert(header::CACHE_CONTROL, value("no-store"));
+    }
+    if status == StatusCode::METHOD_NOT_ALLOWED || request.method == Method::OPTIONS {
+        headers
+            .insert(header::ALLOW, Route::methods(request.uri.path()).try_into().expect("methods are ASCII"));
+    }
+    if status == StatusCode::UNAUTHORIZED {
+        // For Basic a browser would open its dialog, and send that password with later requests by itself.
+        let is_page =
+            ["origin", "referer", "sec-fetch-site"].iter().any(|name| request.headers.contains_key(*name));
+        headers.insert(
+            header::WWW_AUTHENTICATE,
+            value(if is_page { "Bearer realm=\"Highwater\"" } else { BASIC_CHALLENGE }),
+        );
+    }
+    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        let pause = response.retry_after.unwrap_or_default();
+        let seconds = pause.as_secs().saturating_add((pause.subsec_nanos() > 0).into());
+        headers.insert(header::RETRY_AFTER, seconds.max(1).into());
+    }
+    http
+}

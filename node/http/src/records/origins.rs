@@ -1,0 +1,78 @@
+//! Which web pages may use the port, and the CORS headers that tell their browsers.
+//!
+//! Any page can make a browser send requests to any address. CORS only hides the responses, so a page of another origin is refused
+//! before its request has an effect. `Access-Control-Allow-Credentials` is never sent: a page must bring its own token.
+
+use crate::port::headers::{is_browser, may_be_rebound, text};
+use highwater_broker::config::HttpSettings;
+use highwater_rest::{Code, Problem};
+use highwater_schema::json::shortened;
+use hyper::Method;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::http::request::Parts;
+
+/// Refuses a request of a page whose origin is not named. `is_local` says that the port is bound to loopback.
+pub(super) fn check(settings: &HttpSettings, headers: &HeaderMap, is_local: bool) -> Result<(), Problem> {
+    let require = |origin: &str| {
+        if settings.allows_origin(origin) {
+            return Ok(());
+        }
+        let message = format!(
+            "Web pages of the origin '{}' may not use this port. Add it to the node's setting highwater.http.origins.",
+            shortened(origin)
+        );
+        Err(Problem::new(Code::Forbidden, message))
+    };
+    if let Some(origin) = text(headers, "origin") {
+        return require(origin);
+    }
+    // Browsers send no Origin with a link, an image, or a GET within one origin, as behind a site's own proxy.
+    // They send Sec-Fetch-Site only over HTTPS and to localhost.
+    if is_browser(headers)
+        && let Some(referrer) = text(headers, "referer")
+    {
+        return require(origin_of(referrer));
+    }
+    let require_host = || {
+        let host = text(headers, "host").unwrap_or_default();
+        require(&format!("https://{host}")).or_else(|_| require(&format!("http://{host}")))
+    };
+    match text(headers, "sec-fetch-site") {
+        Some("same-origin") => require_host(),
+        // A program, or an address that somebody has typed.
+        None | Some("none") if is_local && may_be_rebound(headers) => require_host(),
+        None | Some("none") => Ok(()),
+        Some(_) => Err(Problem::new(
+            Code::Forbidden,
+            "This request of a web page names no origin. Use fetch or EventSource, from an origin in highwater.http.origins.",
+        )),
+    }
+}
+
+/// A URL up to its path.
+fn origin_of(url: &str) -> &str {
+    url.match_indices('/').nth(2).map_or(url, |(path_at, _)| &url[..path_at])
+}
+
+/// Lets a page of a named origin read the response, which may be a refusal.
+pub(super) fn grant(settings: &HttpSettings, request: &Parts, response: &mut HeaderMap) {
+    if !text(&request.headers, "origin").is_some_and(|origin| settings.allows_origin(origin)) {
+        return;
+    }
+    let value = HeaderValue::from_static;
+    response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, request.headers[header::ORIGIN].clone());
+    response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, value("Retry-After"));
+    response.insert(header::VARY, value("Origin"));
+    if request.method != Method::OPTIONS {
+        return;
+    }
+    response.insert(header::ACCESS_CONTROL_ALLOW_METHODS, value("GET, HEAD, POST, DELETE"));
+    // Chromium's maximum. A cached preflight grants nothing, since each request is checked again.
+    response.insert(header::ACCESS_CONTROL_MAX_AGE, value("7200"));
+    if let Some(wanted) = request.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        response.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+    }
+    if request.headers.contains_key("access-control-request-private-network") {
+        response.insert("access-control-allow-private-network", value("true"));
+    }
+}
