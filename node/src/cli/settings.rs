@@ -52,6 +52,9 @@ pub(crate) struct SettingsArgs {
     /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) schemas: Option<String>,
+    /// Serve records over HTTP here, such as at 127.0.0.1:8082 [default: nowhere]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) http: Option<String>,
     /// The id of this node [default: the id in its data directory, or 1]
     #[arg(long, value_name = "N")]
     pub(crate) node_id: Option<i32>,
@@ -100,6 +103,9 @@ fn collect(args: &SettingsArgs) -> Result<Loader, CliError> {
     }
     if let Some(address) = &args.schemas {
         loader = loader.flag("--schemas", "highwater.schemas.listener", address);
+    }
+    if let Some(address) = &args.http {
+        loader = loader.flag("--http", "highwater.http.listener", address);
     }
     if let Some(address) = &args.peer_listen {
         loader = loader.flag("--peer-listen", "highwater.peer.listener", address);

@@ -6,6 +6,7 @@ mod cluster;
 mod deploy;
 mod docs;
 mod drills;
+mod http;
 mod input;
 mod mirror;
 mod page;

@@ -6,7 +6,9 @@
 mod advice;
 mod ends;
 mod ephemeral;
+mod http;
 mod log_output;
+mod open_files;
 mod orphans;
 mod panics;
 mod ports;
@@ -22,7 +24,7 @@ use advice::NoStart;
 use clap::{Args, ValueEnum};
 pub(super) use ends::Ends;
 pub(super) use ephemeral::EphemeralDir;
-use highwater_broker::config::{HostPort, NodeConfig};
+use highwater_broker::config::{HostPort, NodeConfig, Port};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
 use highwater_broker::runtime::os;
@@ -34,8 +36,10 @@ use highwater_platform::{Keys, PeerListener, SledMeta, serve_visitors, start_bro
 use highwater_registry_client::import::open_registry;
 use highwater_report::CliError;
 use highwater_report::random::random;
+use http::RecordsPort;
 use log_output::start_log;
-use ports::{AdminPort, ClientPorts, PeerPort, SchemasPort};
+use open_files::OpenFiles;
+use ports::{AdminPort, ClientPorts, HttpListener, PeerPort};
 pub(super) use ports::{PAGE_PORTS_BEHIND, usual_port};
 use ready::Addresses;
 use std::path::{Path, PathBuf};
@@ -43,7 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::StoreCheck;
 use systemd::Systemd;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Runtime};
 
 /// How long tasks that are cancelled may take to notice.
 const TASKS_END_MAX: Duration = Duration::from_secs(2);
@@ -69,6 +73,8 @@ pub enum LogFormat {
       takes Kafka's own file, with one setting changed
   highwater serve --schemas 127.0.0.1:8081
       also serves a schema registry with Confluent's REST API
+  highwater serve --http 127.0.0.1:8082
+      also serves records over HTTP, as Confluent's REST Proxy does, and streams them to browsers
 
 A flag or --set is stronger than a variable, and a variable is stronger than the file. Variables are \
 HIGHWATER_LOG_RETENTION_MS for log.retention.ms, or KAFKA_LOG_RETENTION_MS as for images of Kafka.
@@ -93,6 +99,9 @@ pub struct ServeArgs {
     /// Where `highwater dev` wants the schema registry, if its port is 0 and this one is free
     #[arg(long, hide = true)]
     schemas_port: Option<u16>,
+    /// The same for the HTTP port for records
+    #[arg(long, hide = true)]
+    http_port: Option<u16>,
     /// The process that started this one, and whose end ends it
     #[arg(long, hide = true)]
     parent: Option<u32>,
@@ -128,23 +137,8 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
         tracing::warn!("{warning}");
     }
     let time_slice = time_slice(&config);
-    let runtime = |name: &str, workers: Option<usize>| {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        if let Some(workers) = workers {
-            builder.worker_threads(workers);
-        }
-        if let Some(slice) = time_slice {
-            builder.on_thread_start(move || {
-                if let Err(error) = os::ask_for_time_slice(slice) {
-                    tracing::debug!(%error, "the kernel refuses highwater.time.slice.us");
-                }
-            });
-        }
-        let built = builder.enable_all().thread_name(name).build();
-        built.map_err(|error| CliError::new(format!("threads cannot be started: {error}")))
-    };
-    let control = runtime("hw-control", Some(1))?;
-    let io = runtime("hw-io", None)?;
+    let control = runtime("hw-control", Some(1), time_slice)?;
+    let io = runtime("hw-io", None, time_slice)?;
     // Heard from here on: a signal that comes while logs are opened ends the broker as cleanly as a later one.
     let ends = {
         let _inside = io.enter();
@@ -159,6 +153,22 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     io.shutdown_timeout(TASKS_END_MAX);
     control.shutdown_timeout(TASKS_END_MAX);
     ended
+}
+
+fn runtime(name: &str, workers: Option<usize>, time_slice: Option<Duration>) -> Result<Runtime, CliError> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(workers) = workers {
+        builder.worker_threads(workers);
+    }
+    if let Some(slice) = time_slice {
+        builder.on_thread_start(move || {
+            if let Err(error) = os::ask_for_time_slice(slice) {
+                tracing::debug!(%error, "the kernel refuses highwater.time.slice.us");
+            }
+        });
+    }
+    let built = builder.enable_all().thread_name(name).build();
+    built.map_err(|error| CliError::new(format!("threads cannot be started: {error}")))
 }
 
 /// The time slice that the threads for requests ask for, if any.
@@ -205,7 +215,7 @@ async fn serve(
     mut ends: Ends,
     log: &LogOutput,
 ) -> Result<(), CliError> {
-    let open_files = OpenFiles::take()?;
+    let open_files = OpenFiles::take(config)?;
     let systemd = Systemd::from_environment();
     control.spawn(systemd.clone().ask_for_patience());
     tokio::spawn(orphans::bury());
@@ -217,15 +227,20 @@ async fn serve(
         PeerListener::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
     let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys, open_files.admin).await?;
-    let schemas = SchemasPort::open(config, args.schemas_port).await?;
-    let schemas_at = schemas.as_ref().map(|port| port.address);
-    let schemas_connections = if schemas.is_some() { open_files.of_schemas() } else { 0 };
+    let schemas = HttpListener::of_schemas(config, args.schemas_port).await?;
+    let records = RecordsPort::bind(config, args.http_port).await?;
+    let optional_ports = [
+        (Port::Page, admin.page),
+        (Port::Metrics, admin.page),
+        (Port::Schemas, schemas.as_ref().map(|port| port.address)),
+        (Port::Http, records.as_ref().map(|port| port.address)),
+    ];
     let (open_peers, visitors) = door.open(open_files.peer_callers, open_files.peer_links);
     let setup = NodeSetup {
         endpoints: clients.endpoints.clone(),
         peer_address: Some(peers.advertised.clone()),
         open_files_max: open_files.logs,
-        connections_max: (open_files.clients - schemas_connections).max(1),
+        connections_max: open_files.clients,
         ..node_setup(args, config, data_dir)?
     };
     let platform = Platform {
@@ -245,21 +260,21 @@ async fn serve(
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
     clients.serve(&mut broker, &keys);
     serve_visitors(&mut broker, visitors);
+    let records = records
+        .map(|port| {
+            RecordsPort::serve(port, config, broker.node(), &keys, door.local_addr(), open_files.http)
+        })
+        .transpose()?;
     let addresses = Addresses {
         clients: clients.bound,
         peer: door.local_addr(),
         admin: admin.address,
         told: clients.endpoints,
-        schemas: schemas.map(|port| port.serve(config, broker.node(), &keys, schemas_connections)),
+        schemas: schemas.map(|port| port.serve_schemas(config, broker.node(), &keys, open_files.schemas)),
+        http: records.as_ref().map(|port| port.url.clone()),
         page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
-    admin.pages.show_doors(ports::log_doors(
-        config,
-        &addresses.clients,
-        addresses.peer,
-        admin.page,
-        schemas_at,
-    ));
+    admin.pages.show_doors(ports::log_doors(config, &addresses.clients, addresses.peer, &optional_ports));
     admin.pages.running(broker.node(), broker.server(), door.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;
@@ -280,6 +295,9 @@ async fn serve(
     admin.pages.stopping();
     systemd.stopping();
     tracing::info!("stopping: {}", ended?);
+    if let Some(records) = records {
+        records.stop().await;
+    }
     broker.shutdown().await.map_err(|error| {
         CliError::new(format!("not everything was closed in order, the next start recovers: {error}"))
     })
@@ -315,71 +333,4 @@ fn open_meta_store(data_dir: &Path) -> Result<Arc<dyn MetaStore>, MetaStoreError
         tracing::warn!(why, "the checkpoints were unreadable and are begun anew; logs are read in full once");
     }
     Ok(Arc::new(store))
-}
-
-/// How the files that the process may have open are shared out. A log that finds none left would be given up for lost, so
-/// clients wait instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct OpenFiles {
-    logs: usize,
-    /// Connections of the admin port.
-    admin: usize,
-    /// Connections to the peer listener that are on their way in, and those that it has accepted as nodes.
-    peer_callers: usize,
-    peer_links: usize,
-    clients: usize,
-}
-
-impl OpenFiles {
-    /// Below so many it is worth a word.
-    const FEW: u64 = 1024;
-
-    fn share(limit: u64) -> Self {
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        // The store, listeners, other nodes, files that are written anew.
-        let others = (limit / 8).clamp(48, 1024);
-        let logs = (limit / 2).min(limit.saturating_sub(others + 8)).clamp(8, 16_384);
-        let peer_links = (limit / 16).clamp(24, 2048);
-        // The share of the others has room for the links of a usual cluster.
-        let more_links = peer_links.saturating_sub(others / 2);
-        let connections = limit.saturating_sub(logs + others + more_links);
-        let admin = (connections / 16).clamp(2, 1024);
-        let peer_callers = (connections / 8).clamp(6, 768);
-        let clients = connections.saturating_sub(admin + peer_callers).max(1);
-        Self { logs, admin, peer_callers, peer_links, clients }
-    }
-
-    /// The part of the clients' share that the schema registry gets, if it is open.
-    fn of_schemas(self) -> usize {
-        (self.clients / 4).clamp(1, 16_384)
-    }
-
-    /// Takes as many as there are to have.
-    fn take() -> Result<Self, CliError> {
-        let limit = highwater_broker::runtime::os::raise_open_files_limit()
-            .map_err(|error| CliError::new(format!("the limit of open files cannot be read: {error}")))?;
-        let share = Self::share(limit);
-        if limit < Self::FEW {
-            tracing::warn!(
-                "this process may open only {limit} files, so that {} clients can connect: raise the limit (ulimit -n, \
-                 LimitNOFILE= of a service, --ulimit nofile= of a container)",
-                share.clients
-            );
-        }
-        Ok(share)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logs_and_clients_share_the_files_that_there_are() {
-        let shares = [64, 128, 256, 1024, 1 << 20].map(OpenFiles::share);
-        let shares = shares.map(|share| (share.logs, share.admin, share.peer_callers, share.clients));
-        let few = [(8, 2, 6, 1), (64, 2, 6, 8), (128, 5, 10, 65)];
-        assert_eq!(shares[..3], few);
-        assert_eq!(shares[3..], [(512, 24, 48, 312), (16_384, 1024, 768, 1_027_840)]);
-    }
 }

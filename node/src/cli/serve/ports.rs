@@ -6,7 +6,9 @@ use super::advice::NoPort;
 use super::log_output::LogOutput;
 use highwater_admin::{Admin, PageSettings};
 use highwater_broker::broker::Broker;
-use highwater_broker::config::{AdminListener, CLIENT_PORT, Doors, HostPort, Listener, NodeConfig, Port};
+use highwater_broker::config::{
+    AdminListener, CLIENT_PORT, Doors, HostPort, HttpAccess, Listener, NodeConfig, Port,
+};
 use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
@@ -163,45 +165,61 @@ async fn bind_admin(
     }
 }
 
-/// The schema registry's port. Clients that come before the node runs wait in its backlog.
-pub(super) struct SchemasPort {
-    listener: TcpListen,
+/// The socket of the schema registry, or of the port for records. Clients that come before the node runs wait in its backlog.
+pub(super) struct HttpListener {
+    pub(super) listener: TcpListen,
     pub(super) address: SocketAddr,
 }
 
-impl SchemasPort {
+impl HttpListener {
     /// `wish` is a port that is taken, if it is free, in the place of any free one.
-    pub(super) async fn open(config: &NodeConfig, wish: Option<u16>) -> Result<Option<Self>, CliError> {
-        let Some(at) = &config.schemas else { return Ok(None) };
-        let failed =
-            |error| CliError::new(format!("the schema registry cannot be served on {at}: {}", NoPort(error)));
+    pub(super) async fn open(
+        what: &str,
+        at: Option<&HostPort>,
+        wish: Option<u16>,
+        options: SocketOptions,
+    ) -> Result<Option<Self>, CliError> {
+        let Some(at) = at else { return Ok(None) };
+        let failed = |error| CliError::new(format!("{what} cannot be served on {at}: {}", NoPort(error)));
         let wished = match wish {
-            Some(port) if at.port == 0 => {
-                listen(&HostPort { port, ..at.clone() }, SocketOptions::default()).await.ok()
-            }
+            Some(port) if at.port == 0 => listen(&HostPort { port, ..at.clone() }, options).await.ok(),
             _ => None,
         };
         let listener = match wished {
             Some(listener) => listener,
-            None => listen(at, SocketOptions::default()).await.map_err(failed)?,
+            None => listen(at, options).await.map_err(failed)?,
         };
         let address = listener.local_addr().map_err(failed)?;
         Ok(Some(Self { listener, address }))
     }
 
-    /// Lets clients in, and returns the registry's URL.
-    pub(super) fn serve(
+    /// Binds the schema registry's port, if the settings name one.
+    pub(super) async fn of_schemas(config: &NodeConfig, wish: Option<u16>) -> Result<Option<Self>, CliError> {
+        Self::open("the schema registry", config.schemas.as_ref(), wish, SocketOptions::default()).await
+    }
+
+    pub(super) fn entry(&self, access: &HttpAccess) -> Entry {
+        Entry { access: access.clone(), is_local: self.address.ip().is_loopback() }
+    }
+
+    pub(super) fn url(&self, has_tls: bool) -> String {
+        format!("{}://{}", if has_tls { "https" } else { "http" }, self.address)
+    }
+
+    /// Lets the schema registry's clients in, and returns its URL.
+    pub(super) fn serve_schemas(
         self,
         config: &NodeConfig,
         node: &Node,
         keys: &Keys,
         connections_max: usize,
     ) -> String {
-        let entry = Entry { access: config.doors.schemas.clone(), is_local: self.address.ip().is_loopback() };
+        let entry = self.entry(&config.doors.schemas);
+        let url = self.url(keys.schemas.is_some());
         let (schemas, runtime) = (Arc::downgrade(node.schemas()), Handle::current());
         let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), entry);
         tokio::spawn(port.serve(TlsListen(self.listener, keys.schemas.clone()), connections_max));
-        format!("{}://{}", if keys.schemas.is_some() { "https" } else { "http" }, self.address)
+        url
     }
 }
 
@@ -210,20 +228,17 @@ pub(super) fn log_doors(
     config: &NodeConfig,
     clients: &[(String, SocketAddr)],
     peer: SocketAddr,
-    page: Option<SocketAddr>,
-    schemas: Option<SocketAddr>,
+    optional: &[(Port, Option<SocketAddr>)],
 ) -> Doors {
     let mut doors = config.doors.clone();
     for (name, address) in clients {
         doors.bound(&Port::Clients(name.clone()), address);
     }
     doors.bound(&Port::Nodes, peer);
-    if let Some(address) = page {
-        doors.bound(&Port::Page, address);
-        doors.bound(&Port::Metrics, address);
-    }
-    if let Some(address) = schemas {
-        doors.bound(&Port::Schemas, address);
+    for (port, address) in optional {
+        if let Some(address) = address {
+            doors.bound(port, address);
+        }
     }
     for door in &doors.rows {
         tracing::info!("port: {door}");

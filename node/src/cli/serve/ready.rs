@@ -110,6 +110,8 @@ pub(super) struct Addresses {
     pub(super) page: Option<String>,
     /// The URL of the schema registry.
     pub(super) schemas: Option<String>,
+    /// The URL of the HTTP port for records.
+    pub(super) http: Option<String>,
 }
 
 /// Prints the line that scripts wait for.
@@ -151,6 +153,9 @@ impl Addresses {
         if let Some(schemas) = &self.schemas {
             add("schemas", schemas);
         }
+        if let Some(http) = &self.http {
+            add("http", http);
+        }
         line
     }
 }
@@ -177,12 +182,13 @@ mod tests {
             told: vec![told("PLAINTEXT", "fd00::7", 9092), told("OUTSIDE", "broker.example", 443)],
             page: Some("http://127.0.0.1:9644/".to_owned()),
             schemas: Some("http://127.0.0.1:8081".to_owned()),
+            http: Some("http://127.0.0.1:8082".to_owned()),
         };
         assert_eq!(
             addresses.line(3, "id"),
             "ready listen=[::]:9092 listen.OUTSIDE=10.0.0.7:9192 peer=127.0.0.1:40000 admin=127.0.0.1:9644 node_id=3 \
              cluster_id=id advertised=[fd00::7]:9092 advertised.OUTSIDE=broker.example:443 page=http://127.0.0.1:9644/ \
-             schemas=http://127.0.0.1:8081"
+             schemas=http://127.0.0.1:8081 http=http://127.0.0.1:8082"
         );
     }
 }

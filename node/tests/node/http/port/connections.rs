@@ -1,0 +1,118 @@
+//! A full port, a node that stops, TLS, and a node without the port.
+
+use super::{JSON, RECORD, Raw, Reply, Serve, post_head, serve, start};
+use highwater_client::Dial;
+use highwater_security::SecureDial;
+use std::io::BufRead;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+const PING: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
+
+#[test]
+fn a_node_without_the_port_has_no_thread_for_it() {
+    let broker = Serve::ephemeral().start();
+    assert_eq!(broker.told("http"), None);
+    for thread in std::fs::read_dir(format!("/proc/{}/task", broker.pid())).into_iter().flatten().flatten() {
+        assert_ne!(std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default(), "hw-http\n");
+    }
+}
+
+#[test]
+fn streams_and_idle_connections_leave_room_for_writers() {
+    let (broker, http) = start(&serve().under(&["sh", "-c", "ulimit -n 512 && exec \"$@\"", "sh"]));
+    broker.says("lets the HTTP port have 98 streams");
+    let mut streams = Vec::from_iter((0..98).map(|_| http.events("/topics/t/events")));
+    streams[0].next_event().unwrap();
+    let refused = http.get("/topics/t/events");
+    assert!(refused.status == 503 && refused.message().contains("ulimit -n"), "{refused:?}");
+    let resuming = http.with_header("Last-Event-ID", streams[0].last_id.as_ref().unwrap());
+    let reply = resuming.with_header("Accept", "text/event-stream").get("/topics/t/events");
+    assert!(reply.status == 200 && reply.body.contains("retry:"), "EventSource must try again: {reply:?}");
+
+    let mut idle = Vec::new();
+    for _ in 0..40 {
+        let mut connection = Raw::open(&http, PING);
+        connection.reply().ok();
+        idle.push(connection);
+    }
+    http.post("/topics/t", JSON, RECORD).ok();
+    for stream in &mut streams {
+        while stream.next_event().expect("no stream was evicted").name != "message" {}
+    }
+    broker.says("new ones replace idle");
+
+    streams.pop();
+    let left = Instant::now();
+    while let Err(error) = http.try_events("/topics/t/events") {
+        assert!(left.elapsed() < Duration::from_secs(60), "a client that has left keeps its place: {error}");
+    }
+    assert!(!broker.log().contains("Too many open files"));
+}
+
+#[test]
+fn a_node_that_stops_ends_its_streams_and_answers_what_is_under_way() {
+    let (mut broker, http) = start(&serve());
+    let mut idle = Raw::open(&http, PING);
+    idle.reply().ok();
+    let mut pipelined = Raw::open(&http, &format!("{PING}GET /topics/t/events HTTP/1.1\r\nHost: h\r\n\r\n"));
+    pipelined.reply().ok();
+    let head = Reply::read_head(&mut pipelined.0).unwrap();
+    assert_eq!(head.header("x-accel-buffering"), Some("no"));
+    // nginx speaks HTTP/1.0, which has no chunks.
+    let mut old = Raw::open(&http, "GET /topics/t/events?from=earliest HTTP/1.0\r\n\r\n");
+    assert_eq!(Reply::read_head(&mut old.0).unwrap().header("transfer-encoding"), None);
+    assert!(!old.0.fill_buf().unwrap().contains(&b'\r'));
+    let mut writer = Raw::open(&http, &post_head(RECORD.len(), "Expect: 100-continue\r\n"));
+    assert_eq!(writer.reply().status, 100);
+
+    broker.terminate();
+    assert_eq!(idle.rest(), "");
+    assert_eq!(writer.send(RECORD).reply().ok()["offsets"][0]["offset"], 1);
+    std::io::read_to_string(head.body_of(pipelined.0)).expect("the stream has its last chunk");
+    assert!(old.rest().ends_with("\n\n"));
+    assert!(broker.wait_end().success());
+}
+
+#[tokio::test]
+async fn a_certificate_writes_and_streams_over_tls() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let mut init = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    assert!(
+        init.args(["secure", "init", ".", "--client", "billing"])
+            .current_dir(dir)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let broker = Serve::at(&dir.join("data"))
+        .args([dir.join("node-1.properties").to_str().unwrap(), "--http", "127.0.0.1:0"])
+        .set("highwater.http.tls=true")
+        .set("listener.name.http.ssl.client.auth=requested")
+        .set("listener.name.http.ssl.principal.mapping.rules=RULE:CN=billing/admin/")
+        .start();
+    let port = broker.told("http").unwrap().strip_prefix("https://127.0.0.1:").unwrap().parse().unwrap();
+    broker.says(&format!("the HTTP port at 127.0.0.1:{port}, with TLS"));
+    let expect = async |user: &str, request: &str, wanted: &str| {
+        let settings = std::fs::read_to_string(dir.join(format!("{user}.properties"))).unwrap();
+        let mut stream = SecureDial::of_properties(&settings).unwrap().dial("127.0.0.1", port).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut heard = Vec::new();
+        let listening = async {
+            while !heard.ends_with(wanted.as_bytes()) {
+                heard.push(stream.read_u8().await.ok()?);
+            }
+            Some(())
+        };
+        let outcome = tokio::time::timeout(Duration::from_secs(60), listening).await;
+        assert_eq!(outcome, Ok(Some(())), "{}", String::from_utf8_lossy(&heard));
+    };
+    expect("admin", PING, "Www-Authenticate: Basic").await;
+    expect("client-billing", &(post_head(RECORD.len(), "") + RECORD), "\"offset\":0").await;
+    expect("client-billing", "GET /topics/t/events?from=earliest HTTP/1.1\r\nHost: h\r\n\r\n", "\"value\":1")
+        .await;
+}
