@@ -1,4 +1,4 @@
-//! The commands of the README and of docs/schemas.md, pasted in order into a shell whose home is empty.
+//! The commands of the README and of two pages of the manual, pasted in order into a shell whose home is empty.
 //!
 //! The lines that begin with `cargo` install and test the project itself; `.ci/run` runs those.
 
@@ -30,6 +30,17 @@ fn the_commands_about_schemas_work_when_they_are_pasted_in_order() {
     }
 }
 
+#[test]
+fn the_commands_about_http_work_when_they_are_pasted_in_order() {
+    let said = paste("docs/http.md");
+    let page = std::fs::read_to_string(root().join("docs/http.md")).expect("the page can be read");
+    let answer =
+        page.split("```text\n").nth(1).and_then(|rest| rest.lines().next()).expect("it shows output");
+    for expected in [answer, r#""error_code":200"#, r#"{"lat":52.53,"lon":13.41}"#] {
+        assert!(said.contains(expected), "{expected} is missing:\n{said}");
+    }
+}
+
 /// Runs the commands of a page, and returns their standard output.
 fn paste(page: &str) -> String {
     let home = tempfile::tempdir().expect("a directory can be made");
@@ -41,6 +52,8 @@ fn paste(page: &str) -> String {
     let commands = commands
         .replace("highwater serve", &format!("highwater serve --listen 127.0.0.1:{port}"))
         .replace("highwater dev ", &format!("highwater dev --port {port} "))
+        .replace("127.0.0.1:8082", &format!("127.0.0.1:{}", port + 9))
+        .replace("http.server 8000", "http.server 0")
         .replace("--schemas 127.0.0.1:8081", "--schemas 127.0.0.1:0");
     let programs = Path::new(BINARY).parent().expect("a program lies in a directory");
     let path = std::env::var("PATH").unwrap_or_default();
