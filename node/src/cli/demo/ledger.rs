@@ -26,7 +26,7 @@ pub(super) struct Figures {
     /// Acknowledged, and passed over.
     pub(super) lost: u64,
     pub(super) out_of_order: u64,
-    /// Delivered again: a group reads on where it last committed.
+    /// Delivered again: a phone has repeated a request, or a group reads on where it last committed.
     pub(super) repeated: u64,
 }
 

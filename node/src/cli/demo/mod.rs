@@ -5,11 +5,13 @@ mod ledger;
 mod nodes;
 mod orders;
 mod pauses;
+mod phone;
 mod traffic;
 mod web;
 
 use city::City;
 use clap::{Args, Subcommand};
+use highwater_broker::runtime::os::raise_open_files_limit;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::{block_on, reach};
 use highwater_cli_common::hangup::Hangup;
@@ -96,21 +98,27 @@ pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError>
 }
 
 async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
-    let nodes = Nodes::start(args.port).await?;
+    // Each rider has a connection.
+    if let Err(error) = raise_open_files_limit() {
+        note(format!("the limit of open files was not raised: {error}"));
+    }
+    let port = nodes::first_port(args.port)?;
+    let (listener, address) = web::bind(port + PAGE_PORTS_BEHIND).await?;
+    let nodes = Arc::new(Nodes::start(port, address.port()).await?);
     let bootstrap = nodes.layout.bootstrap();
     let client = reach(Default::default(), &bootstrap, "the demo's cluster").await?;
     create_topics(&client).await?;
     let traffic = Traffic::new(bootstrap.clone(), usize::from(args.riders));
     let city = Arc::new(City::new(args.seed));
-    traffic.ride(city.clone(), args.seed).await?;
     for name in CONSUMERS.into_iter().filter(|name| name.ends_with("-1") || name.starts_with("map")) {
         traffic.start(name).await?;
     }
     let orders = Orders::begin(client, &bootstrap, nodes.layout.dir.join("mended")).await?;
-    let wish = nodes.layout.port + PAGE_PORTS_BEHIND;
     let demo = Arc::new(Demo { city, nodes, traffic, orders, leaders: Mutex::default() });
     let _end = Ending(demo.clone());
-    let page = format!("http://{}/", web::serve(demo.clone(), wish).await?);
+    demo.traffic.ride(&demo.nodes, demo.city.clone(), args.seed);
+    web::serve(demo.clone(), listener, address);
+    let page = format!("http://{address}/");
     output.print_or_end(&Ready { page, bootstrap }, |ready| {
         format!("ready page={} bootstrap={}\n", ready.page, ready.bootstrap)
     })?;

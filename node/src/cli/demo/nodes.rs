@@ -29,21 +29,19 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts them at `port`, or where there is room.
-    pub(super) async fn start(port: Option<u16>) -> Result<Self, CliError> {
-        let begins = port.map_or_else(|| [&[9092], &OTHER_PORTS[..]].concat(), |port| vec![port]);
-        let port = begins.iter().copied().find(|port| is_free(*port)).ok_or_else(|| {
-            CliError::new(format!("the ports from {} on are taken; --port names others", begins[0]))
-        })?;
+    /// Starts them from `port` on. They let in browsers that show the page at `page_port`.
+    pub(super) async fn start(port: u16, page_port: u16) -> Result<Self, CliError> {
         let dir = EphemeralDir::make(&std::env::temp_dir())?;
         dir.sweep_beside();
         let layout = Layout {
             nodes: NODES,
             port,
             config: None,
-            set: ["group.initial.rebalance.delay.ms=0", "highwater.admin.write=true"]
-                .map(str::to_owned)
-                .into(),
+            set: vec![
+                "group.initial.rebalance.delay.ms=0".to_owned(),
+                "highwater.admin.write=true".to_owned(),
+                format!("highwater.http.origins=http://127.0.0.1:{page_port},http://localhost:{page_port}"),
+            ],
             dir: dir.path().to_owned(),
             parent: Some(std::process::id()),
         };
@@ -125,12 +123,26 @@ impl Nodes {
     pub(super) fn page(&self, id: u16) -> Option<String> {
         NodeProcess::of(&self.layout, id).page()
     }
+
+    /// The URL at which a node serves records, if it runs.
+    pub(super) fn http(&self, id: u16) -> Option<String> {
+        if self.is_running(id) { NodeProcess::of(&self.layout, id).http() } else { None }
+    }
 }
 
 impl Drop for Nodes {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// The first node's port for clients: the one that is asked for, or one with room behind it.
+pub(super) fn first_port(asked: Option<u16>) -> Result<u16, CliError> {
+    let begins = asked.map_or_else(|| [&[9092], &OTHER_PORTS[..]].concat(), |port| vec![port]);
+    let free = begins.iter().copied().find(|port| is_free(*port));
+    free.ok_or_else(|| {
+        CliError::new(format!("the ports from {} on are taken; --port names others", begins[0]))
+    })
 }
 
 /// Whether nodes find room from this port on, for clients and for each other.

@@ -1,16 +1,14 @@
-//! Riders who say where they are, and the groups that listen: one draws the map, the other works out arrivals.
+//! Riders who post where they are, and the groups that listen: one counts the records beside the map, the other works out arrivals.
 
-use super::city::{City, Rider};
+use super::city::{City, Place, Rider};
 use super::ledger::{Figures, Tally};
+use super::nodes::Nodes;
 use super::pauses::{Pauses, PausesLook};
-use bytes::Bytes;
+use super::phone::Phone;
 use highwater_broker::runtime::clock::Clock;
 use highwater_cli_common::connect::reach;
 use highwater_cli_common::output::note;
-use highwater_client::{
-    ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Producer, ProducerOptions, Reset,
-};
-use highwater_core::client::producer::NewRecord;
+use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_report::client::{Client, Route};
@@ -18,13 +16,15 @@ use highwater_report::{CliError, datetime};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub(super) const TOPIC: &str = "riders";
 /// How often each rider says where he is.
 const TICK: Duration = Duration::from_millis(200);
+/// Positions that a phone keeps while no node takes them. Then its rider stops.
+const BACKLOG_MAX: usize = 300;
 /// The consumers there are, each in the group before the dash.
 pub(super) const CONSUMERS: [&str; 4] = ["map-1", "map-2", "arrivals-1", "arrivals-2"];
 
@@ -47,8 +47,8 @@ struct Said {
 }
 
 /// Degrees for a block of the town, and where it lies.
-const BLOCK: [f64; 2] = [0.001_78, 0.001_08];
-const CORNER: [f64; 2] = [13.40, 52.52];
+pub(super) const BLOCK: [f64; 2] = [0.001_78, 0.001_08];
+pub(super) const CORNER: [f64; 2] = [13.40, 52.52];
 
 /// A rider as the groups know him.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -123,60 +123,64 @@ impl Traffic {
     }
 
     /// Has all riders ride until [`Traffic::finish`].
-    pub(super) async fn ride(self: &Arc<Self>, city: Arc<City>, seed: u64) -> Result<(), CliError> {
-        let producer = Producer::new(self.connect().await?, ProducerOptions::default()).await;
-        let producer = producer.map_err(|error| CliError::call("no producer", &error))?;
+    pub(super) fn ride(self: &Arc<Self>, nodes: &Arc<Nodes>, city: Arc<City>, seed: u64) {
         let count = self.state().known.len();
-        let mut riders: Vec<_> =
-            (1..=count as u64).map(|rider| Rider::new(&city, seed.wrapping_add(rider))).collect();
+        let mut riders = Vec::new();
+        for rider in 0..count {
+            let (backlog, positions) = mpsc::channel(BACKLOG_MAX);
+            tokio::spawn(self.clone().post(Phone::new(nodes.clone(), rider), positions));
+            riders.push((Rider::new(&city, seed.wrapping_add(rider as u64 + 1)), backlog));
+        }
         let traffic = self.clone();
         tokio::spawn(async move {
             let mut tick = tokio::time::interval(TICK);
             while *traffic.is_riding.borrow() {
                 tick.tick().await;
-                for (rider, riding) in riders.iter_mut().enumerate() {
-                    let place = riding.ride(&city, TICK.as_secs_f64());
-                    let number = {
-                        let mut state = traffic.state();
-                        state.sent[rider] += 1;
-                        let number = state.sent[rider];
-                        state.tallies[rider].sent(number);
-                        number
-                    };
-                    let said = Said {
-                        rider,
-                        number,
-                        lat: CORNER[1] - place.y * BLOCK[1],
-                        lon: CORNER[0] + place.x * BLOCK[0],
-                        speed: place.speed,
-                        street: place.street,
-                        metres_left: place.left,
-                        to_lat: CORNER[1] - place.to[1] * BLOCK[1],
-                        to_lon: CORNER[0] + place.to[0] * BLOCK[0],
-                    };
-                    traffic.clone().say(&producer, said).await;
+                for (rider, (riding, backlog)) in riders.iter_mut().enumerate() {
+                    if let Ok(room) = backlog.try_reserve() {
+                        room.send(traffic.number(rider, riding.ride(&city, TICK.as_secs_f64())));
+                    }
                 }
             }
         });
-        Ok(())
     }
 
-    /// Sends a record, and notes on the side whether it is acknowledged.
-    async fn say(self: Arc<Self>, producer: &Producer<Route>, said: Said) {
-        let (rider, number) = (said.rider, said.number);
-        let record = NewRecord {
-            timestamp: Clock::wall(),
-            key: Some(Bytes::from(format!("rider-{}", rider + 1))),
-            value: serde_json::to_vec(&said).ok().map(Bytes::from),
-            headers: Vec::new(),
-        };
-        match producer.send(TOPIC, None, record).await {
-            Ok(under_way) => drop(tokio::spawn(async move {
-                if under_way.delivered().await.is_ok() {
-                    self.state().tallies[rider].acknowledged(number);
+    /// Makes a rider's next record, and counts it as sent.
+    fn number(&self, rider: usize, place: Place) -> Said {
+        let mut state = self.state();
+        state.sent[rider] += 1;
+        let number = state.sent[rider];
+        state.tallies[rider].sent(number);
+        Said {
+            rider,
+            number,
+            lat: CORNER[1] - place.y * BLOCK[1],
+            lon: CORNER[0] + place.x * BLOCK[0],
+            speed: place.speed,
+            street: place.street,
+            metres_left: place.left,
+            to_lat: CORNER[1] - place.to[1] * BLOCK[1],
+            to_lon: CORNER[0] + place.to[0] * BLOCK[0],
+        }
+    }
+
+    /// Posts a rider's positions. One request at a time keeps them in order.
+    async fn post(self: Arc<Self>, mut phone: Phone, mut positions: mpsc::Receiver<Said>) {
+        let mut batch = Vec::new();
+        while positions.recv_many(&mut batch, BACKLOG_MAX).await > 0 {
+            let values =
+                batch.iter().map(|said| serde_json::to_vec(said).expect("numbers and text are JSON"));
+            let values = Vec::from_iter(values);
+            match phone.post(&values).await {
+                Ok(()) => {
+                    let mut state = self.state();
+                    for said in &batch {
+                        state.tallies[said.rider].acknowledged(said.number);
+                    }
                 }
-            })),
-            Err(error) => note(format!("a record was not sent: {error}")),
+                Err(error) => note(format!("a position was refused: {error}")),
+            }
+            batch.clear();
         }
     }
 

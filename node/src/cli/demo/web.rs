@@ -1,14 +1,14 @@
-//! The demo's page: the town as the group `map` sees it, and what can be done to the cluster.
+//! The demo's page: the town, what the groups have read, and what can be done to the cluster.
 
 use super::city::City;
 use super::ledger::Figures;
 use super::nodes::Nodes;
 use super::orders::{self, Orders};
 use super::pauses::PausesLook;
-use super::traffic::{CONSUMERS, Known, TOPIC, Traffic, TrafficLook};
+use super::traffic::{BLOCK, CONSUMERS, CORNER, Known, TOPIC, Traffic, TrafficLook};
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use highwater_admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
@@ -28,10 +28,14 @@ const LEADERS_INTERVAL: Duration = Duration::from_millis(400);
 /// How long it may take to tell.
 const LEADERS_MAX: Duration = Duration::from_secs(2);
 
+/// As for the web UI, but the page also reads a stream from the nodes, whose ports may change when they restart.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                      connect-src 'self' http://127.0.0.1:*; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
 /// Everything that the page shows and acts on.
 pub(super) struct Demo {
     pub(super) city: Arc<City>,
-    pub(super) nodes: Nodes,
+    pub(super) nodes: Arc<Nodes>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) orders: Arc<Orders>,
     /// Leader and replicas in sync, by partition.
@@ -48,8 +52,8 @@ async fn watch_leaders(demo: Weak<Demo>) {
     }
 }
 
-/// Serves the page on loopback; answers where.
-pub(super) async fn serve(demo: Arc<Demo>, wish: u16) -> Result<SocketAddr, CliError> {
+/// Takes a port on loopback for the page.
+pub(super) async fn bind(wish: u16) -> Result<(TcpListener, SocketAddr), CliError> {
     let listener = match TcpListener::bind(("127.0.0.1", wish)).await {
         Ok(listener) => Ok(listener),
         Err(_) => TcpListener::bind(("127.0.0.1", 0)).await,
@@ -57,6 +61,10 @@ pub(super) async fn serve(demo: Arc<Demo>, wish: u16) -> Result<SocketAddr, CliE
     let failed = |error| CliError::new(format!("the demo's web UI cannot be served on 127.0.0.1: {error}"));
     let listener = listener.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
+}
+
+pub(super) fn serve(demo: Arc<Demo>, listener: TcpListener, address: SocketAddr) {
     tokio::spawn(watch_leaders(Arc::downgrade(&demo)));
     let pages = Router::new()
         .route("/", get(|| async { file("text/html; charset=utf-8", include_str!("web/riders.html")) }))
@@ -68,6 +76,10 @@ pub(super) async fn serve(demo: Arc<Demo>, wish: u16) -> Result<SocketAddr, CliE
             "/riders.css",
             get(|| async { file("text/css; charset=utf-8", include_str!("web/riders.css")) }),
         )
+        .route(
+            "/positions.js",
+            get(|| async { file("text/javascript; charset=utf-8", include_str!("web/positions.js")) }),
+        )
         .route("/page/{name}", get(|Path(name): Path<String>| async move { asset(&name) }))
         .route("/api/city", get(city))
         .route("/api/riders", get(riders))
@@ -77,11 +89,12 @@ pub(super) async fn serve(demo: Arc<Demo>, wish: u16) -> Result<SocketAddr, CliE
         .with_state(demo);
     let pages = guarded(pages, None, address).into_make_service_with_connect_info::<Caller>();
     tokio::spawn(async move { axum::serve(listener, pages).await });
-    Ok(address)
 }
 
 fn file(kind: &'static str, text: &'static str) -> Response {
-    secured(([(header::CONTENT_TYPE, kind)], text).into_response())
+    let mut response = secured(([(header::CONTENT_TYPE, kind)], text).into_response());
+    response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    response
 }
 
 /// What does not change.
@@ -92,8 +105,17 @@ async fn city(State(demo): State<Arc<Demo>>) -> Response {
         city: &'a City,
         topic: &'static str,
         bootstrap: String,
+        /// Longitude and latitude of the top left corner, and the degrees of a block.
+        corner: [f64; 2],
+        block: [f64; 2],
     }
-    json(&Look { city: &demo.city, topic: TOPIC, bootstrap: demo.nodes.layout.bootstrap() })
+    json(&Look {
+        city: &demo.city,
+        topic: TOPIC,
+        bootstrap: demo.nodes.layout.bootstrap(),
+        corner: CORNER,
+        block: BLOCK,
+    })
 }
 
 async fn riders(State(demo): State<Arc<Demo>>, headers: HeaderMap) -> Response {
@@ -134,6 +156,7 @@ struct NodeLook {
     id: u16,
     is_running: bool,
     page: Option<String>,
+    http: Option<String>,
 }
 
 impl View for Riding {
@@ -145,7 +168,12 @@ impl View for Riding {
         }
         let nodes = &self.demo.nodes;
         let TrafficLook { riders, consumers, pauses, waiting } = self.demo.traffic.look();
-        let node = |id| NodeLook { id, is_running: nodes.is_running(id), page: nodes.page(id) };
+        let node = |id| NodeLook {
+            id,
+            is_running: nodes.is_running(id),
+            page: nodes.page(id),
+            http: nodes.http(id),
+        };
         Ok(Look {
             total: riders.iter().map(|(_, figures)| *figures).sum(),
             riders: riders.into_iter().map(|(known, figures)| RiderLook { known, figures }).collect(),

@@ -3,7 +3,7 @@
 //! `PICTURES=target/pictures cargo test -p highwater --test node page::` takes the pictures of the docs on the way.
 
 mod actions;
-mod browser;
+pub(crate) mod browser;
 mod mirrors;
 mod schemas;
 mod search;
@@ -317,19 +317,26 @@ fn riders_go_on_when_a_node_is_killed() {
     browser.look(1280, 800, false);
     browser.open(&page);
     browser.until("document.querySelectorAll('.rider').length === 40 && document.querySelectorAll('.street').length > 100");
-    browser.until("document.querySelectorAll('.rider.node-2').length > 0");
+    let stream = r"/node (\d): (\d+)/.exec(document.querySelector('#stream').innerText.replaceAll(',', ''))";
+    browser.until(&format!("{stream}[2] > 40"));
+    // The node that dies is the one from which the map reads.
+    let node = browser.value(&format!("Number({stream}[1])"));
+    browser.until(&format!("document.querySelectorAll('.rider.node-{node}').length > 0"));
     let figure = |name: &str| {
         format!("document.querySelector('[data-figure=\"{name}\"] b').innerText.replaceAll(',', '')")
     };
     browser.until(&format!("{} > 500", figure("Delivered")));
     browser.value("document.querySelector('[data-consumer=\"map-1\"]').click()");
     browser.until("document.querySelector('[data-consumer=\"map-1\"]').innerText.includes('stopped')");
-    browser.value("document.querySelector('[data-node=\"2\"]').click()");
-    browser.until("document.querySelector('[data-node=\"2\"]').innerText.includes('dead')");
-    browser.until("document.querySelectorAll('.rider.node-2, .rider.node--1').length === 0");
+    let button = format!("document.querySelector('[data-node=\"{node}\"]')");
+    browser.value(&format!("{button}.click()"));
+    browser.until(&format!("{button}.innerText.includes('dead')"));
+    browser.until(&format!("document.querySelectorAll('.rider.node-{node}, .rider.node--1').length === 0"));
+    browser.until(&format!("{stream}[1] != {node}"));
     let delivered = browser.value(&figure("Delivered"));
     let delivered: u64 = delivered.as_str().and_then(|text| text.parse().ok()).expect("a figure");
     browser.until(&format!("{} > {delivered} + 1000", figure("Delivered")));
+    browser.until("document.querySelectorAll('.rider.still').length === 0");
     for name in ["Lost", "Out of order"] {
         assert_eq!(browser.value(&figure(name)), "0", "{name}");
     }

@@ -7,10 +7,15 @@ import { about, command } from "/page/command.js";
 import { h, show, svg } from "/page/dom.js";
 import { duration, number } from "/page/format.js";
 import { ask, follow, onState } from "/page/live.js";
+import { Positions } from "./positions.js";
 
 /** @param {string} selector */
 const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 const [map, total, guide, controls, table, state] = ["#map", "#total", "#guide", "#controls", "#riders", "#state"].map(find);
+
+/** A rider of whom the stream says nothing for so long stands still. */
+const STILL_MS = 1000;
+const positions = new Positions();
 
 /** @type {SVGElement[]} */
 let dots = [];
@@ -27,6 +32,17 @@ function draw(city) {
     return svg("line", { class: "street", x1, y1, x2, y2 }, svg("title", null, name));
   };
   map.append(...city.streets.map(street));
+}
+
+/**
+ * Where the stream has last seen a rider. Until it has, the group `map` tells: a browser behind a tunnel may reach no node.
+ * @param {any} rider
+ * @param {number} at
+ */
+function locate(rider, at) {
+  const heard = positions.latest.get(at);
+  if (!heard) return { x: rider.x, y: rider.y, isStill: rider.is_still };
+  return { x: (heard.lon - city.corner[0]) / city.block[0], y: (city.corner[1] - heard.lat) / city.block[1], isStill: performance.now() - heard.time > STILL_MS };
 }
 
 /** @param {any[]} riders */
@@ -50,8 +66,9 @@ function move(riders, /** @type {[number, number][]} */ partitions) {
       arrivals[at].setAttribute("y", String(rider.to[1] < 1 ? rider.to[1] + 0.25 + line * 0.17 : rider.to[1] - 0.1 - line * 0.17));
       arrivals[at].setAttribute("class", `arrival ${node}`);
     }
-    dot.style.transform = `translate(${rider.x}px, ${rider.y}px)`;
-    dot.setAttribute("class", `rider ${node}${rider.is_still ? " still" : ""}`);
+    const { x, y, isStill } = locate(rider, at);
+    dot.style.transform = `translate(${x}px, ${y}px)`;
+    dot.setAttribute("class", `rider ${node}${isStill ? " still" : ""}`);
     /** @type {Element} */ (dot.lastElementChild).textContent = `rider ${at + 1}, ${rider.street}`;
   });
 }
@@ -101,7 +118,8 @@ function showControls(look) {
       [`${partitions === null ? "Start" : "Stop"} ${name}`],
       partitions === null ? "stopped" : `${partitions} partitions`,
     );
-  show(controls, h("h2", null, "Nodes"), look.nodes.map(node), h("h2", null, "Consumers"), look.consumers.map(consumer), h("h2", null, "Orders"), kitchen(look));
+  const stream = h("p", { class: "quiet", id: "stream" }, positions.isOpen ? `The map reads from node ${positions.node}: ${number(positions.count)} events` : "The map has no stream.");
+  show(controls, h("h2", null, "Nodes"), look.nodes.map(node), stream, h("h2", null, "Consumers"), look.consumers.map(consumer), h("h2", null, "Orders"), kitchen(look));
 }
 
 /**
@@ -153,6 +171,9 @@ function showRiders(look) {
   );
 }
 
+/** @param {[string, number | null][]} consumers */
+const isCounting = (consumers) => consumers.some(([name, partitions]) => name.startsWith("map") && partitions !== null);
+
 /**
  * What to try, and what one sees of it: one line.
  * @param {any} look
@@ -160,8 +181,7 @@ function showRiders(look) {
 function advice({ nodes, consumers, pauses, waiting }) {
   const dead = nodes.filter((/** @type {any} */ { is_running }) => !is_running).map((/** @type {any} */ { id }) => id);
   const riders = (/** @type {number} */ count) => (count === 1 ? "1 rider" : `${number(count)} riders`);
-  const hasMap = consumers.some((/** @type {[string, number | null]} */ [name, partitions]) => name.startsWith("map") && partitions !== null);
-  if (!hasMap) return "Nobody listens for the map, so it stands still. Start map-1: it goes on where the group stopped.";
+  if (!isCounting(consumers)) return "The group map has no members, so nobody counts what is delivered. Start map-1: it goes on where the group stopped.";
   const still = pauses.still > 0 && `${riders(pauses.still)} ${pauses.still === 1 ? "has" : "have"} stood still for ${duration(pauses.still_seconds)}`;
   if (dead.length * 2 > nodes.length) {
     const rest = still ? `${still}, ${number(waiting)} positions wait. ` : "";
@@ -177,10 +197,11 @@ let turn = 0;
 
 /** @param {any} look */
 function render(look) {
+  positions.keepOpen(city.topic, look.nodes);
   move(look.riders, look.partitions);
   const { acknowledged, delivered, lost, out_of_order: disorder } = look.total;
   const wrong = (/** @type {number} */ n) => (n > 0 ? "bad" : "good");
-  const isStill = look.pauses.still > 0;
+  const isStill = look.pauses.still > 0 && isCounting(look.consumers);
   state.className = isStill ? "waiting" : "live";
   state.textContent = isStill ? "riders stand still" : "live";
   show(guide, advice(look));
