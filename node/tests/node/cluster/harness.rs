@@ -112,6 +112,14 @@ impl DevCluster {
         self.verb(&["roll"]);
     }
 
+    /// Where a node that is ready serves records over HTTP.
+    #[allow(dead_code, reason = "not every test that shares this reads it")]
+    pub(crate) fn http_address(&self, node: i32) -> String {
+        let ready = text(&self.dir().join(node.to_string()).join("out"));
+        let address = ready.split_whitespace().find_map(|word| word.strip_prefix("http=http://"));
+        address.unwrap_or_else(|| panic!("node {node} names no HTTP port: {ready}")).to_owned()
+    }
+
     /// The nodes' processes.
     pub(crate) fn pids(&self) -> Vec<String> {
         (1..=NODES).map(|id| text(&self.dir().join(id.to_string()).join("pid"))).collect()
