@@ -2,6 +2,7 @@
 
 use super::copies::{Copies, Harm, Replica};
 use super::failure::{Checked, Failure, Oracle};
+use super::http::Http;
 use super::ledger::{Key, Ledger, Value};
 use super::migration::Migration;
 use super::options::Options;
@@ -67,6 +68,7 @@ pub(super) struct Drill {
     pub(super) is_metadata_harmed: bool,
     pub(super) store: Store,
     pub(super) migration: Migration,
+    pub(super) http: Http,
     numbers: u64,
 }
 
@@ -92,6 +94,7 @@ impl Drill {
             is_metadata_harmed: false,
             store: Store::default(),
             migration: Migration::default(),
+            http: Http::default(),
             numbers: 100,
         }
     }

@@ -103,6 +103,11 @@ impl Ledger {
         }
     }
 
+    /// Whether one of these keys may be lost.
+    pub(super) fn has_forgiven(&self, is_meant: impl Fn(&Key) -> bool) -> bool {
+        self.entries.iter().any(|(key, entry)| entry.is_forgiven && is_meant(key))
+    }
+
     /// A topic is made from the backup of another one.
     pub(super) fn copy_topic(&mut self, from: &str, to: &str, is_in_backup: impl Fn(&Key) -> bool) {
         let copy_of = |key: &Key| match key.clone() {

@@ -9,6 +9,7 @@ mod claims;
 mod copies;
 mod drill;
 mod failure;
+mod http;
 mod ledger;
 mod migration;
 mod options;
@@ -62,6 +63,9 @@ fn run(options: &Options, shape: Shape, steps: &[Draw]) -> Option<Failed> {
         }
         audit::audit(&mut drill)?;
         steps::use_cluster(&mut drill)?;
+        if shape.has_http {
+            http::audit(&mut drill)?;
+        }
         if shape.has_store {
             drill.commands.push("# the last restore".to_owned());
             steps::last_restore(&mut drill)?;
@@ -160,6 +164,7 @@ const ONE_NODE: Shape = Shape {
     has_snapshots: false,
     has_store: false,
     has_mirror: false,
+    has_http: false,
 };
 
 /// Behind the ledger's back, a real node is made to break each promise.
@@ -200,4 +205,23 @@ fn a_backup_that_lacks_records_or_stands_still_is_noticed() {
     assert_eq!(backup::confirm_complete(drill).unwrap_err().oracle, Oracle::SuccessIsTrue);
     drill.patience = Duration::from_secs(2);
     assert_eq!(backup::catch_up(drill).unwrap_err().oracle, Oracle::ThereIsAWayOut);
+}
+
+#[test]
+fn a_wrong_offset_in_an_answer_and_a_gap_in_a_stream_are_noticed() {
+    let options = Options { has_mounts: false, ..Options::from_variables() };
+    let drill = &mut Drill::new(&options, Shape { has_http: true, ..ONE_NODE });
+    steps::found_cluster(drill).unwrap();
+    let posted = drill.retry(options.patience, |drill| {
+        let ran = http::post(drill, "ops", 1, http::FOLLOWED_KEY);
+        if http::status(&ran) == 200 { Ok(()) } else { Err(ran) }
+    });
+    posted.unwrap();
+    http::audit(drill).unwrap();
+
+    drill.patience = Duration::ZERO;
+    drill.http.streams[1].shown.remove(0);
+    assert_eq!(http::audit(drill).unwrap_err().oracle, Oracle::NothingIsLost);
+    drill.http.posted[0].1.offset += 1;
+    assert_eq!(http::audit(drill).unwrap_err().oracle, Oracle::SuccessIsTrue);
 }

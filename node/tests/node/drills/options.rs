@@ -8,20 +8,21 @@ use std::time::Duration;
 
 /// The seeds of `cargo test`. Each fails with the release d2540c6.
 const FIXED_SEEDS: &[u64] = &[
-    168,    // The files of a leader and of the controller differ in `min.insync.replicas`.
-    411,    // A leader's volume is mounted again.
-    27,     // `/syncz` is asked after a disk was replaced.
-    28,     // The quorum is lost.
-    10,     // All replicas of `__schemas` are lost.
-    32,     // A bit flips in the metadata log.
-    20,     // A leader's disk is full.
-    53,     // The last voter is to be removed.
-    57270,  // A copy of the disks runs beside the cluster, with the same store.
-    57187,  // A new cluster is restored after a clean stop.
-    57354,  // A schema is registered after a restore whose backup lacks one.
-    57322,  // The only replica of a partition is lost, and the store has its records.
-    580103, // A group loses an offset at the source of a mirror.
-    580119, // A mirror cannot take a topic of its source.
+    168,     // The files of a leader and of the controller differ in `min.insync.replicas`.
+    411,     // A leader's volume is mounted again.
+    27,      // `/syncz` is asked after a disk was replaced.
+    28,      // The quorum is lost.
+    10,      // All replicas of `__schemas` are lost.
+    32,      // A bit flips in the metadata log.
+    20,      // A leader's disk is full.
+    53,      // The last voter is to be removed.
+    57270,   // A copy of the disks runs beside the cluster, with the same store.
+    57187,   // A new cluster is restored after a clean stop.
+    57354,   // A schema is registered after a restore whose backup lacks one.
+    57322,   // The only replica of a partition is lost, and the store has its records.
+    580103,  // A group loses an offset at the source of a mirror.
+    580119,  // A mirror cannot take a topic of its source.
+    6000346, // Each step of HTTP, on three nodes.
 ];
 
 /// Nodes use the processor also while they wait, so on two cores more drills at once take longer in all.

@@ -2,7 +2,7 @@
 //!
 //! Each step has dice of its own, so it chooses as before when the shrinker takes other steps away.
 
-use super::steps::{MIRROR_STEPS, OPENING, STEPS, STORE_STEPS, Step};
+use super::steps::{HTTP_STEPS, MIRROR_STEPS, OPENING, STEPS, STORE_STEPS, Step};
 use std::fmt;
 
 /// Steps that a seed draws, behind the opening ones.
@@ -14,6 +14,9 @@ const DRAWN_STEPS_WITH_STORE: u64 = 5;
 /// From this seed on the clusters back up into an object store, and from the next one on they mirror another cluster instead.
 const FIRST_SEED_WITH_STORE: u64 = 57_000;
 const FIRST_SEED_WITH_MIRROR: u64 = 580_000;
+
+/// From this seed on they do neither, and serve records over HTTP.
+const FIRST_SEED_WITH_HTTP: u64 = 6_000_000;
 
 /// SplitMix64. It is written out here because a seed must mean the same after an upgrade of a crate.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +74,8 @@ pub(super) struct Shape {
     pub(super) has_store: bool,
     /// Whether the cluster mirrors another one.
     pub(super) has_mirror: bool,
+    /// Whether the nodes serve records over HTTP.
+    pub(super) has_http: bool,
 }
 
 /// A step, and the seed of its dice.
@@ -84,7 +89,12 @@ impl Draw {
     /// Reads what `Display` writes.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (name, seed) = text.split_once(':')?;
-        let step = STEPS.iter().chain(STORE_STEPS).chain(MIRROR_STEPS).find(|step| step.name == name)?;
+        let step = STEPS
+            .iter()
+            .chain(STORE_STEPS)
+            .chain(MIRROR_STEPS)
+            .chain(HTTP_STEPS)
+            .find(|step| step.name == name)?;
         Some(Self { step, seed: seed.parse().ok()? })
     }
 }
@@ -97,8 +107,8 @@ impl fmt::Display for Draw {
 
 pub(super) fn shape(seed: u64) -> Shape {
     let mut dice = Dice::new(seed).named("shape");
-    let has_mirror = seed >= FIRST_SEED_WITH_MIRROR;
-    let has_store = seed >= FIRST_SEED_WITH_STORE && !has_mirror;
+    let has_store = (FIRST_SEED_WITH_STORE..FIRST_SEED_WITH_MIRROR).contains(&seed);
+    let has_mirror = (FIRST_SEED_WITH_MIRROR..FIRST_SEED_WITH_HTTP).contains(&seed);
     let nodes = dice.pick(if has_store || has_mirror {
         &[1, 1, 1, 3, 3, 3, 3, 4]
     } else {
@@ -113,6 +123,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         has_snapshots: dice.one_in(2),
         has_store,
         has_mirror,
+        has_http: seed >= FIRST_SEED_WITH_HTTP,
     }
 }
 
@@ -120,12 +131,14 @@ pub(super) fn steps(seed: u64) -> Vec<Draw> {
     let mut dice = Dice::new(seed).named("steps");
     let opening = OPENING.iter().map(|name| STEPS.iter().find(|step| step.name == *name));
     let mut steps: Vec<&Step> = opening.map(|step| step.expect("it is in the table")).collect();
-    let Shape { has_store, has_mirror, .. } = shape(seed);
+    let Shape { has_store, has_mirror, has_http, .. } = shape(seed);
     for _ in 0..if has_store { DRAWN_STEPS_WITH_STORE } else { DRAWN_STEPS } {
         let table = if has_mirror {
             MIRROR_STEPS
         } else if has_store && dice.below(5) < 3 {
             STORE_STEPS
+        } else if has_http && dice.below(5) < 3 {
+            HTTP_STEPS
         } else {
             STEPS
         };
@@ -168,9 +181,11 @@ fn seeds_reach_every_step_and_a_printed_step_can_be_read_again() {
 }
 
 #[test]
-fn seeds_reach_every_step_of_a_migration() {
-    let drawn = Vec::from_iter((FIRST_SEED_WITH_MIRROR..FIRST_SEED_WITH_MIRROR + 100).flat_map(steps));
-    for step in MIRROR_STEPS {
+fn seeds_reach_every_step_of_a_migration_and_of_http() {
+    let seeds =
+        [FIRST_SEED_WITH_MIRROR, FIRST_SEED_WITH_HTTP].into_iter().flat_map(|first| first..first + 100);
+    let drawn = Vec::from_iter(seeds.flat_map(steps));
+    for step in MIRROR_STEPS.iter().chain(HTTP_STEPS) {
         let draw = drawn.iter().find(|draw| draw.step.name == step.name).expect(step.name);
         assert!(Draw::parse(&draw.to_string()).is_some());
     }

@@ -36,6 +36,7 @@ volume() {
 
 # start N [FLAG...]: starts a node, and does not wait. The short times are what keeps a drill short.
 # The node backs up into the directory stores/$store, if that variable is set. It runs behind the words of $prefix.
+# If $http_port is set, it serves records over HTTP, and has a second listener for the users `ops` and `rider`.
 start() {
   local n=$1 id=$(($1 % 10)) port=${ports[$1 / 10]} backup=()
   [ -z "$store" ] || backup=(
@@ -43,14 +44,21 @@ start() {
     --set highwater.tiering.interval.ms=300 --set highwater.tiering.metadata.interval.ms=300
     --set remote.log.manager.task.interval.ms=200 --set remote.log.manager.task.retry.backoff.max.ms=1000
   )
+  local listeners=(--listen "127.0.0.1:$((port + id))" --set super.users=User:ANONYMOUS)
+  [ -z "$http_port" ] || listeners=(
+    --http "127.0.0.1:$((http_port + id))" --set highwater.http.request.timeout.ms=3000
+    --set "listeners=PLAINTEXT://127.0.0.1:$((port + id)),SASL_PLAINTEXT://127.0.0.1:$((http_port + 4 + id))"
+    --set sasl.enabled.mechanisms=PLAIN --set 'super.users=User:ANONYMOUS;User:ops'
+    --set 'sasl.jaas.config=PlainLoginModule required user_ops=secret user_rider=secret;'
+  )
   [ ! -e "log$n" ] || cat "log$n" >>"log$n.earlier"
   : >"ready$n"
   : >"log$n"
   $prefix highwater serve --node-id "$id" --data-dir "d$n" --initial-controllers "${controllers[n / 10]}" \
-    --listen "127.0.0.1:$((port + id))" --peer-listen "127.0.0.1:$((port + 4 + id))" \
+    "${listeners[@]}" --peer-listen "127.0.0.1:$((port + 4 + id))" \
     --admin "127.0.0.1:$((port + 100 + id))" --schemas "127.0.0.1:$((port + 104 + id))" \
     --set replica.lag.time.max.ms=4000 --set offsets.topic.num.partitions=2 --set auto.create.topics.enable=false \
-    --set authorizer.class.name=StandardAuthorizer --set super.users=User:ANONYMOUS \
+    --set authorizer.class.name=StandardAuthorizer \
     --set highwater.disk.free.bytes.min=0 "${backup[@]}" "${flags[@]}" "${@:2}" >>"ready$n" 2>>"log$n" &
   pids[n]=$!
 }
@@ -143,4 +151,36 @@ isolate() {
   pids[10]=$! isolated="nsenter -n -t $!"
   while runs 10 && [ ! -s isolated ]; do sleep 0.1; done
   runs 10
+}
+
+# http N PATH [FLAG...]: a request to node N, as $user or else as the super user. The status goes to standard error.
+http() {
+  curl -qs --max-time 6 -u "${user:-ops}:secret" -w '%{stderr}%{http_code}' "${@:3}" "http://127.0.0.1:$((http_port + $1))$2"
+}
+
+# post N BODY: posts records to `orders`.
+post() { http "$1" /topics/orders -H 'Content-Type: application/vnd.kafka.json.v2+json' --data-binary "$2"; }
+
+# follow N SECONDS QUERY [ID]: prints the events of `orders`. curl leaves an empty header out, and exits with 28 when the time is over.
+follow() { http "$1" "/topics/orders/events?$3" -N --max-time "$2" -H "Last-Event-ID:$4" || [ $? = 28 ]; }
+
+# crowd [N COUNT]: closes the streams of the last call, and opens COUNT streams that nobody reads, each for a key of its own.
+crowd() {
+  local socket key login
+  for socket in "${sockets[@]}"; do exec {socket}>&-; done
+  sockets=() login=$(printf ops:secret | base64)
+  for ((key = 0; key < ${2:-0}; key++)); do
+    exec {socket}<>"/dev/tcp/127.0.0.1/$((http_port + $1))" || return
+    sockets+=("$socket")
+    printf '%s\r\n' "GET /topics/orders/events?key=rider-$key HTTP/1.1" 'Host: 127.0.0.1' "Authorization: Basic $login" '' >&"$socket"
+  done
+}
+
+# metric N NAME: the value of a metric without labels.
+metric() { curl -qsf --max-time 10 "http://127.0.0.1:$((ports[0] + 100 + $1))/metrics" | sed -n "s/^$2 //p"; }
+
+# as_rider WORD...: runs `highwater` as the user `rider`.
+as_rider() {
+  timeout -k1 8 highwater "$@" --bootstrap "127.0.0.1:$((http_port + 5))" \
+    -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=rider -X sasl.password=secret
 }

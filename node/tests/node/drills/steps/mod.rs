@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod data;
 mod disks;
+mod http;
 mod mirrors;
 mod nodes;
 mod restores;
@@ -44,7 +45,7 @@ const fn event(name: &'static str, weight: u32, run: Run) -> Step {
     Step { name, weight, is_command: false, run }
 }
 
-/// A new area, such as HTTP, gets a file beside this one and its rows here.
+/// The steps of all drills without a mirror.
 pub(super) const STEPS: &[Step] = &[
     command("produce", 6, data::produce),
     command("offset", 3, data::offset),
@@ -116,6 +117,16 @@ pub(super) const MIRROR_STEPS: &[Step] = &[
     event("mirror-restart", 2, nodes::restart),
 ];
 
+/// The steps that need the HTTP port. Drills with one draw from this table and from the first.
+pub(super) const HTTP_STEPS: &[Step] = &[
+    command("http-post", 4, http::post),
+    command("http-mistake", 2, http::post_mistake),
+    event("http-follow", 4, http::follow),
+    event("http-interrupt", 4, http::interrupt),
+    command("http-permissions", 2, http::permissions),
+    event("http-crowd", 1, http::crowd),
+];
+
 /// The first steps of each seed, which give the cluster something to lose.
 pub(super) const OPENING: [&str; 5] = ["produce", "offset", "schema", "setting", "acl"];
 
@@ -131,6 +142,9 @@ pub(super) fn found_cluster(drill: &mut Drill) -> Checked {
         line.push_str(" --set metadata.log.max.record.bytes.between.snapshots=2048");
     }
     drill.arrange(&line);
+    if shape.has_http {
+        drill.arrange(&format!("http_port={}", cluster_ports()));
+    }
     if drill.has_mounts {
         drill.arrange(&format!("volume {}", listed(&drill.nodes()).replace(',', " ")));
     }
