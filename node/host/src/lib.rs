@@ -4,6 +4,7 @@
 //! **This crate is internal**, and changes without notice.
 
 mod address;
+pub mod datetime;
 pub mod os;
 pub mod text;
 
