@@ -1,0 +1,159 @@
+//! What streams that are behind ask of leaders. A few workers for each leader serve them all.
+//!
+//! A stream queues only its name. What it needs is decided when its turn comes, and often another stream's answer has brought
+//! that already. So thousands of streams that resume together cost a few fetches.
+
+use super::pages::{Origin, Page};
+use super::stream::{Need, need};
+use super::{Effect, Hub, Source, StreamId, WaitCause, current_feed};
+use crate::events::Place;
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+const WORKERS_MAX: usize = 4;
+
+/// One request to a leader.
+#[derive(Debug)]
+pub struct Job {
+    pub source: Source,
+    pub question: Question,
+    stream: StreamId,
+}
+
+/// What a job asks.
+#[derive(Clone, Copy, Debug)]
+pub enum Question {
+    /// The records from this offset on.
+    Records(Offset),
+    /// The offset of a timestamp. If no record is that young, none before `head` was when the job began.
+    Offset { time: Timestamp, head: Offset },
+    /// Where this epoch ends in the leader's log.
+    EpochEnd(LeaderEpoch),
+}
+
+/// What a leader has answered.
+#[derive(Debug)]
+pub enum Answer {
+    Page(Page),
+    /// The offset that was asked for, or −1 for none. For records that are out of range, it is the start of the log.
+    Offset(Offset),
+    Failed(ErrorCode),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queues(SortedMap<BrokerId, Queue>);
+
+type Ticket = (StreamId, PartitionIndex);
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The clients that have tickets, in the order of their turns.
+    turns: VecDeque<Arc<str>>,
+    tickets: SortedMap<Arc<str>, VecDeque<Ticket>>,
+    workers: usize,
+}
+
+impl Queues {
+    pub(super) fn push(
+        &mut self,
+        leader: BrokerId,
+        client: &Arc<str>,
+        stream: StreamId,
+        partition: PartitionIndex,
+    ) -> Option<Effect> {
+        let queue = self.0.entry(leader).or_default();
+        let tickets = queue.tickets.entry(client.clone()).or_default();
+        if tickets.is_empty() {
+            queue.turns.push_back(client.clone());
+        }
+        tickets.push_back((stream, partition));
+        if queue.workers == WORKERS_MAX {
+            return None;
+        }
+        queue.workers += 1;
+        Some(Effect::StartWorker(leader))
+    }
+
+    /// A worker that gets no ticket has ended.
+    fn pop(&mut self, leader: BrokerId) -> Option<Ticket> {
+        let queue = self.0.get_mut(&leader)?;
+        let Some(client) = queue.turns.pop_front() else {
+            queue.workers -= 1;
+            return None;
+        };
+        let tickets = queue.tickets.get_mut(&client).expect("only clients with tickets have a turn");
+        let ticket = tickets.pop_front();
+        if tickets.is_empty() {
+            queue.tickets.remove(&client);
+        } else {
+            queue.turns.push_back(client);
+        }
+        ticket
+    }
+}
+
+/// What workers call.
+impl Hub {
+    /// The next job for a worker of this leader. `None` ends the worker.
+    pub fn next_job(&mut self, leader: BrokerId) -> Option<Job> {
+        loop {
+            let (id, index) = self.shared.queues.pop(leader)?;
+            let Some(feed) = self.feeds.get_mut(&id.topic) else { continue };
+            let Some(stream) = feed.streams.get_mut(&id.serial) else { continue };
+            let partition = &feed.partitions[index.0 as usize];
+            if partition.leadership.leader != Some(leader) {
+                continue;
+            }
+            let need = stream.pinned.get(&index).map(|place| need(*place, partition, &self.shared.pages));
+            if let Some(Need::Answer(question)) = need {
+                return Some(Job { source: partition.source(&feed.name), question, stream: id });
+            }
+            stream.end_job(index);
+            self.shared.effects.push(Effect::Wake(id.serial));
+        }
+    }
+
+    pub fn finish_job(&mut self, job: &Job, answer: Answer) {
+        let Some(feed) = current_feed(&mut self.feeds, &job.source) else { return };
+        let index = job.source.partition.partition;
+        let partition = &mut feed.partitions[index.0 as usize];
+        let mut stream = feed.streams.get_mut(&job.stream.serial);
+        let mut failure = None;
+        match (job.question, answer) {
+            (_, Answer::Failed(code)) => failure = Some(code),
+            (_, Answer::Page(page)) if page.start == page.end => failure = Some(ErrorCode::RequestTimedOut),
+            (_, Answer::Page(mut page)) => {
+                // What lies beyond the head is the reader's to bring.
+                page.truncate(partition.head.unwrap_or(page.start));
+                self.shared.pages.insert(partition.id, page, Origin::Backlog, self.shared.now);
+            }
+            (Question::Records(offset), Answer::Offset(log_start)) if offset < log_start => {
+                partition.log_start = partition.log_start.max(log_start);
+            }
+            (Question::Records(_), Answer::Offset(_)) => failure = Some(ErrorCode::OffsetOutOfRange),
+            (Question::EpochEnd(epoch), Answer::Offset(end)) => {
+                // A log that knows nothing of the epoch gives no reason to go back.
+                partition.epoch_ends.insert(epoch, if end < Offset::ZERO { Offset(i64::MAX) } else { end });
+            }
+            (Question::Offset { time, head }, Answer::Offset(found)) => {
+                if let Some(stream) = &mut stream
+                    && stream.pinned.get(&index) == Some(&Place::Lookup(time))
+                {
+                    stream.move_to(partition, if found < Offset::ZERO { head } else { found });
+                }
+            }
+        }
+        let Some(stream) = stream else { return };
+        stream.end_job(index);
+        if let Some(code) = failure
+            && stream.pinned.contains_key(&index)
+        {
+            stream.note_obstacle(index, WaitCause::Unreadable(code), self.shared.now);
+        }
+        self.shared.effects.push(Effect::Wake(job.stream.serial));
+    }
+}

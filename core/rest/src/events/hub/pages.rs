@@ -1,0 +1,182 @@
+//! Decoded stretches of partitions, which all streams of a node share. This is a cache: a page that is gone is fetched again.
+
+use crate::key;
+use highwater_core::batch::{Record, crc32c};
+use highwater_core::client::consumer::memory_of;
+use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Instant;
+use std::time::Duration;
+
+/// A stream that keeps up reads a live page at once.
+const LIVE_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// The streams of a node that died arrive within seconds, and need the same pages.
+const BACKLOG_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// A live page grows for this time, or to this size. Otherwise each record could have its own.
+const GROWTH_TIME: Duration = Duration::from_millis(250);
+const GROWTH_BYTES: usize = 64 << 10;
+
+/// How much memory pages may take. With two limits, streams that are behind cannot displace the records of the others.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    pub live_bytes: usize,
+    pub backlog_bytes: usize,
+}
+
+/// All committed records from one offset up to another.
+#[derive(Debug)]
+pub struct Page {
+    pub(super) start: Offset,
+    pub(super) end: Offset,
+    pub(super) records: Vec<Record>,
+    /// For each record, the [`hash`] of its key's name.
+    pub(super) hashes: Vec<u32>,
+    pub(super) is_damaged: bool,
+    bytes: usize,
+}
+
+impl Page {
+    /// The records may be slices of a buffer of `buffer_bytes`.
+    pub fn new(start: Offset, end: Offset, mut records: Vec<Record>, buffer_bytes: usize) -> Self {
+        records.shrink_to_fit();
+        let hashes =
+            records.iter().map(|record| record.key.as_ref().map_or(0, |it| hash(&key::name(it)))).collect();
+        let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_of).sum::<usize>();
+        Self { start, end, records, hashes, is_damaged: false, bytes }
+    }
+
+    /// Offsets that no replica can read.
+    pub fn damaged(start: Offset, end: Offset) -> Self {
+        Self { is_damaged: true, ..Self::new(start, end, Vec::new(), 0) }
+    }
+
+    /// The index of the first record at `offset` or later.
+    pub(super) fn index_of(&self, offset: Offset) -> usize {
+        self.records.partition_point(|record| record.offset < offset)
+    }
+
+    pub(super) fn truncate(&mut self, end: Offset) {
+        let count = self.index_of(end);
+        self.end = self.end.min(end);
+        self.records.truncate(count);
+        self.hashes.truncate(count);
+    }
+}
+
+/// Only narrows the search: names are compared before a record goes out.
+pub(super) fn hash(name: &[u8]) -> u32 {
+    crc32c(name)
+}
+
+/// Who has fetched a page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Live,
+    Backlog,
+}
+
+type PageKey = (TopicPartition, Offset);
+
+/// No page contains another. So if any page has an offset, the last one that starts at or before it does.
+#[derive(Debug)]
+pub(super) struct Pages {
+    pages: SortedMap<PageKey, Cached>,
+    /// By [`Origin`].
+    pools: [Pool; 2],
+    serial: u64,
+}
+
+#[derive(Debug)]
+struct Cached {
+    page: Page,
+    origin: Origin,
+    added: (Instant, u64),
+}
+
+#[derive(Debug)]
+struct Pool {
+    by_age: SortedMap<(Instant, u64), PageKey>,
+    bytes: usize,
+    bytes_max: usize,
+    age_max: Duration,
+}
+
+impl Pages {
+    pub(super) fn new(limits: MemoryLimits) -> Self {
+        let pool = |bytes_max, age_max| Pool { by_age: SortedMap::new(), bytes: 0, bytes_max, age_max };
+        let pools = [pool(limits.live_bytes, LIVE_AGE_MAX), pool(limits.backlog_bytes, BACKLOG_AGE_MAX)];
+        Self { pages: SortedMap::new(), pools, serial: 0 }
+    }
+
+    pub(super) fn find(&self, partition: TopicPartition, offset: Offset) -> Option<&Page> {
+        let ((owner, _), cached) = self.pages.range(..=(partition, offset)).next_back()?;
+        (*owner == partition && offset < cached.page.end).then_some(&cached.page)
+    }
+
+    pub(super) fn insert(&mut self, partition: TopicPartition, mut page: Page, origin: Origin, now: Instant) {
+        let is_known = self.find(partition, page.start).is_some_and(|known| known.end >= page.end);
+        if is_known || page.start >= page.end {
+            return;
+        }
+        self.remove_within(partition, page.start, page.end);
+        self.pools[origin as usize].bytes += page.bytes;
+        if origin == Origin::Live
+            && let Some(last) = self.growing(partition, page.start, now)
+        {
+            last.end = page.end;
+            last.bytes += page.bytes;
+            last.records.append(&mut page.records);
+            last.hashes.append(&mut page.hashes);
+        } else {
+            self.serial += 1;
+            let added = (now, self.serial);
+            self.pools[origin as usize].by_age.insert(added, (partition, page.start));
+            self.pages.insert((partition, page.start), Cached { page, origin, added });
+        }
+        self.evict(now);
+    }
+
+    /// The live page that ends at `end`, if it may still grow.
+    fn growing(&mut self, partition: TopicPartition, end: Offset, now: Instant) -> Option<&mut Page> {
+        let start = self.find(partition, end.plus(-1))?.start;
+        let Cached { page, origin, added } = self.pages.get_mut(&(partition, start))?;
+        let has_room = now.since(added.0) < GROWTH_TIME && page.bytes < GROWTH_BYTES;
+        (*origin == Origin::Live && page.end == end && has_room).then_some(page)
+    }
+
+    pub(super) fn evict(&mut self, now: Instant) {
+        while let Some(key) = self.pools.iter().find_map(|pool| pool.next_to_go(now)) {
+            self.remove(key);
+        }
+    }
+
+    pub(super) fn forget(&mut self, partition: TopicPartition) {
+        self.remove_within(partition, Offset::ZERO, Offset(i64::MAX));
+    }
+
+    fn remove_within(&mut self, partition: TopicPartition, start: Offset, end: Offset) {
+        let starting = self.pages.range((partition, start)..(partition, end));
+        let within = starting.filter(|(_, cached)| cached.page.end <= end);
+        for key in Vec::from_iter(within.map(|(key, _)| *key)) {
+            self.remove(key);
+        }
+    }
+
+    fn remove(&mut self, key: PageKey) {
+        let cached = self.pages.remove(&key).expect("the pools name only pages that are there");
+        let pool = &mut self.pools[cached.origin as usize];
+        pool.by_age.remove(&cached.added);
+        pool.bytes -= cached.page.bytes;
+    }
+}
+
+impl Pool {
+    fn next_to_go(&self, now: Instant) -> Option<PageKey> {
+        let ((added_at, _), oldest) = self.by_age.first_key_value()?;
+        // A record above the limit must still get through.
+        let is_full = self.bytes > self.bytes_max && self.by_age.len() > 1;
+        (is_full || now.since(*added_at) > self.age_max).then_some(*oldest)
+    }
+}

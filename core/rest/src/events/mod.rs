@@ -1,0 +1,18 @@
+//! Streams of server-sent events: what a request asks for, event ids, and which stream gets which record.
+//!
+//! The node does the fetching and the waiting, in `node/http/src/records/events/`.
+
+mod cursor;
+mod frames;
+mod hub;
+mod outgoing;
+mod request;
+
+pub use cursor::{Cursor, IdScope, Place};
+pub use frames::{Gap, GapCause, Notice, begin_record, end_event, retry_after, retry_later};
+pub use hub::{
+    Answer, Effect, Hub, Job, Leadership, MemoryLimits, PATIENCE, Page, Question, ReaderId, Source, Step,
+    StreamId, Subscription, Wait, WaitCause,
+};
+pub use outgoing::{Outgoing, PIECE_BYTES};
+pub use request::{PARTITIONS_MAX, Selection, Start, StreamRequest};

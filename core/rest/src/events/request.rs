@@ -1,0 +1,191 @@
+//! The query of `GET /topics/T/events`.
+
+use crate::formats::Showing;
+use crate::{Code, Problem, Query};
+use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::time::Timestamp;
+
+/// An event's id holds an offset for each partition, and has to fit into a header.
+pub const PARTITIONS_MAX: usize = 1000;
+
+const KEYS_MAX: usize = 100;
+const KEY_BYTES_MAX: usize = 8192;
+
+const PARAMETERS: [&str; 5] = ["key", "from", "partition", "format", "access_token"];
+
+/// Ours, and the names under which polyfills of `EventSource` send the id. Theirs is newer than one in the original URL.
+const ID_PARAMETERS: [&str; 3] = ["lastEventId", "evs_last_event_id", "last_event_id"];
+
+/// What polyfills and libraries add to get past caches.
+const IGNORED_PARAMETERS: [&str; 5] = ["", "r", "t", "evs_preamble", "evs_buffer_size_limit"];
+
+/// From here on a number is JavaScript's `Date.now()`, and no offset.
+const MILLISECONDS_MIN: i64 = 1_000_000_000_000;
+
+/// What a client asks to follow.
+#[derive(Debug)]
+pub struct StreamRequest {
+    /// Empty for all records.
+    pub keys: Vec<Vec<u8>>,
+    pub start: Start,
+    pub selection: Selection,
+    pub showing: Showing,
+    /// It overrides `start`, since a browser reconnects with its original URL.
+    pub last_event_id: Option<String>,
+}
+
+/// Where a new stream begins in each partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Earliest,
+    Latest,
+    Offset(Offset),
+    BeforeEnd(i64),
+    Time(Timestamp),
+}
+
+/// The partitions that a stream reads. By default these are all, including those that are added later.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// Sorted, and empty for all.
+    pub(super) named: Vec<PartitionIndex>,
+}
+
+impl StreamRequest {
+    /// `id_header` is `Last-Event-ID`. The host parses times, because "an hour ago" takes a clock.
+    pub fn parse(
+        query: &Query,
+        id_header: Option<&str>,
+        parse_time: fn(&str) -> Option<Timestamp>,
+    ) -> Result<Self, Problem> {
+        check_names(query)?;
+        let keys = Vec::from_iter(query.all("key").map(<[u8]>::to_vec));
+        if keys.len() > KEYS_MAX || keys.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
+            return Err(bad(format!(
+                "A stream follows at most {KEYS_MAX} keys of {KEY_BYTES_MAX} bytes in all. Open several streams."
+            )));
+        }
+        let showing = match word(query, "format")?.as_str() {
+            "" | "auto" | "json" | "avro" | "protobuf" | "jsonschema" => Showing::Automatic,
+            "binary" => Showing::Binary,
+            _ => return Err(bad("The parameter format must be auto or binary.")),
+        };
+        let mut ids = vec![id_header];
+        for name in ID_PARAMETERS {
+            ids.push(query.text(name)?);
+        }
+        let last_event_id = ids.into_iter().flatten().map(str::trim).find(|id| !id.is_empty());
+        Ok(Self {
+            keys,
+            start: Start::parse(&word(query, "from")?, parse_time)?,
+            selection: Selection::parse(query)?,
+            showing,
+            last_event_id: last_event_id.map(str::to_owned),
+        })
+    }
+}
+
+/// A misspelled `key` would stream everybody's records, so unknown names are refused.
+fn check_names(query: &Query) -> Result<(), Problem> {
+    const SHOWN_CHARS_MAX: usize = 20;
+    let is_known = |name: &&str| {
+        let mut known = PARAMETERS.iter().chain(&ID_PARAMETERS).chain(&IGNORED_PARAMETERS);
+        name.starts_with('_') || known.any(|known| known == name)
+    };
+    let Some(unknown) = query.names().find(|name| !is_known(name)) else { return Ok(()) };
+    let shown = String::from_iter(unknown.chars().take(SHOWN_CHARS_MAX));
+    Err(bad(format!(
+        "Unknown parameter {shown:?}. A stream takes {} and last_event_id, and ignores names that begin with _.",
+        PARAMETERS.join(", ")
+    )))
+}
+
+/// A parameter that may be given once, in lower case. It is empty if absent.
+fn word(query: &Query, name: &str) -> Result<String, Problem> {
+    if query.all(name).count() > 1 {
+        return Err(bad(format!("The parameter {name} is given more than once.")));
+    }
+    Ok(query.text(name)?.unwrap_or_default().trim().to_ascii_lowercase())
+}
+
+fn bad(message: impl Into<String>) -> Problem {
+    Problem::new(Code::BadRequest, message)
+}
+
+impl Start {
+    fn parse(text: &str, parse_time: fn(&str) -> Option<Timestamp>) -> Result<Self, Problem> {
+        match text {
+            "" | "latest" | "end" | "newest" | "now" => return Ok(Self::Latest),
+            "earliest" | "beginning" | "start" | "oldest" => return Ok(Self::Earliest),
+            _ => {}
+        }
+        match text.parse::<i64>() {
+            Ok(count) if text.starts_with('-') => return Ok(Self::BeforeEnd(count.saturating_neg())),
+            Ok(offset) if offset < MILLISECONDS_MIN => return Ok(Self::Offset(Offset(offset))),
+            _ => {}
+        }
+        // In a query, the plus sign of a time zone turns into a space.
+        let with_zone =
+            || text.rsplit_once(' ').and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
+        match parse_time(text).or_else(with_zone) {
+            // Negative timestamps have other meanings in ListOffsets.
+            Some(time) => Ok(Self::Time(time.max(Timestamp(0)))),
+            None => Err(bad(
+                "The parameter from must be latest, earliest, an offset, -N for the last N offsets, a time such as \
+                 2026-11-22T19:30:00Z, or an age such as 10m.",
+            )),
+        }
+    }
+}
+
+impl Selection {
+    fn parse(query: &Query) -> Result<Self, Problem> {
+        let mut named = Vec::new();
+        for list in query.all("partition") {
+            for item in String::from_utf8_lossy(list).split(',') {
+                let (first, last) = item.split_once('-').unwrap_or((item, item));
+                let range = match (first.trim().parse::<i32>(), last.trim().parse::<i32>()) {
+                    (Ok(first), Ok(last)) if first <= last => first..=last,
+                    _ => return Err(bad("The parameter partition must look like 3 or 0,2 or 0-9.")),
+                };
+                named.extend(range.take(PARTITIONS_MAX + 1).map(PartitionIndex));
+                if named.len() > PARTITIONS_MAX {
+                    return Err(too_many_partitions());
+                }
+            }
+        }
+        named.sort_unstable();
+        named.dedup();
+        Ok(Self { named })
+    }
+
+    /// Refuses what cannot be read of a topic with `count` partitions.
+    pub fn check(&self, topic: &str, count: usize) -> Result<(), Problem> {
+        match self.named.last() {
+            Some(last) if last.0 as usize >= count => {
+                let message =
+                    format!("Topic {topic} has no partition {last}. It has {count}, numbered from 0.");
+                Err(Problem::new(Code::PartitionNotFound, message))
+            }
+            None if count > PARTITIONS_MAX => Err(too_many_partitions()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The selected ones of a topic with `count` partitions, in order.
+    pub fn partitions(&self, count: usize) -> impl Iterator<Item = PartitionIndex> {
+        let unnamed = if self.named.is_empty() { count } else { 0 };
+        self.named.iter().copied().chain((0..).take(unnamed).map(PartitionIndex))
+    }
+
+    pub(super) fn contains(&self, partition: PartitionIndex) -> bool {
+        self.named.is_empty() || self.named.binary_search(&partition).is_ok()
+    }
+}
+
+fn too_many_partitions() -> Problem {
+    let last = PARTITIONS_MAX - 1;
+    bad(format!(
+        "A stream reads at most {PARTITIONS_MAX} partitions. Open several, the first with partition=0-{last}."
+    ))
+}
