@@ -1,0 +1,196 @@
+//! The requests that streams make of a leader. Each names the leader's epoch, so no answer comes from another log than the hub expects.
+
+use crate::records::Gateway;
+use bytes::Bytes;
+use highwater_client::{ClientError, Connection};
+use highwater_core::batch::{self, Codec};
+use highwater_core::client::consumer::{Position, read_committed_within};
+use highwater_core::ids::{
+    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
+};
+use highwater_core::replica::Isolation;
+use highwater_core::time::Timestamp;
+use highwater_protocol::messages::{
+    FetchPartition, FetchRequest, FetchTopic, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, PartitionData,
+};
+use highwater_protocol::{ErrorCode, Uuid};
+use highwater_rest::events::{Page, Source};
+use std::sync::atomic::Ordering;
+use tokio::sync::Mutex;
+
+/// A partition that is new to a reader waits at most this long for the fetch that is under way.
+const FETCH_WAIT_MS: i32 = 250;
+
+const FETCH_BYTES_MAX: i32 = 4 << 20;
+const PARTITION_BYTES_MAX: i32 = 256 << 10;
+
+/// A page ends with the record that reaches this much memory.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+
+/// Up to this size, decoding takes less time than handing it to another thread.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// Compressed data can grow many thousandfold.
+const INLINE_COMPRESSED_BYTES_MAX: usize = 1 << 10;
+
+/// A connection to a leader that is made when it is needed, and again after it broke.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) leader: BrokerId,
+    /// Locked while it connects, so that a crowd of streams makes only one.
+    connection: Mutex<Option<Connection>>,
+}
+
+impl Link {
+    pub(super) fn to(leader: BrokerId) -> Self {
+        Self { leader, connection: Mutex::new(None) }
+    }
+
+    async fn connection(&self, gateway: &Gateway) -> Result<Connection, ClientError> {
+        let mut kept = self.connection.lock().await;
+        if let Some(connection) = kept.as_ref().filter(|connection| !connection.is_closed()) {
+            return Ok(connection.clone());
+        }
+        let client = &gateway.streams.client;
+        // The broker may have come back at another address.
+        client.refresh(Some(&[])).await?;
+        let connection = client.dedicated(self.leader, client.options().client.clone()).await?;
+        Ok(kept.insert(connection).clone())
+    }
+
+    /// The offset of `time` in each partition, in their order.
+    pub(super) async fn offsets(
+        &self,
+        gateway: &Gateway,
+        sources: &[Source],
+        time: Timestamp,
+    ) -> Result<Vec<Result<Offset, ErrorCode>>, ClientError> {
+        let partition = |source: &Source| ListOffsetsPartition {
+            partition_index: source.partition.partition.0,
+            current_leader_epoch: source.epoch.0,
+            timestamp: time.0,
+            ..Default::default()
+        };
+        let topics = sources.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id).map(|run| {
+            ListOffsetsTopic {
+                name: run[0].topic.to_string(),
+                partitions: run.iter().map(partition).collect(),
+            }
+        });
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: Isolation::ReadCommitted.level(),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let answer = self.connection(gateway).await?.send(&request).await?;
+        let found = |source: &Source| {
+            let topics = answer.topics.iter().filter(|topic| *topic.name == *source.topic);
+            let mut partitions = topics.flat_map(|topic| &topic.partitions);
+            let found = partitions.find(|it| it.partition_index == source.partition.partition.0);
+            found.map_or(Err(ErrorCode::UnknownTopicOrPartition), |it| offset_or(it.error_code, it.offset))
+        };
+        Ok(sources.iter().map(found).collect())
+    }
+
+    pub(super) async fn epoch_end(
+        &self,
+        gateway: &Gateway,
+        source: &Source,
+        epoch: LeaderEpoch,
+    ) -> Result<Offset, ClientError> {
+        let partitions = vec![OffsetForLeaderPartition {
+            partition: source.partition.partition.0,
+            current_leader_epoch: source.epoch.0,
+            leader_epoch: epoch.0,
+        }];
+        let topics = vec![OffsetForLeaderTopic { topic: source.topic.to_string(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let answer = self.connection(gateway).await?.send(&request).await?;
+        let found = answer
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first())
+            .ok_or(ClientError::Correlation)?;
+        offset_or(found.error_code, found.end_offset).map_err(ClientError::kafka)
+    }
+
+    /// Committed records from each offset on. Topics go by their ids, so one that was created again is not mistaken.
+    pub(super) async fn fetch(
+        &self,
+        gateway: &Gateway,
+        wanted: &[(Source, Offset)],
+    ) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
+        let partition = |(source, offset): &(Source, Offset)| FetchPartition {
+            partition: source.partition.partition.0,
+            current_leader_epoch: source.epoch.0,
+            fetch_offset: offset.0,
+            partition_max_bytes: PARTITION_BYTES_MAX,
+            ..Default::default()
+        };
+        let topics =
+            wanted.chunk_by(|a, b| a.0.partition.topic_id == b.0.partition.topic_id).map(|run| FetchTopic {
+                topic: String::new(),
+                topic_id: Uuid(run[0].0.partition.topic_id.0),
+                partitions: run.iter().map(partition).collect(),
+            });
+        let request = FetchRequest {
+            isolation_level: Isolation::ReadCommitted.level(),
+            max_wait_ms: FETCH_WAIT_MS,
+            min_bytes: 1,
+            max_bytes: FETCH_BYTES_MAX,
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let connection = self.connection(gateway).await?;
+        gateway.counters.stream_fetches.fetch_add(1, Ordering::Relaxed);
+        let answer = connection.send(&request).await?;
+        if answer.error_code.is_error() {
+            return Err(ClientError::kafka(answer.error_code));
+        }
+        let mut fetched = Vec::with_capacity(wanted.len());
+        for topic in answer.responses {
+            let topic_id = TopicId(topic.topic_id.0);
+            for data in topic.partitions {
+                fetched.push((
+                    TopicPartition { topic_id, partition: PartitionIndex(data.partition_index) },
+                    data,
+                ));
+            }
+        }
+        Ok(fetched)
+    }
+}
+
+fn offset_or(code: ErrorCode, offset: i64) -> Result<Offset, ErrorCode> {
+    if code.is_error() { Err(code) } else { Ok(Offset(offset)) }
+}
+
+/// The page that a fetch from `offset` has brought.
+pub(super) async fn decode(
+    gateway: &Gateway,
+    data: PartitionData,
+    offset: Offset,
+) -> Result<Page, ErrorCode> {
+    if data.error_code.is_error() {
+        return Err(data.error_code);
+    }
+    // As a slice, a small page could keep the answer for all partitions in memory.
+    let batches = Bytes::copy_from_slice(data.records.as_deref().unwrap_or_default());
+    let is_plain =
+        batch::whole_batches(batches.clone()).all(|(header, _)| header.attributes.codec() == Ok(Codec::None));
+    let size = batches.len();
+    let is_quick = size <= if is_plain { INLINE_BYTES_MAX } else { INLINE_COMPRESSED_BYTES_MAX };
+    let aborted = data.aborted_transactions.unwrap_or_default();
+    let decode = move || {
+        let aborted =
+            aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
+        let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
+        match read_committed_within(batches, position, aborted, PAGE_BYTES_MAX) {
+            Ok(read) => Ok(Page::new(offset, read.position.offset, read.records, size)),
+            Err(_) => Err(ErrorCode::CorruptMessage),
+        }
+    };
+    if is_quick { decode() } else { gateway.apart(decode).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) }
+}

@@ -1,0 +1,192 @@
+//! From a request to the place where its stream begins. All that can be refused is refused here, with a status.
+
+use super::link::Link;
+use super::session::{Body, Opened};
+use super::{TICK, with_state};
+use crate::records::caller::Caller;
+use crate::records::{Call, Gateway, Response};
+use highwater_client::offsets;
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use highwater_core::metadata::Topic;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_host::datetime;
+use highwater_rest::events::{Cursor, IdScope, Place, Source, Start, StreamRequest, Subscription};
+use highwater_rest::{Code, Problem, media};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a topic that was just created through another node may take to be known here.
+const TOPIC_WAIT: Duration = Duration::from_millis(300);
+
+/// How long the answer waits for leaders to tell where their logs end.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+
+/// A stream that is behind has memory for each partition, so a wider one counts as several.
+const PARTITIONS_PER_SHARE: usize = 250;
+
+/// Answers `GET /topics/T/events`.
+pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Result<Response, Problem> {
+    call.caller.check_read(&name)?;
+    let request =
+        StreamRequest::parse(&call.query, call.header("last-event-id"), |it| datetime::parse(it).ok())?;
+    let caller = call.caller;
+    let keys = keys_to_follow(&caller, &request.keys)?;
+    let mut share = gateway.streams.allowance.take(&caller, 1)?;
+    let topic = find_topic(gateway, &name).await?;
+    let count = topic.partitions.len();
+    request.selection.check(&name, count)?;
+    let partitions = Vec::from_iter(request.selection.partitions(count));
+    share.resize(partitions.len().div_ceil(PARTITIONS_PER_SHARE))?;
+    let scope = IdScope::new(
+        gateway.node.image().cluster_id().unwrap_or_default(),
+        &name,
+        topic.id,
+        &request.selection,
+    );
+    let cursor = match &request.last_event_id {
+        Some(id) => scope.cursor(id, &partitions)?,
+        None => Some(first_cursor(gateway, &topic, &partitions, request.start).await?),
+    };
+    let is_reset = cursor.is_none();
+    let client = format!("{} {}", caller.principal(), caller.host()).into();
+    let subscription = Subscription { keys, selection: request.selection, client };
+    let waker = Arc::new(Notify::new());
+    let id = with_state(gateway, |state| {
+        state.follow(gateway, topic.id);
+        let opened = state.hub.open(topic.id, subscription, &cursor.unwrap_or_default());
+        opened.inspect(|id| drop(state.wakers.insert(id.serial, waker.clone())))
+    })?;
+    let opened =
+        Opened { id, waker, scope, caller, topic: topic.name.clone(), showing: request.showing, is_reset };
+    Ok(Response::stream(media::EVENTS, Box::new(Body::new(gateway.clone(), opened, share))))
+}
+
+fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Problem> {
+    let mut keys = Vec::from_iter(caller.key_to_follow(None)?);
+    for key in asked {
+        let name = caller.key_to_follow(Some(key))?.filter(|name| !keys.contains(name));
+        keys.extend(name);
+    }
+    Ok(keys)
+}
+
+async fn find_topic(gateway: &Gateway, name: &str) -> Result<Arc<Topic>, Problem> {
+    let deadline = Instant::now() + TOPIC_WAIT;
+    loop {
+        if let Some(topic) = gateway.node.image().topic(name) {
+            return Ok(topic.clone());
+        }
+        if Instant::now() >= deadline {
+            let message = format!("Topic {name} does not exist. Create it before you follow it.");
+            return Err(Problem::new(Code::TopicNotFound, message));
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// The end is fixed before the answer goes out, so a stream shows every record that is written after it has opened.
+async fn first_cursor(
+    gateway: &Arc<Gateway>,
+    topic: &Topic,
+    partitions: &[PartitionIndex],
+    start: Start,
+) -> Result<Cursor, Problem> {
+    let everywhere = |place| Cursor(partitions.iter().map(|partition| (*partition, place)).collect());
+    let count = match start {
+        Start::Earliest => return Ok(everywhere(Place::EARLIEST)),
+        Start::Time(time) => return Ok(everywhere(Place::Lookup(time))),
+        Start::Offset(offset) => return Ok(everywhere(Place::At(offset, LeaderEpoch::NONE))),
+        Start::Latest => 0,
+        Start::BeforeEnd(count) => count,
+    };
+    // One partition without a leader must not keep all new streams away. It will begin with the records of this moment.
+    let mut cursor = everywhere(Place::Lookup(gateway.node.clock().timestamp()));
+    let ends = list(gateway, topic, partitions, offsets::LATEST).await;
+    let needs_starts = count > 0 && ends.len() == partitions.len();
+    let starts =
+        if needs_starts { list(gateway, topic, partitions, offsets::EARLIEST).await } else { ends.clone() };
+    for (partition, place) in &mut cursor.0 {
+        match (starts.get(partition), ends.get(partition)) {
+            (Some((start, _)), Some((end, epoch))) => {
+                *place = Place::At(end.plus(-count).max(*start), *epoch)
+            }
+            _ if count == 0 => {}
+            _ => {
+                let message = format!("No leader tells where partition {partition} ends. Try again.");
+                return Err(Problem::new(Code::Unavailable, message));
+            }
+        }
+    }
+    Ok(cursor)
+}
+
+/// The offsets of `time` that the leaders tell within [`LEADER_WAIT`], each with its leader's epoch.
+async fn list(
+    gateway: &Arc<Gateway>,
+    topic: &Topic,
+    partitions: &[PartitionIndex],
+    time: Timestamp,
+) -> SortedMap<PartitionIndex, (Offset, LeaderEpoch)> {
+    let deadline = Instant::now() + LEADER_WAIT;
+    let mut found = SortedMap::new();
+    loop {
+        let missing = Vec::from_iter(partitions.iter().copied().filter(|it| !found.contains_key(it)));
+        let left = deadline.saturating_duration_since(Instant::now());
+        let mut calls = Vec::new();
+        for (leader, sources) in by_leader(gateway, topic, &missing) {
+            calls.push(tokio::spawn(timeout(left, ask(gateway.clone(), leader, sources, time))));
+        }
+        for call in calls {
+            if let Ok(Ok(offsets)) = call.await {
+                found.extend(offsets);
+            }
+        }
+        if found.len() == partitions.len() || Instant::now() + TICK >= deadline {
+            return found;
+        }
+        sleep(TICK).await;
+    }
+}
+
+fn by_leader(
+    gateway: &Gateway,
+    topic: &Topic,
+    partitions: &[PartitionIndex],
+) -> SortedMap<BrokerId, Vec<Source>> {
+    let image = gateway.node.image();
+    let mut sources = SortedMap::<BrokerId, Vec<Source>>::new();
+    for index in partitions {
+        let partition = TopicPartition { topic_id: topic.id, partition: *index };
+        if let Some(state) = image.partition(partition)
+            && let Some(leader) = state.leader
+        {
+            let source = Source { topic: topic.name.clone(), partition, epoch: state.leader_epoch };
+            sources.entry(leader).or_default().push(source);
+        }
+    }
+    sources
+}
+
+async fn ask(
+    gateway: Arc<Gateway>,
+    leader: BrokerId,
+    sources: Vec<Source>,
+    time: Timestamp,
+) -> Vec<(PartitionIndex, (Offset, LeaderEpoch))> {
+    let link = gateway
+        .streams
+        .state
+        .lock()
+        .shared_links
+        .entry(leader)
+        .or_insert_with(|| Link::to(leader).into())
+        .clone();
+    let offsets = link.offsets(&gateway, &sources, time).await.unwrap_or_default();
+    let found = sources.iter().zip(offsets);
+    found
+        .filter_map(|(source, offset)| Some((source.partition.partition, (offset.ok()?, source.epoch))))
+        .collect()
+}

@@ -1,0 +1,88 @@
+//! Waits at one leader for the new records of some topics, on behalf of all their streams.
+
+use super::link::{Link, decode};
+use super::{TICK, with_state};
+use crate::records::Gateway;
+use highwater_client::{ClientError, offsets};
+use highwater_core::ids::Offset;
+use highwater_protocol::ErrorCode;
+use highwater_rest::events::{ReaderId, Source};
+use std::sync::Arc;
+
+pub(super) async fn run(gateway: Arc<Gateway>, id: ReaderId) {
+    let link = Link::to(id.leader);
+    let mut round = 0_usize;
+    while let Some(assignment) = with_state(&gateway, |state| state.hub.assignment(id)) {
+        round = round.wrapping_add(1);
+        let read = async {
+            let heads = find_heads(&gateway, &link, assignment).await?;
+            fetch(&gateway, &link, heads, round).await
+        };
+        if let Err(error) = read.await {
+            tracing::debug!(leader = %id.leader, %error, "a fetch for streams has failed");
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}
+
+/// The partitions that have a head, after asking for those that had none.
+async fn find_heads(
+    gateway: &Arc<Gateway>,
+    link: &Link,
+    assignment: Vec<(Source, Option<Offset>)>,
+) -> Result<Vec<(Source, Offset)>, ClientError> {
+    let mut heads = Vec::with_capacity(assignment.len());
+    let mut unknown = Vec::new();
+    for (source, head) in assignment {
+        match head {
+            Some(head) => heads.push((source, head)),
+            None => unknown.push(source),
+        }
+    }
+    if unknown.is_empty() {
+        return Ok(heads);
+    }
+    let found = link.offsets(gateway, &unknown, offsets::LATEST).await?;
+    with_state(gateway, |state| {
+        for (source, found) in unknown.into_iter().zip(found) {
+            match found {
+                Ok(head) => {
+                    state.hub.found_head(&source, head);
+                    heads.push((source, head));
+                }
+                Err(_) => state.hub.refused(&source),
+            }
+        }
+    });
+    heads.sort_unstable_by_key(|(source, _)| source.partition);
+    Ok(heads)
+}
+
+/// `heads` is sorted by partition.
+async fn fetch(
+    gateway: &Arc<Gateway>,
+    link: &Link,
+    mut heads: Vec<(Source, Offset)>,
+    round: usize,
+) -> Result<(), ClientError> {
+    let Some(first) = round.checked_rem(heads.len()) else {
+        return Err(ClientError::kafka(ErrorCode::LeaderNotAvailable));
+    };
+    // A leader fills its answer in the order of the request, and only the first batch may exceed the limits.
+    heads.rotate_left(first);
+    let fetched = link.fetch(gateway, &heads).await?;
+    heads.rotate_right(first);
+    for (partition, data) in fetched {
+        let Ok(at) = heads.binary_search_by_key(&partition, |(source, _)| source.partition) else { continue };
+        let (source, head) = &heads[at];
+        let log_start = Offset(data.log_start_offset);
+        let is_held = data.last_stable_offset < data.high_watermark;
+        let page = decode(gateway, data, *head).await;
+        with_state(gateway, |state| match page {
+            Ok(page) => state.hub.fetched(source, page, log_start, is_held),
+            Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => state.hub.lost_head(source),
+            Err(_) => state.hub.refused(source),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,338 @@
+//! One open stream. Its connection pulls the events, so nothing is prepared for a client that does not read.
+
+use super::{TICK, with_state};
+use crate::records::caller::{Caller, Share};
+use crate::records::{Chunks, Gateway, formats};
+use bytes::Bytes;
+use highwater_core::batch::Record;
+use highwater_core::client::consumer::memory_of;
+use highwater_core::ids::PartitionIndex;
+use highwater_rest::events::{
+    Cursor, IdScope, Notice, PATIENCE, PIECE_BYTES, Step, StreamId, WaitCause, begin_record, end_event,
+    retry_after,
+};
+use highwater_rest::formats::{Showing, StoredRecord};
+use highwater_rest::{Code, Problem};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+/// Records of about this size go out together.
+const STEP_BYTES: usize = PIECE_BYTES / 2;
+
+/// How often a stream looks again while something is in its way.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(400);
+
+/// After waiting this long on a node without a controller, a stream ends, so that its client can try another node.
+const CUT_OFF_MAX: Duration = Duration::from_secs(15);
+
+/// Browsers reconnect after one to two times this, so that they do not all come at once.
+const RECONNECT_MS: u64 = 750;
+
+const QUOTA: &str = "This user has exceeded its quota consumer_byte_rate.";
+const MEMORY: &str = "Other streams are using this node's memory for large events.";
+
+/// What the request has settled.
+pub(super) struct Opened {
+    pub(super) id: StreamId,
+    pub(super) waker: Arc<Notify>,
+    pub(super) scope: IdScope,
+    pub(super) caller: Caller,
+    pub(super) topic: Arc<str>,
+    pub(super) showing: Showing,
+    pub(super) is_reset: bool,
+}
+
+/// The body of the response. The session lives inside of the future for its next chunk.
+pub(super) struct Body(Option<NextChunk>);
+
+type NextChunk = Pin<Box<dyn Future<Output = Option<(Bytes, Box<Session>)>> + Send>>;
+
+struct Session {
+    gateway: Arc<Gateway>,
+    stream: Opened,
+    _share: Share,
+    phase: Phase,
+    sent_at: Instant,
+    /// What keeps it from sending records that are there, and since when.
+    delay: Option<(String, Instant)>,
+    /// The wait that the client was last told of, and since when it waits.
+    told: Option<(String, Instant)>,
+    is_behind: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    New,
+    Running,
+    /// This many bytes of a large event are still to go.
+    Large(usize),
+    Ended,
+}
+
+/// What one look at the hub comes to.
+enum Turn {
+    Send(Bytes),
+    /// Look again after this time, or when woken.
+    Pause(Duration),
+}
+
+impl Body {
+    pub(super) fn new(gateway: Arc<Gateway>, stream: Opened, share: Share) -> Self {
+        gateway.counters.streams.fetch_add(1, Ordering::Relaxed);
+        Self::of(Box::new(Session {
+            gateway,
+            stream,
+            _share: share,
+            phase: Phase::New,
+            sent_at: Instant::now(),
+            delay: None,
+            told: None,
+            is_behind: false,
+        }))
+    }
+
+    fn of(mut session: Box<Session>) -> Self {
+        Self(Some(Box::pin(async move {
+            let chunk = session.next_chunk().await?;
+            session.sent_at = Instant::now();
+            Some((chunk, session))
+        })))
+    }
+}
+
+impl Chunks for Body {
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let Some(next) = &mut self.0 else { return Poll::Ready(None) };
+        let (chunk, session) = ready!(next.as_mut().poll(cx)).unzip();
+        *self = session.map_or(Self(None), Self::of);
+        Poll::Ready(chunk)
+    }
+}
+
+impl Session {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
+        if self.is_behind {
+            // A stream with a backlog and a fast client never has to wait, and would keep the thread from the others.
+            tokio::task::yield_now().await;
+        }
+        loop {
+            let turn = match self.phase {
+                Phase::New => return Some(self.greeting()),
+                Phase::Large(left) => return self.next_piece(left),
+                Phase::Ended => return None,
+                Phase::Running => self.turn().await,
+            };
+            match turn {
+                Ok(Turn::Send(chunk)) => return Some(chunk),
+                Ok(Turn::Pause(Duration::ZERO)) => tokio::task::yield_now().await,
+                Ok(Turn::Pause(pause)) => drop(timeout(pause, self.stream.waker.notified()).await),
+                Err(problem) => {
+                    self.phase = Phase::Ended;
+                    return Some(Notice::Refused(&problem).event(None).into());
+                }
+            }
+        }
+    }
+
+    /// The client gets an id at once, so that it misses nothing if the node dies before the first record.
+    fn greeting(&mut self) -> Bytes {
+        self.phase = Phase::Running;
+        let pause = Duration::from_millis(RECONNECT_MS + self.stream.id.serial % RECONNECT_MS);
+        let first = if self.stream.is_reset { Notice::Reset } else { Notice::Position };
+        [retry_after(pause).as_bytes(), &self.event(&first)].concat().into()
+    }
+
+    fn event(&self, notice: &Notice<'_>) -> Bytes {
+        let cursor = self.gateway.streams.state.lock().hub.cursor(self.stream.id);
+        notice.event(cursor.map(|cursor| self.stream.scope.id(&cursor)).as_deref()).into()
+    }
+
+    fn next_piece(&mut self, left: usize) -> Option<Bytes> {
+        let streams = &self.gateway.streams;
+        let piece = streams.outgoing.lock().next_piece(self.stream.id, streams.now())?;
+        self.phase = if piece.len() < left { Phase::Large(left - piece.len()) } else { Phase::Running };
+        Some(piece)
+    }
+
+    async fn turn(&mut self) -> Result<Turn, Problem> {
+        self.stream.caller.check_read(&self.stream.topic)?;
+        if let Some(event) = self.news_of_waits()? {
+            return Ok(Turn::Send(event));
+        }
+        let until_heartbeat = self.gateway.settings.stream_heartbeat.saturating_sub(self.sent_at.elapsed());
+        match self.step().await? {
+            // An id must not overtake the large event that it counts as sent.
+            Turn::Pause(_) if until_heartbeat.is_zero() && matches!(self.phase, Phase::Running) => {
+                Ok(Turn::Send(self.event(&Notice::Position)))
+            }
+            Turn::Pause(pause) if self.told.is_some() => {
+                Ok(Turn::Pause(pause.min(until_heartbeat).min(BLOCKED_PAUSE)))
+            }
+            Turn::Pause(pause) => Ok(Turn::Pause(pause.min(until_heartbeat))),
+            send => Ok(send),
+        }
+    }
+
+    /// An event, if the stream has begun or ceased to wait.
+    fn news_of_waits(&mut self) -> Result<Option<Bytes>, Problem> {
+        let wait = with_state(&self.gateway, |state| state.hub.wait(self.stream.id));
+        let lacks_leader =
+            wait.is_some_and(|it| matches!(it.cause, WaitCause::Leader(_) | WaitCause::NoLeader));
+        let has_waited_long = self.told.as_ref().is_some_and(|(_, since)| since.elapsed() >= CUT_OFF_MAX);
+        if lacks_leader && has_waited_long && !self.gateway.node.membership().holds_lease() {
+            let message =
+                "This node has lost contact with its cluster. Reconnect, to another node if you can.";
+            return Err(Problem::new(Code::Unavailable, message));
+        }
+        let delay = self.delay.as_ref().filter(|(_, since)| since.elapsed() >= PATIENCE);
+        let reason = delay.map(|(reason, _)| reason.clone()).or_else(|| wait.map(|wait| wait.to_string()));
+        if reason.as_ref() == self.told.as_ref().map(|(told, _)| told) {
+            return Ok(None);
+        }
+        let event = self.event(&reason.as_deref().map_or(Notice::Resumed, Notice::Waiting));
+        self.told = reason.map(|reason| (reason, Instant::now()));
+        Ok(Some(event))
+    }
+
+    async fn step(&mut self) -> Result<Turn, Problem> {
+        let quota_pause = self.stream.caller.read_pause();
+        if !quota_pause.is_zero() {
+            return Ok(self.delayed(QUOTA, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
+        }
+        let turn = match with_state(&self.gateway, |state| state.hub.next_step(self.stream.id, STEP_BYTES))? {
+            // Boxed, so that an idle stream does not have the memory for it.
+            Step::Records { partition, records, cursor } => {
+                return Ok(Box::pin(self.send(partition, records, cursor)).await);
+            }
+            Step::Gap(gap) => Turn::Send(self.event(&Notice::Gap(gap))),
+            Step::Scanned => Turn::Pause(Duration::ZERO),
+            Step::Blocked => {
+                self.set_behind(true);
+                Turn::Pause(BLOCKED_PAUSE)
+            }
+            Step::CaughtUp => {
+                self.set_behind(false);
+                Turn::Pause(Duration::MAX)
+            }
+        };
+        self.delay = None;
+        Ok(turn)
+    }
+
+    /// Makes events of records. The stream goes back to the first one that cannot be sent now.
+    async fn send(&mut self, partition: PartitionIndex, records: Vec<Record>, mut cursor: Cursor) -> Turn {
+        let began = Instant::now();
+        let prepared = self.prepare(partition, &records, &mut cursor).await;
+        let count = prepared.as_ref().map_or(0, |(count, _)| *count);
+        if let Some(place) = records.get(count).and_then(|unsent| cursor.advance(partition, unsent.offset)) {
+            self.gateway.streams.state.lock().hub.rewind(self.stream.id, partition, place);
+        }
+        match prepared {
+            Ok((_, turn)) => {
+                self.delay = None;
+                self.gateway.counters.events_sent.fetch_add(count as u64, Ordering::Relaxed);
+                turn
+            }
+            Err(problem) => self.delayed(&problem.message, TICK, began),
+        }
+    }
+
+    /// Returns how many of the records go out, which is at least one.
+    async fn prepare(
+        &mut self,
+        partition: PartitionIndex,
+        records: &[Record],
+        cursor: &mut Cursor,
+    ) -> Result<(usize, Turn), Problem> {
+        let size = records.iter().map(memory_of).sum::<usize>();
+        if size > STEP_BYTES / 2 {
+            self.set_behind(true);
+        }
+        let streams = &self.gateway.streams;
+        // Asking first saves making an event only to drop it. Base64 and escapes make it larger than its record.
+        if size > PIECE_BYTES && !streams.outgoing.lock().make_room(2 * size, streams.now()) {
+            return Err(Problem::new(Code::Unavailable, MEMORY));
+        }
+        let mut text = Vec::with_capacity(size + size / 2);
+        let mut count = 0;
+        for record in records {
+            let length = text.len();
+            begin_record(&mut text);
+            match self.show(partition, record, &mut text).await {
+                Ok(()) => count += 1,
+                Err(problem) if count == 0 => return Err(problem),
+                Err(_) => {
+                    text.truncate(length);
+                    break;
+                }
+            }
+            cursor.advance(partition, record.offset.plus(1));
+            end_event(Some(&self.stream.scope.id(cursor)), &mut text);
+            if text.len() > STEP_BYTES {
+                break;
+            }
+        }
+        let length = text.len();
+        let turn = if length <= PIECE_BYTES {
+            Turn::Send(text.into())
+        } else if streams.outgoing.lock().store(self.stream.id, text, streams.now()) {
+            self.phase = Phase::Large(length);
+            Turn::Pause(Duration::ZERO)
+        } else {
+            return Err(Problem::new(Code::Unavailable, MEMORY));
+        };
+        self.stream.caller.charge_read(length);
+        Ok((count, turn))
+    }
+
+    async fn show(
+        &self,
+        partition: PartitionIndex,
+        record: &Record,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Problem> {
+        let stored = StoredRecord {
+            topic: &self.stream.topic,
+            partition: partition.0,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &record.headers,
+        };
+        formats::show(&self.gateway, &self.stream.caller, self.stream.showing, stored, out).await
+    }
+
+    fn delayed(&mut self, reason: &str, pause: Duration, since: Instant) -> Turn {
+        let since = self.delay.take().map_or(since, |(_, earlier)| earlier);
+        self.delay = Some((reason.to_owned(), since));
+        Turn::Pause(pause)
+    }
+
+    fn set_behind(&mut self, is_behind: bool) {
+        let gauge = &self.gateway.counters.streams_behind;
+        if is_behind && !self.is_behind {
+            gauge.fetch_add(1, Ordering::Relaxed);
+        } else if self.is_behind && !is_behind {
+            gauge.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.is_behind = is_behind;
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.set_behind(false);
+        self.gateway.counters.streams.fetch_sub(1, Ordering::Relaxed);
+        let streams = &self.gateway.streams;
+        streams.outgoing.lock().remove(self.stream.id);
+        let mut state = streams.state.lock();
+        state.wakers.remove(&self.stream.id.serial);
+        state.hub.close(self.stream.id);
+    }
+}

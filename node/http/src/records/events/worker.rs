@@ -1,0 +1,66 @@
+//! Does the jobs of streams that are behind, one at a time, at one leader.
+
+use super::link::{Link, decode};
+use super::{TICK, with_state};
+use crate::records::Gateway;
+use highwater_client::{ClientError, offsets};
+use highwater_core::ids::{BrokerId, Offset};
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use highwater_rest::events::{Answer, Job, Page, Question, Source};
+use std::sync::Arc;
+
+pub(super) async fn run(gateway: Arc<Gateway>, leader: BrokerId) {
+    let link = with_state(&gateway, |state| {
+        let spare = state.spare_links.iter().position(|link| link.leader == leader);
+        spare.map_or_else(|| Link::to(leader), |at| state.spare_links.swap_remove(at))
+    });
+    while let Some(job) = with_state(&gateway, |state| state.hub.next_job(leader)) {
+        let answer = match ask(&gateway, &link, &job).await {
+            Ok(answer) => answer,
+            Err(ClientError::Kafka(code, _)) if code != ErrorCode::BrokerNotAvailable => Answer::Failed(code),
+            Err(error) => {
+                tracing::debug!(%leader, %error, "a request for a stream has failed");
+                // The other jobs for this leader would fail as well.
+                tokio::time::sleep(TICK).await;
+                Answer::Failed(ErrorCode::BrokerNotAvailable)
+            }
+        };
+        with_state(&gateway, |state| state.hub.finish_job(&job, answer));
+    }
+    gateway.streams.state.lock().spare_links.push(link);
+}
+
+async fn ask(gateway: &Gateway, link: &Link, job: &Job) -> Result<Answer, ClientError> {
+    let time = match job.question {
+        Question::EpochEnd(epoch) => {
+            return link.epoch_end(gateway, &job.source, epoch).await.map(Answer::Offset);
+        }
+        Question::Offset { time, .. } => time,
+        Question::Records(offset) => match page(gateway, link, &job.source, offset).await {
+            Err(ClientError::Kafka(ErrorCode::OffsetOutOfRange, _)) => offsets::EARLIEST,
+            page => return page.map(Answer::Page),
+        },
+    };
+    offset(gateway, link, &job.source, time).await.map(Answer::Offset)
+}
+
+async fn page(gateway: &Gateway, link: &Link, source: &Source, offset: Offset) -> Result<Page, ClientError> {
+    let (_, data) =
+        link.fetch(gateway, &[(source.clone(), offset)]).await?.pop().ok_or(ClientError::Correlation)?;
+    let readable_from = Offset(data.readable_from);
+    if data.error_code == ErrorCode::CorruptMessage && readable_from > offset {
+        return Ok(Page::damaged(offset, readable_from));
+    }
+    decode(gateway, data, offset).await.map_err(ClientError::kafka)
+}
+
+async fn offset(
+    gateway: &Gateway,
+    link: &Link,
+    source: &Source,
+    time: Timestamp,
+) -> Result<Offset, ClientError> {
+    let found = link.offsets(gateway, std::slice::from_ref(source), time).await?.pop();
+    found.ok_or(ClientError::Correlation)?.map_err(ClientError::kafka)
+}

@@ -1,0 +1,55 @@
+//! Many streams, and slow ones.
+
+use super::*;
+
+#[tokio::test]
+async fn streams_share_their_fetches_and_are_limited() {
+    const STREAMS: usize = 100;
+    let node = Node::start(3, &[&format!("highwater.http.max.streams={STREAMS}")]).await;
+    let began = Instant::now();
+    let mut streams = Vec::from_iter((0..STREAMS).map(|n| node.follow(&format!("key=k{n}"))));
+    node.write_all(&Vec::from_iter((0..STREAMS).map(|n| json!({ "key": format!("k{n}"), "value": n }))));
+    for (n, events) in streams.iter_mut().enumerate() {
+        assert_eq!(value(events), n);
+    }
+    let fetches = node.metric("stream_fetches_total");
+    // The shared fetch ends four times a second without records.
+    assert!(fetches < 20 + 4 * began.elapsed().as_secs(), "{fetches} fetches");
+
+    assert_eq!(node.http.get(PATH).status, 503);
+    assert_eq!(node.resume("", &streams[0]).next_event(), None, "a browser is told to come again");
+    drop(streams);
+    until("the streams' end", || node.metric("streams") == 0 && node.http.try_events(PATH).is_ok());
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
+    // More than the sockets hold.
+    const RECORDS: u8 = 10;
+    let text = |n| char::from(b'a' + n).to_string().repeat(900_000);
+    let node = Node::start(1, &[]).await;
+    let mut stalled = node.follow("");
+    let mut reading = node.follow("");
+    for n in 0..RECORDS {
+        node.kafka.append("t", 0, &[text(n).as_bytes()]).await.unwrap();
+        assert!(value(&mut reading) == text(n), "record {n}");
+    }
+    for n in 0..RECORDS {
+        assert!(value(&mut stalled) == text(n), "record {n}");
+    }
+}
+
+#[test]
+fn large_events_of_clients_that_do_not_read_give_way() {
+    use highwater_core::ids::TopicId;
+    use highwater_rest::events::{Outgoing, PIECE_BYTES, StreamId};
+    let at = |seconds| highwater_core::time::Instant::ZERO + Duration::from_secs(seconds);
+    let [slow, stalled, new] = [1, 2, 3].map(|serial| StreamId { serial, topic: TopicId::ZERO });
+    let event = || vec![0; 2 * PIECE_BYTES];
+    let mut outgoing = Outgoing::new(4 * PIECE_BYTES);
+    assert!(outgoing.store(slow, event(), at(0)) && outgoing.store(stalled, event(), at(0)));
+    assert!(!outgoing.store(new, event(), at(0)));
+    assert!(outgoing.next_piece(slow, at(1)).is_some());
+    assert!(outgoing.store(new, event(), at(2)));
+    assert_eq!([slow, stalled, new].map(|id| outgoing.next_piece(id, at(2)).is_some()), [true, false, true]);
+}

@@ -1,0 +1,85 @@
+//! Server-sent events. `hub` and `ids` need no process; `../failover` kills nodes under streams.
+
+mod crowds;
+mod hub;
+mod ids;
+mod reading;
+
+use super::client::{Event, Events, Http, JSON};
+use crate::broker::client::Client;
+use crate::broker::harness::{Broker, PATIENCE, Serve};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+const PATH: &str = "/topics/t/events";
+
+/// A node with the topic `t`.
+struct Node {
+    broker: Broker,
+    kafka: Client,
+    http: Http,
+}
+
+impl Node {
+    async fn start(partitions: i32, settings: &[&str]) -> Self {
+        let serve = Serve::ephemeral().args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+        let broker = settings.iter().copied().fold(serve, Serve::set).start();
+        let kafka = Client::connect(broker.address()).await;
+        kafka.create_topic("t", partitions, &[]).await;
+        Self { http: Http::at(broker.told("http").unwrap()), kafka, broker }
+    }
+
+    fn write(&self, partition: i32, key: &str, value: impl Into<Value>) {
+        self.write_all(&[json!({ "partition": partition, "key": key, "value": value.into() })]);
+    }
+
+    fn write_all(&self, records: &[Value]) {
+        self.http.post("/topics/t", JSON, json!({ "records": records }).to_string()).ok();
+    }
+
+    /// A stream whose first id has arrived.
+    fn follow(&self, query: &str) -> Events {
+        let mut events = self.http.events(&format!("{PATH}?{query}"));
+        assert_eq!(events.next_event().unwrap().name, "position");
+        events
+    }
+
+    fn resume(&self, query: &str, events: &Events) -> Events {
+        self.http
+            .with_header("Last-Event-ID", events.last_id.as_ref().unwrap())
+            .events(&format!("{PATH}?{query}"))
+    }
+
+    fn metric(&self, name: &str) -> u64 {
+        let (_, page) = self.broker.page("/metrics");
+        let prefix = format!("highwater_http_{name} ");
+        page.lines().find_map(|line| line.strip_prefix(&prefix)).expect(name).parse::<f64>().unwrap() as u64
+    }
+}
+
+fn until(what: &str, mut is_there: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_there() {
+        assert!(Instant::now() < deadline, "gave up waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The next event of this name. Only those that depend on the machine's speed may come before it.
+#[track_caller]
+fn next(events: &mut Events, name: &str) -> Event {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let event = events.next_event().expect("the stream goes on");
+        if event.name == name {
+            return event;
+        }
+        assert!(matches!(&*event.name, "position" | "waiting" | "resumed"), "{event:?} in place of {name}");
+        assert!(Instant::now() < deadline, "no event {name} comes");
+    }
+}
+
+#[track_caller]
+fn value(events: &mut Events) -> Value {
+    next(events, "message").json()["value"].take()
+}
