@@ -42,6 +42,14 @@ impl Instance {
         for (time, partitions) in lookups {
             for (at, found) in self.list_offsets(&self.gateway.instances.client, &partitions, time).await? {
                 let Some(cursor) = self.progress.cursor(at) else { continue };
+                if let (true, Ok(offset), Some(named)) = (cursor.is_out_of_range, &found, name_of(&image, at))
+                {
+                    tracing::info!(
+                        group = self.seat.id.group,
+                        instance = self.seat.id.name,
+                        "a consumer instance was outside of {named}, and auto.offset.reset moves it to offset {offset}"
+                    );
+                }
                 match found {
                     Ok(offset) => cursor.seek(offset),
                     Err(problem) => cursor.problem = Some(problem),

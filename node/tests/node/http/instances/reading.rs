@@ -56,6 +56,15 @@ fn positions_are_set_by_offset_time_and_end() {
 }
 
 #[test]
+fn a_committed_offset_outside_of_the_log_is_reset_and_logged() {
+    let (broker, http) = start(&serve());
+    write(&http, "t", 0, 0..2);
+    Instance::create(&http, &json!({})).tell("offsets", &offset(0, 99));
+    assert_eq!(Instance::subscriber(&http, &json!({})).poll(LONG), [0, 1]);
+    broker.says("auto.offset.reset moves it to offset 0");
+}
+
+#[test]
 fn latest_means_the_time_of_the_subscription_also_for_later_topics() {
     let (broker, http) = start(&serve());
     write(&http, "t", 0, 0..1);
