@@ -1,0 +1,128 @@
+//! The answers about topics, partitions, brokers and the cluster.
+
+use crate::{Code, Problem};
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::metadata::{
+    Asker, BrokerState, MetadataImage, PartitionState, PlanContext, Topic, answer_configs, resource_type,
+};
+use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource};
+use highwater_schema::json::{Json, shortened};
+use std::sync::Arc;
+
+/// The topic of this name, or 404.
+pub fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<Topic>, Problem> {
+    image.topic(name).ok_or_else(|| {
+        let message = format!("topic {} does not exist; GET /topics lists the topics", shortened(name));
+        Problem::new(Code::TopicNotFound, message)
+    })
+}
+
+/// A topic's partition, or 404.
+pub fn find_partition(topic: &Topic, index: PartitionIndex) -> Result<&PartitionState, Problem> {
+    topic.partitions.get(&index).ok_or_else(|| {
+        let last = topic.partition_count() - 1;
+        let message = format!("topic {} has no partition {index}; name one from 0 to {last}", topic.name);
+        Problem::new(Code::PartitionNotFound, message)
+    })
+}
+
+/// Refuses a path of version 3 that was meant for another cluster.
+pub fn check_cluster(image: &MetadataImage, named: &str) -> Result<(), Problem> {
+    let id = image.cluster_id().unwrap_or_default();
+    if named == id {
+        return Ok(());
+    }
+    let message = format!(
+        "this is cluster {id}, not {}; check the address, or use /v3/clusters/{id}",
+        shortened(named)
+    );
+    Err(Problem::new(Code::NotFound, message))
+}
+
+/// `GET /topics`: the names of those that the caller may describe. As at Confluent, internal topics are left out.
+pub fn names(image: &MetadataImage, may_describe: &dyn Fn(&str) -> bool) -> String {
+    let listed = image.topics().filter(|topic| !topic.is_internal() && may_describe(&topic.name));
+    format!("[{}]", joined(&mut listed.map(|topic| Json::from(&*topic.name).to_string())))
+}
+
+/// The effective settings of a topic, as the members of a JSON object.
+pub fn configs(image: &MetadataImage, PlanContext { node, fixed }: PlanContext<'_>, topic: &Topic) -> String {
+    let asker = Asker { listener: "", node, fixed, controller: None };
+    let resource = DescribeConfigsResource {
+        resource_type: resource_type::TOPIC,
+        resource_name: topic.name.to_string(),
+        configuration_keys: None,
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let results = answer_configs(image, asker, &ConfigMap::new(), &request).results;
+    joined(&mut results.iter().flat_map(|result| &result.configs).map(|config| match &config.value {
+        Some(value) => format!("{}:{}", Json::from(&*config.name), Json::from(&**value)),
+        None => format!("{}:null", Json::from(&*config.name)),
+    }))
+}
+
+/// `GET /topics/T`, with these [`configs`].
+pub fn topic(topic: &Topic, configs: &str) -> String {
+    let name = Json::from(&*topic.name);
+    format!(r#"{{"name":{name},"configs":{{{configs}}},"partitions":{}}}"#, partitions(topic))
+}
+
+/// `GET /topics/T/partitions`.
+pub fn partitions(topic: &Topic) -> String {
+    format!("[{}]", joined(&mut topic.partitions.iter().map(|(index, state)| partition(*index, state))))
+}
+
+/// `GET /topics/T/partitions/P`. The leader is −1 while there is none.
+pub fn partition(index: PartitionIndex, state: &PartitionState) -> String {
+    let replicas = joined(&mut state.replicas.iter().map(|broker| {
+        let leads = state.leader == Some(*broker);
+        format!(r#"{{"broker":{broker},"leader":{leads},"in_sync":{}}}"#, state.isr.contains(broker))
+    }));
+    let leader = state.leader.map_or(-1, |leader| leader.0);
+    format!(r#"{{"partition":{index},"leader":{leader},"replicas":[{replicas}]}}"#)
+}
+
+/// `GET /topics/T/partitions/P/offsets`.
+pub fn offsets(beginning: Offset, end: Offset) -> String {
+    format!(r#"{{"beginning_offset":{beginning},"end_offset":{end}}}"#)
+}
+
+/// `GET /brokers`: those that are up.
+pub fn brokers(image: &MetadataImage) -> String {
+    let up = image.brokers().filter(|(_, broker)| broker.state != BrokerState::Fenced);
+    format!(r#"{{"brokers":[{}]}}"#, joined(&mut up.map(|(id, _)| id.to_string())))
+}
+
+/// `GET /v3/clusters`, whose address is `url`.
+pub fn clusters(image: &MetadataImage, url: &str) -> String {
+    let metadata = format!(r#"{{"self":{},"next":null}}"#, Json::from(url));
+    format!(r#"{{"kind":"KafkaClusterList","metadata":{metadata},"data":[{}]}}"#, cluster(image, url))
+}
+
+/// `GET /v3/clusters/ID`. `url` is the address of the list.
+pub fn cluster(image: &MetadataImage, url: &str) -> String {
+    /// Clients that are generated from Confluent's OpenAPI file demand these links, although administration is not served.
+    const RELATED: [(&str, &str); 6] = [
+        ("acls", "acls"),
+        ("brokers", "brokers"),
+        ("broker_configs", "broker-configs"),
+        ("consumer_groups", "consumer-groups"),
+        ("topics", "topics"),
+        ("partition_reassignments", "topics/-/partitions/-/reassignment"),
+    ];
+    let id = image.cluster_id().unwrap_or_default();
+    let quoted = |text: String| Json::from(&*text);
+    let link = |(field, path)| format!(r#""{field}":{{"related":{}}}"#, quoted(format!("{url}/{id}/{path}")));
+    format!(
+        r#"{{"kind":"KafkaCluster","metadata":{{"self":{},"resource_name":{}}},"cluster_id":{},{}}}"#,
+        quoted(format!("{url}/{id}")),
+        quoted(format!("crn:///kafka={id}")),
+        Json::from(id),
+        joined(&mut RELATED.into_iter().map(link))
+    )
+}
+
+fn joined(items: &mut dyn Iterator<Item = String>) -> String {
+    Vec::from_iter(items).join(",")
+}
