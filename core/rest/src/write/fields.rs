@@ -1,0 +1,126 @@
+//! The kinds of fields that both versions have. `null` is the same as no field.
+
+use super::HEADERS_MAX;
+use super::reader::{Reader, malformed};
+use crate::{Code, Problem};
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use bytes::Bytes;
+use highwater_core::batch::Header;
+use highwater_core::time::Timestamp;
+use highwater_schema::json::shortened;
+
+/// As lenient as Confluent's decoder.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
+
+impl Reader<'_> {
+    /// Confluent also takes `"3"` and `3.0`.
+    pub(super) fn integer(&mut self) -> Result<Option<i32>, Problem> {
+        const WHAT: &str = "a whole number of 32 bits";
+        if self.null() {
+            return Ok(None);
+        }
+        let text = self.number_or_string(WHAT)?;
+        let number = text.strip_suffix(".0").unwrap_or(&text).trim().parse();
+        number
+            .map(Some)
+            .map_err(|_| self.invalid(format!("expected {WHAT}, but found `{}`", shortened(&text))))
+    }
+
+    pub(super) fn text(&mut self) -> Result<Option<String>, Problem> {
+        if self.null() { Ok(None) } else { Ok(Some(self.string()?.into_owned())) }
+    }
+
+    /// A schema in a string, or as the JSON that it is.
+    pub(super) fn schema(&mut self) -> Result<Option<String>, Problem> {
+        match self.peek() {
+            Some(b'{' | b'[') => Ok(Some(String::from_utf8_lossy(&self.json()?).into_owned())),
+            _ => self.text(),
+        }
+    }
+
+    pub(super) fn data(&mut self) -> Result<Option<Bytes>, Problem> {
+        if self.null() { Ok(None) } else { self.json().map(Some) }
+    }
+
+    pub(super) fn base64(&mut self) -> Result<Option<Bytes>, Problem> {
+        if self.null() {
+            return Ok(None);
+        }
+        if self.peek() != Some(b'"') {
+            return Err(malformed("expected binary data as a string in Base64"));
+        }
+        let text = self.string()?;
+        // The `base64` command and Android's encoder break lines.
+        let decoded = BASE64.decode(&*text).or_else(|_| BASE64.decode(text.replace(['\r', '\n'], "")));
+        let decoded =
+            decoded.map_err(|_| malformed("the string is not Base64, in the alphabet with + and /"))?;
+        Ok(Some(decoded.into()))
+    }
+
+    /// RFC 3339, or a count since 1970.
+    pub(super) fn timestamp(&mut self) -> Result<Option<Timestamp>, Problem> {
+        const WHAT: &str = "a time from 1970 on, such as \"2026-11-22T19:30:05.250Z\"";
+        if self.null() {
+            return Ok(None);
+        }
+        let text = self.number_or_string(WHAT)?;
+        let dated = text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
+        match dated.or_else(|| counted_ms(&text)) {
+            Some(ms @ 0..) if jiff::Timestamp::from_millisecond(ms).is_ok() => Ok(Some(Timestamp(ms))),
+            _ => Err(self.invalid(format!("expected {WHAT}, but found `{}`", shortened(&text)))),
+        }
+    }
+
+    pub(super) fn headers(&mut self) -> Result<Vec<Header>, Problem> {
+        let mut headers = Vec::new();
+        if self.null() {
+            return Ok(headers);
+        }
+        if self.peek() == Some(b'{') {
+            return Err(self.invalid(r#"expected an array such as [{"name": "trace", "value": "BASE64"}]"#));
+        }
+        self.array(&mut |reader| reader.header().map(|header| headers.push(header)))?;
+        Ok(headers)
+    }
+
+    fn header(&mut self) -> Result<Header, Problem> {
+        if self.headers == HEADERS_MAX {
+            let message = format!("a request may have {HEADERS_MAX} headers; send fewer at once");
+            return Err(Problem::new(Code::TooLarge, message));
+        }
+        self.headers += 1;
+        let mut name = None;
+        let mut value = None;
+        self.object(&mut |reader, field| {
+            match field {
+                // Strimzi's bridge calls it `key`.
+                "name" | "key" if name.is_none() => name = reader.text()?,
+                "value" => value = reader.base64()?,
+                _ => return Err(reader.unknown_field("name or value")),
+            }
+            Ok(())
+        })?;
+        let name = name.ok_or_else(|| self.invalid("a header needs a name"))?;
+        Ok(Header { key: name.into(), value })
+    }
+}
+
+/// Confluent reads a count as seconds, and Strimzi as milliseconds. Twelve digits of seconds would be after the year 5000.
+fn counted_ms(text: &str) -> Option<i64> {
+    const SECONDS_DIGITS_MAX: usize = 11;
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if whole.is_empty() || !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    if whole.len() > SECONDS_DIGITS_MAX {
+        return whole.parse().ok();
+    }
+    format!("{whole}{fraction:0<3.3}").parse().ok()
+}

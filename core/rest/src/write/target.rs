@@ -1,0 +1,119 @@
+//! What a topic demands of a record. A leader refuses whole batches, and only its own, so the entrance asks first.
+
+use super::{Draft, NewRecord, Submission};
+use crate::{Code, Problem};
+use highwater_core::batch::{self, Builder, Codec, Rules, TimestampType};
+use highwater_core::client::partitioner::{Partitioner, partition_of_key};
+use highwater_core::config::TopicConfig;
+use highwater_core::ids::PartitionIndex;
+use highwater_core::metadata::Topic;
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+
+/// A topic that takes records.
+#[derive(Debug)]
+pub struct Target {
+    topic: Arc<Topic>,
+    rules: Rules,
+}
+
+impl Target {
+    /// Fails if only a mirror writes to the topic.
+    pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, Problem> {
+        // Records wait for a promotion that is under way.
+        if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {
+            let message = format!(
+                "topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`",
+                topic.name, mirror.name
+            );
+            return Err(Problem::with_code(409, 409, message));
+        }
+        Ok(Self { topic, rules: config.batch_rules(Timestamp::NONE) })
+    }
+
+    /// Refuses what the leader would refuse.
+    pub fn check(&self, Draft { partition, record }: &Draft, now: Timestamp) -> Result<(), Problem> {
+        if let Some(partition) = partition {
+            crate::topics::find_partition(&self.topic, *partition)?;
+        }
+        if self.rules.is_compacted && record.key.is_none() {
+            let message = format!("topic {} is compacted, so each record needs a key", self.topic.name);
+            return Err(Problem::new(Code::Invalid, message));
+        }
+        if self.rules.timestamp_type == TimestampType::CreateTime {
+            self.check_time(record.timestamp, now)?;
+        }
+        self.check_size(record, now)
+    }
+
+    fn check_time(&self, timestamp: Timestamp, now: Timestamp) -> Result<(), Problem> {
+        let (side, ms, ms_max) = match timestamp < now {
+            true => ("before", now.ms_since(timestamp), self.rules.timestamp_before_ms_max),
+            false => ("after", timestamp.ms_since(now), self.rules.timestamp_after_ms_max),
+        };
+        if ms <= ms_max {
+            return Ok(());
+        }
+        let message = format!(
+            "the timestamp is {ms} ms {side} the broker's time, and message.timestamp.{side}.max.ms of topic {} is \
+             {ms_max}; correct the timestamp or leave it out",
+            self.topic.name
+        );
+        Err(Problem::new(Code::Invalid, message))
+    }
+
+    fn check_size(&self, record: &NewRecord, now: Timestamp) -> Result<(), Problem> {
+        let bytes_max = self.batch_bytes_max();
+        if fits(record.size_bytes(), bytes_max) {
+            return Ok(());
+        }
+        let mut builder = Builder::new(Codec::None);
+        builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
+        let bytes = builder.size_bytes();
+        let rules = Rules { now, ..self.rules };
+        if bytes <= rules.batch_bytes_max && batch::validate(builder.build().bytes().clone(), &rules).is_ok()
+        {
+            return Ok(());
+        }
+        let setting = if bytes_max == rules.batch_bytes_max { "max.message.bytes" } else { "segment.bytes" };
+        let growth = if bytes <= bytes_max { " and more with the topic's compression" } else { "" };
+        let message = format!(
+            "the record takes {bytes} bytes{growth}, and {setting} of topic {} is {bytes_max}; send a smaller record or \
+             raise that setting",
+            self.topic.name
+        );
+        Err(Problem::new(Code::TooLarge, message))
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        self.rules.batch_bytes_max.min(self.rules.segment_bytes_max)
+    }
+
+    /// Chooses one partition for all records of a request that have no key, so that they keep their order.
+    pub fn choose(&self, partitioner: &mut Partitioner, bytes: usize) -> PartitionIndex {
+        let is_led = |index| self.topic.partitions.get(&index).is_some_and(|state| state.leader.is_some());
+        partitioner.partition(None, None, bytes, self.topic.partition_count(), is_led).unwrap_or_default()
+    }
+
+    /// Gives each record its partition, as Java's producer does. Those without a key go to `chosen`.
+    pub fn assign(&self, drafts: Vec<Draft>, chosen: PartitionIndex, memory_bytes: usize) -> Submission {
+        let partitions = self.topic.partition_count().max(1);
+        let assign = |Draft { partition, record }| {
+            let of_key = || Some(partition_of_key(record.key.as_ref()?, partitions));
+            (partition.or_else(of_key).unwrap_or(chosen), record)
+        };
+        Submission {
+            topic: self.topic.name.clone(),
+            topic_id: self.topic.id,
+            batch_bytes_max: self.batch_bytes_max(),
+            timestamp_type: self.rules.timestamp_type,
+            memory_bytes,
+            records: drafts.into_iter().map(assign).collect(),
+        }
+    }
+}
+
+/// Whether records of about so many bytes surely fit into a batch, with its header and with what a codec can add.
+pub(super) const fn fits(bytes: usize, batch_bytes_max: usize) -> bool {
+    bytes + bytes / 4 + 256 <= batch_bytes_max
+}

@@ -1,0 +1,169 @@
+//! The body and the answer of `POST /topics/T`.
+
+use super::reader::Reader;
+use super::{Draft, Outcome, RECORDS_MAX, Stored};
+use crate::formats::{Kind, SchemaChoice};
+use crate::{Code, Format, Problem};
+use highwater_core::ids::PartitionIndex;
+use highwater_core::time::Timestamp;
+use highwater_schema::json::write_string;
+use std::fmt::Write;
+
+const EXAMPLE: &str = r#"a body such as {"records": [{"key": ..., "value": ...}]}"#;
+
+/// What a request asks for.
+#[derive(Debug)]
+pub struct Request {
+    /// At least one.
+    pub drafts: Vec<Draft>,
+    /// The schema of the keys and that of the values, if the body names them.
+    pub schemas: [Option<SchemaChoice>; 2],
+}
+
+/// The language of a format's schemas.
+pub const fn kind_of(format: Format) -> Option<Kind> {
+    match format {
+        Format::Binary | Format::Json => None,
+        Format::Avro => Some(Kind::Avro),
+        Format::JsonSchema => Some(Kind::Json),
+        Format::Protobuf => Some(Kind::Protobuf),
+    }
+}
+
+/// Reads a body. `partition` and `now` are for records that name none.
+pub fn parse(
+    body: &[u8],
+    format: Format,
+    partition: Option<i32>,
+    now: Timestamp,
+) -> Result<Request, Problem> {
+    let no_records = || Problem::new(Code::Invalid, format!("the request has no records; send {EXAMPLE}"));
+    let mut reader = Reader::new(body, Code::Invalid)?;
+    if matches!(reader.peek(), None | Some(b'[')) {
+        return Err(no_records());
+    }
+    let mut drafts = Vec::new();
+    let mut key = SchemaChoice { kind: kind_of(format), ..SchemaChoice::default() };
+    let mut value = key.clone();
+    reader.document(&mut |reader, field| {
+        match field {
+            "records" => reader.array(&mut |reader| {
+                if drafts.len() == RECORDS_MAX {
+                    let message = format!("a request may have {RECORDS_MAX} records; send fewer at once");
+                    return Err(Problem::new(Code::TooLarge, message));
+                }
+                draft(reader, format, partition, now).map(|draft| drafts.push(draft))
+            })?,
+            "key_schema" => key.text = reader.schema()?,
+            "key_schema_id" => key.id = reader.integer()?,
+            "value_schema" => value.text = reader.schema()?,
+            "value_schema_id" => value.id = reader.integer()?,
+            _ => {
+                let known =
+                    format!("{EXAMPLE}, with key_schema, value_schema, key_schema_id or value_schema_id");
+                return Err(reader.unknown_field(&known));
+            }
+        }
+        Ok(())
+    })?;
+    if drafts.is_empty() {
+        return Err(no_records());
+    }
+    let schemas = [key, value].map(|choice| (choice.id.is_some() || choice.text.is_some()).then_some(choice));
+    Ok(Request { drafts, schemas })
+}
+
+fn draft(
+    reader: &mut Reader<'_>,
+    format: Format,
+    mut partition: Option<i32>,
+    now: Timestamp,
+) -> Result<Draft, Problem> {
+    let data = if format == Format::Binary { Reader::base64 } else { Reader::data };
+    let mut record = super::NewRecord { timestamp: now, ..Default::default() };
+    reader.object(&mut |reader, field| {
+        match field {
+            "key" => record.key = data(reader)?,
+            "value" => record.value = data(reader)?,
+            "partition" => partition = reader.integer()?.or(partition),
+            "headers" => record.headers = reader.headers()?,
+            "timestamp" => record.timestamp = reader.timestamp()?.unwrap_or(now),
+            _ => return Err(reader.unknown_field("key, value, partition, headers or timestamp")),
+        }
+        Ok(())
+    })?;
+    Ok(Draft { partition: partition.map(PartitionIndex), record })
+}
+
+/// Blames one record of the request.
+pub fn in_record(index: usize, problem: Problem) -> Problem {
+    Problem { message: format!("records[{index}]: {}", problem.message), ..problem }
+}
+
+/// The status and the body of the answer. Tools read only the status, so it is 200 only if every record is stored, and a
+/// 4xx only if none is.
+pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
+    let problem = problem_of(outcomes);
+    let mut out = String::with_capacity(64 * (outcomes.len() + 1));
+    out.push('{');
+    if let Some(problem) = &problem {
+        let _ = write!(out, r#""error_code":{},"message":"#, problem.error_code);
+        write_string(&mut out, &problem.message);
+        out.push(',');
+    }
+    out.push_str(r#""offsets":["#);
+    for (index, outcome) in outcomes.iter().enumerate() {
+        if index > 0 {
+            out.push(',');
+        }
+        write_offset(&mut out, outcome);
+    }
+    let [key, value] = schema_ids.map(|id| id.map_or_else(|| "null".to_owned(), |id| id.to_string()));
+    let _ = write!(out, r#"],"key_schema_id":{key},"value_schema_id":{value}}}"#);
+    (problem.map_or(200, |problem| problem.status), out)
+}
+
+/// The reason stands once, in the answer's message: repeated for each record, it would multiply the answer's size.
+fn write_offset(out: &mut String, outcome: &Outcome) {
+    let (code, error) = match outcome {
+        Outcome::Stored(Stored { partition, offset, .. }) => {
+            let _ = write!(
+                out,
+                r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#
+            );
+            return;
+        }
+        Outcome::Refused(_) => (50002, "refused"),
+        Outcome::Skipped => (50003, "not stored"),
+        Outcome::Unknown(_) => (50003, "not acknowledged"),
+    };
+    let _ = write!(out, r#"{{"partition":null,"offset":null,"error_code":{code},"error":"{error}"}}"#);
+}
+
+fn problem_of(outcomes: &[Outcome]) -> Option<Problem> {
+    let mut stored = 0;
+    let mut refusal = None;
+    let mut doubt = None;
+    for (index, outcome) in outcomes.iter().enumerate() {
+        match outcome {
+            Outcome::Stored(_) => stored += 1,
+            Outcome::Refused(problem) => refusal = refusal.or(Some((index, problem))),
+            Outcome::Unknown(why) => doubt = doubt.or(Some(why)),
+            Outcome::Skipped => {}
+        }
+    }
+    let count = || format!("{stored} of {} records are acknowledged", outcomes.len());
+    let refusal = refusal.map(|(index, problem)| in_record(index, Problem::clone(problem)));
+    match (refusal, doubt) {
+        (None, None) => None,
+        (Some(refusal), None) if stored == 0 => Some(refusal),
+        (Some(Problem { message, .. }), _) => {
+            Some(Problem::new(Code::Kafka, format!("{message}; {}, as `offsets` shows", count())))
+        }
+        (None, Some(why)) => {
+            let message =
+                format!("{why}; {}: send those without an offset again, which may store them twice", count());
+            Some(Problem::new(Code::Unavailable, message))
+        }
+    }
+}

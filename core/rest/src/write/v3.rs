@@ -1,0 +1,215 @@
+//! A record of `POST /v3/clusters/ID/topics/T/records`, and its report.
+
+use super::reader::Reader;
+use super::{Draft, NewRecord, Stored};
+use crate::formats::{Kind, SchemaChoice, UsedSchema};
+use crate::{Code, Problem};
+use bytes::Bytes;
+use highwater_core::ids::PartitionIndex;
+use highwater_core::time::Timestamp;
+use highwater_schema::json::write_string;
+use std::fmt::Write;
+
+/// How a record looks, for messages.
+pub const EXAMPLE: &str = r#"{"value": {"type": "JSON", "data": ...}}"#;
+
+/// One record.
+#[derive(Debug)]
+pub struct Request {
+    /// What is to be stored.
+    pub draft: Draft,
+    /// Of its key and of its value.
+    pub encodings: [Encoding; 2],
+}
+
+/// How a key or a value becomes bytes.
+#[derive(Debug)]
+pub enum Encoding {
+    /// The record has none.
+    Absent,
+    /// `BINARY`, `JSON` or `STRING`: the draft has its bytes.
+    Plain(&'static str),
+    /// The draft has JSON, which this schema is to encode.
+    Chosen(Box<SchemaChoice>),
+    /// This schema has encoded it.
+    Used(UsedSchema),
+}
+
+/// Checks that a body which has arrived whole is neither cut off nor malformed, before any of its records is written.
+pub fn check_syntax(body: &[u8]) -> Result<(), Problem> {
+    Reader::new(body, Code::BadRequest)?.sequence()
+}
+
+/// Reads one record. `now` is its time if it names none.
+pub fn parse(text: &[u8], now: Timestamp) -> Result<Request, Problem> {
+    let mut partition = None;
+    let mut record = NewRecord { timestamp: now, ..NewRecord::default() };
+    let mut key = Encoding::Absent;
+    let mut value = Encoding::Absent;
+    Reader::new(text, Code::BadRequest)?.document(&mut |reader, field| {
+        match field {
+            "key" => key = part(reader, &mut record.key)?,
+            "value" => value = part(reader, &mut record.value)?,
+            "partition_id" => partition = reader.integer()?.map(PartitionIndex),
+            "headers" => record.headers = reader.headers()?,
+            "timestamp" => record.timestamp = reader.timestamp()?.unwrap_or(now),
+            _ => {
+                let known = format!("key, value, partition_id, headers or timestamp, as in {EXAMPLE}");
+                return Err(reader.unknown_field(&known));
+            }
+        }
+        Ok(())
+    })?;
+    Ok(Request { draft: Draft { partition, record }, encodings: [key, value] })
+}
+
+/// Reads a key or a value into `data`.
+fn part(reader: &mut Reader<'_>, data: &mut Option<Bytes>) -> Result<Encoding, Problem> {
+    if reader.null() {
+        return Ok(Encoding::Absent);
+    }
+    if reader.peek() != Some(b'{') {
+        return Err(reader.invalid(format!("expected an object with type and data, as in {EXAMPLE}")));
+    }
+    let mut name = None;
+    let mut choice = SchemaChoice::default();
+    reader.object(&mut |reader, field| {
+        match field {
+            "type" => name = reader.text()?,
+            "data" => *data = reader.data()?,
+            "subject" => choice.subject = reader.text()?,
+            "subject_name_strategy" => choice.strategy = reader.text()?,
+            "schema" => choice.text = reader.schema()?,
+            "schema_id" => choice.id = reader.integer()?,
+            "schema_version" => choice.version = reader.integer()?,
+            _ => {
+                let known = "type, data, schema, schema_id, schema_version, subject or subject_name_strategy";
+                return Err(reader.unknown_field(known));
+            }
+        }
+        Ok(())
+    })?;
+
+    let names_schema = choice != SchemaChoice::default();
+    if let Some(name) = name {
+        let is_named = |known: &str| name.eq_ignore_ascii_case(known);
+        if let Some(plain) = ["BINARY", "JSON", "STRING"].into_iter().find(|known| is_named(known)) {
+            if names_schema {
+                let message =
+                    format!("the type {plain} takes no schema or subject; leave out either them or the type");
+                return Err(reader.invalid(message));
+            }
+            *data = data.take().map_or(Ok(None), |json| plain_bytes(plain, json))?;
+            return Ok(Encoding::Plain(plain));
+        }
+        choice.kind =
+            [Kind::Avro, Kind::Json, Kind::Protobuf].into_iter().find(|kind| is_named(type_of(*kind)));
+        if choice.kind.is_none() {
+            return Err(reader.invalid("the type must be JSON, STRING, BINARY, AVRO, JSONSCHEMA or PROTOBUF"));
+        }
+    }
+    let needs_registry = names_schema || data.is_some();
+    Ok(if needs_registry { Encoding::Chosen(Box::new(choice)) } else { Encoding::Absent })
+}
+
+/// The type may follow the data, so they were first read as JSON.
+fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, Problem> {
+    let read = match name {
+        "BINARY" => Reader::new(&json, Code::BadRequest)?.base64(),
+        "STRING" => Reader::new(&json, Code::BadRequest)?.text().map(|text| text.map(Bytes::from)),
+        _ => Ok(Some(json)),
+    };
+    read.map_err(|problem| Problem {
+        message: format!("data of the type {name}: {}", problem.message),
+        ..problem
+    })
+}
+
+/// Data without a type take their subject's latest schema. If that cannot be used, the type was more likely forgotten.
+pub fn suggest_type(choice: &SchemaChoice, mut problem: Problem) -> Problem {
+    if *choice == SchemaChoice::default() && problem.status < 500 && !problem.is(Code::Conversion) {
+        problem.message.push_str(" Data without a schema need the type JSON, STRING or BINARY.");
+    }
+    problem
+}
+
+const fn type_of(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Avro => "AVRO",
+        Kind::Json => "JSONSCHEMA",
+        Kind::Protobuf => "PROTOBUF",
+    }
+}
+
+impl Request {
+    /// What the record's report says of its key and its value, for [`Reporter::add`].
+    pub fn describe(&self) -> String {
+        let mut out = String::new();
+        let NewRecord { key, value, .. } = &self.draft.record;
+        for ((field, data), encoding) in [("key", key), ("value", value)].into_iter().zip(&self.encodings) {
+            match encoding {
+                Encoding::Absent | Encoding::Chosen(_) => continue,
+                Encoding::Plain(name) => _ = write!(out, r#","{field}":{{"type":"{name}""#),
+                Encoding::Used(used) => {
+                    let _ = write!(out, r#","{field}":{{"type":"{}","subject":"#, type_of(used.kind));
+                    write_string(&mut out, &used.subject);
+                    let _ = write!(out, r#","schema_id":{},"schema_version":{}"#, used.id, used.version);
+                }
+            }
+            // Java's producer gives null the size −1.
+            let _ = write!(out, r#","size":{}}}"#, data.as_ref().map_or(-1, |data| data.len().cast_signed()));
+        }
+        out
+    }
+}
+
+/// Writes the reports of one request, a line for each record.
+#[derive(Debug)]
+pub struct Reporter {
+    /// How the report of each stored record begins.
+    opening: String,
+    lines: Vec<Bytes>,
+    status: Option<u16>,
+}
+
+impl Reporter {
+    /// For the records of one topic.
+    pub fn new(cluster: &str, topic: &str) -> Self {
+        let mut opening = r#"{"error_code":200,"cluster_id":"#.to_owned();
+        write_string(&mut opening, cluster);
+        opening.push_str(r#","topic_name":"#);
+        write_string(&mut opening, topic);
+        Self { opening, lines: Vec::new(), status: None }
+    }
+
+    /// Reports a record that is stored.
+    pub fn add(&mut self, Stored { partition, offset, timestamp }: Stored, description: &str) {
+        let mut line = format!(r#"{},"partition_id":{partition},"offset":{offset}"#, self.opening);
+        if let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) {
+            // As Java prints an instant.
+            let digits = if timestamp.0 % 1000 == 0 { 0 } else { 3 };
+            let _ = write!(line, r#","timestamp":"{time:.digits$}""#);
+        }
+        self.lines.push((line + description + "}\r\n").into());
+        self.status = Some(200);
+    }
+
+    /// Reports a record that is not, or why the stream ends.
+    pub fn add_failure(&mut self, problem: &Problem) {
+        self.lines.push((problem.json() + "\r\n").into());
+        // A 4xx promises that nothing is stored.
+        if matches!((self.status, problem.status), (None, _) | (Some(400..500), 500..)) {
+            self.status = Some(problem.status);
+        }
+    }
+
+    /// The status of an answer that has only the reports so far: 200 if a record is stored.
+    pub fn status(&self) -> u16 {
+        self.status.unwrap_or(200)
+    }
+
+    /// The reports since the last call.
+    pub fn take(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.lines)
+    }
+}
