@@ -1,0 +1,189 @@
+//! Writing records. Handlers check all that can be checked, and then hand their records to the node's one producer.
+//!
+//! `highwater_rest::write` decides; here are the memory, the waiting and the connections.
+
+mod input;
+mod producer;
+mod v2;
+mod v3;
+
+pub(crate) use v2::answer as v2;
+pub(crate) use v3::answer as v3;
+
+use super::caller::{Allowance, Caller, Limit};
+use super::{Gateway, Setup};
+use bytes::Bytes;
+use highwater_broker::node::Node;
+use highwater_core::client::partitioner::Partitioner;
+use highwater_core::ids::{Offset, TopicId};
+use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
+use highwater_rest::formats::Part;
+use highwater_rest::topics::find_topic;
+use highwater_rest::write::{Draft, Outcome, STALLED_BYTES_MAX, Target};
+use highwater_rest::{Code, Problem};
+use producer::Producer;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// A request that takes more memory is large: it is parsed on a worker, and small requests do not queue behind it.
+const SMALL_BYTES_MAX: usize = 128 << 10;
+
+/// The memory of all small requests from parsing to the answer. Stalled partitions leave most of it to the others.
+const SMALL_MEMORY_BYTES: usize = 2 * STALLED_BYTES_MAX;
+
+/// The same of large requests.
+const LARGE_MEMORY_BYTES: usize = 4 * STALLED_BYTES_MAX;
+
+/// The memory of the streams of version 3, for each direction. One user gets half.
+const STREAM_MEMORY_BYTES: usize = 64 << 20;
+
+/// Streams of version 3 may be this part of the most event streams: about half of the connections that those leave free.
+const STREAMS_DIVISOR: usize = 16;
+const STREAMS_MIN: usize = 16;
+
+/// Records without a key move to another partition after so many bytes, as with Java's `batch.size`.
+const STICKY_BYTES: usize = 16 << 10;
+
+/// In the order of the pairs in parsed requests.
+const PARTS: [Part; 2] = [Part::Key, Part::Value];
+
+/// A request's share of the memory. Whoever works on its records holds it too, because the caller may hang up.
+type Room = Arc<OwnedSemaphorePermit>;
+
+/// What all writing requests of a node share.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    producer: Producer,
+    destinations: Mutex<Destinations>,
+    small_memory: Arc<Semaphore>,
+    large_memory: Arc<Semaphore>,
+    open_streams: Arc<Allowance>,
+    arriving_records: Arc<Allowance>,
+    unread_reports: Arc<Allowance>,
+}
+
+/// Resolving a topic's settings costs more than a small request, so it is done once for each state of the metadata.
+#[derive(Debug, Default)]
+struct Destinations {
+    image_offset: Offset,
+    topics: SortedMap<TopicId, Arc<Destination>>,
+}
+
+#[derive(Debug)]
+struct Destination {
+    target: Target,
+    partitioner: Mutex<Partitioner>,
+}
+
+impl Writer {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        let bytes_max = STREAM_MEMORY_BYTES.max(setup.settings.request_bytes_max.saturating_mul(4));
+        let streams_max = STREAMS_MIN.max(setup.settings.streams_max / STREAMS_DIVISOR);
+        let allowance =
+            |what, max| Allowance::new(what, Limit { max, setting: "" }, Limit { max: max / 2, setting: "" });
+        Self {
+            producer: Producer::start(setup),
+            destinations: Mutex::default(),
+            small_memory: Arc::new(Semaphore::new(SMALL_MEMORY_BYTES)),
+            large_memory: Arc::new(Semaphore::new(LARGE_MEMORY_BYTES)),
+            open_streams: allowance("open streams of version 3", streams_max),
+            arriving_records: allowance("bytes in unfinished requests", bytes_max),
+            unread_reports: allowance("bytes of unread reports", bytes_max),
+        }
+    }
+
+    fn look_up(&self, node: &Node, name: &str) -> Result<Arc<Destination>, Problem> {
+        let image = node.image();
+        let topic = find_topic(&image, name)?;
+        let mut known = self.destinations.lock();
+        if known.image_offset != image.offset() {
+            *known = Destinations { image_offset: image.offset(), topics: SortedMap::new() };
+        }
+        if let Some(destination) = known.topics.get(&topic.id) {
+            return Ok(destination.clone());
+        }
+        let target = Target::new(topic.clone(), &image.topic_config(node.id(), node.fixed(), topic.id))?;
+        let partitioner = Mutex::new(Partitioner::new(STICKY_BYTES, node.clock().mono().as_nanos()));
+        let destination = Arc::new(Destination { target, partitioner });
+        known.topics.insert(topic.id, destination.clone());
+        Ok(destination)
+    }
+
+    /// Writes checked records, and gives the outcome of each.
+    async fn write(&self, destination: &Destination, drafts: Vec<Draft>, room: &Room) -> Vec<Outcome> {
+        if drafts.is_empty() {
+            return Vec::new();
+        }
+        let Destination { target, partitioner } = destination;
+        let chosen = target.choose(&mut partitioner.lock(), bytes_of(&drafts));
+        self.producer.send(target.assign(drafts, chosen, room.num_permits()), room.clone()).await
+    }
+}
+
+/// The topic, which is created if the settings and the caller's permissions allow that.
+async fn destination(gateway: &Gateway, caller: &Caller, topic: &str) -> Result<Arc<Destination>, Problem> {
+    match gateway.writer.look_up(&gateway.node, topic) {
+        Err(problem) if problem.is(Code::TopicNotFound) => {
+            Box::pin(caller.create_topic(topic)).await?;
+            gateway.writer.look_up(&gateway.node, topic)
+        }
+        found => found,
+    }
+}
+
+/// Waits for so many bytes of memory. Requests get them in the order of their arrival.
+async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, Problem> {
+    let Writer { small_memory, large_memory, .. } = &gateway.writer;
+    let memory = if bytes <= SMALL_BYTES_MAX { small_memory } else { large_memory };
+    let permits = u32::try_from(bytes.min(LARGE_MEMORY_BYTES)).expect("the memory is less than 4 GiB");
+    match timeout(gateway.settings.request_timeout, memory.clone().acquire_many_owned(permits)).await {
+        Ok(Ok(room)) => Ok(Arc::new(room)),
+        _ => {
+            let message =
+                "this node gets records faster than it can store them; try again, or at another node";
+            Err(Problem::new(Code::Unavailable, message))
+        }
+    }
+}
+
+/// Does the work of a small request at once, and that of a large one on a worker.
+async fn compute<T: Send + 'static>(
+    gateway: &Gateway,
+    room: &Room,
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    if room.num_permits() <= SMALL_BYTES_MAX {
+        return work();
+    }
+    let room = room.clone();
+    gateway.apart(move || (work(), room).0).await?
+}
+
+fn bytes_of(drafts: &[Draft]) -> usize {
+    drafts.iter().map(|draft| draft.record.size_bytes()).sum()
+}
+
+const fn data_of(draft: &mut Draft, part: Part) -> &mut Option<Bytes> {
+    match part {
+        Part::Key => &mut draft.record.key,
+        Part::Value => &mut draft.record.value,
+    }
+}
+
+/// Bytes of an answer that count towards a limit until the socket has taken them.
+fn counted(text: Vec<u8>, share: Box<dyn Send>) -> Bytes {
+    struct Counted {
+        text: Vec<u8>,
+        _share: Box<dyn Send>,
+    }
+
+    impl AsRef<[u8]> for Counted {
+        fn as_ref(&self) -> &[u8] {
+            &self.text
+        }
+    }
+
+    Bytes::from_owner(Counted { text, _share: share })
+}

@@ -1,0 +1,107 @@
+//! `POST /topics/T`: every record is checked before the first is written.
+
+use super::{PARTS, SMALL_BYTES_MAX, bytes_of, compute, counted, data_of, destination, reserve};
+use crate::records::caller::Caller;
+use crate::records::formats::{self, Encoded};
+use crate::records::{Call, Gateway, Response};
+use bytes::Bytes;
+use highwater_rest::formats::{Part, SchemaChoice};
+use highwater_rest::write::v2::{self, Request, in_record};
+use highwater_rest::write::{Draft, memory_bytes_of};
+use highwater_rest::{Code, Problem, media};
+use std::sync::Arc;
+
+pub(crate) async fn answer(
+    gateway: &Arc<Gateway>,
+    mut call: Call,
+    topic: String,
+    partition: Option<i32>,
+) -> Result<Response, Problem> {
+    let caller = call.caller.clone();
+    caller.check_write(&topic)?;
+    let format = media::format_of_records(call.header("content-type"))?;
+    let body = call.body.whole().await?;
+    let room = reserve(gateway, memory_bytes_of(&body)).await?;
+    let now = gateway.node.clock().timestamp();
+    let Request { mut drafts, schemas } =
+        compute(gateway, &room, move || v2::parse(&body, format, partition, now)).await?;
+
+    let mut encoded = [None, None];
+    if v2::kind_of(format).is_some() {
+        encoded = Box::pin(encode(gateway, &caller, &topic, &schemas, &mut drafts)).await?;
+    } else if schemas != [None, None] {
+        refuse_unused_schema(call.header("content-type"))?;
+    }
+
+    // A slow body may have outlived the permission.
+    caller.check_write(&topic)?;
+    let destination = destination(gateway, &caller, &topic).await?;
+    let check = {
+        let caller = caller.clone();
+        let destination = destination.clone();
+        move || {
+            for (index, draft) in drafts.iter().enumerate() {
+                let checked = caller.check_key(draft.record.key.as_deref());
+                checked
+                    .and_then(|()| destination.target.check(draft, now))
+                    .map_err(|problem| in_record(index, problem))?;
+            }
+            Ok(drafts)
+        }
+    };
+    let mut drafts = compute(gateway, &room, check).await?;
+    caller.admit_write(bytes_of(&drafts)).await?;
+
+    let mut schema_ids = [None; 2];
+    for ((part, encoded), id) in PARTS.into_iter().zip(encoded).zip(&mut schema_ids) {
+        let Some(encoded) = encoded else { continue };
+        let (data, used) = Box::pin(encoded.register(gateway, &caller)).await?;
+        drafts.iter_mut().zip(data).for_each(|(draft, data)| *data_of(draft, part) = data);
+        *id = Some(used.id);
+    }
+
+    let outcomes = gateway.writer.write(&destination, drafts, &room).await;
+    let (status, text) = compute(gateway, &room, move || Ok(v2::answer(&outcomes, schema_ids))).await?;
+    if text.len() <= SMALL_BYTES_MAX {
+        return Ok(Response::json(media::V2, text).with_status(status));
+    }
+    let share = Arc::into_inner(room).and_then(|mut room| room.split(text.len()));
+    Ok(Response::json(media::V2, counted(text.into_bytes(), Box::new(share))).with_status(status))
+}
+
+/// Encodes keys and values, but registers nothing yet. The drafts get the bytes for the checks.
+async fn encode(
+    gateway: &Arc<Gateway>,
+    caller: &Caller,
+    topic: &str,
+    schemas: &[Option<SchemaChoice>; 2],
+    drafts: &mut [Draft],
+) -> Result<[Option<Encoded>; 2], Problem> {
+    let place = |index, part: Part| format!("records[{index}].{}", part.name());
+    let mut parts = [None, None];
+    for ((part, choice), slot) in PARTS.into_iter().zip(schemas).zip(&mut parts) {
+        let data = Vec::from_iter(drafts.iter_mut().map(|draft| data_of(draft, part).take()));
+        let Some(choice) = choice else {
+            if data.iter().any(Option::is_some) {
+                return Err(part.schema_missing());
+            }
+            continue;
+        };
+        let encoded = formats::encode(gateway, caller, topic, part, choice, data, place).await?;
+        for (index, draft) in drafts.iter_mut().enumerate() {
+            *data_of(draft, part) = encoded.bytes_of(index).map(Bytes::copy_from_slice);
+        }
+        *slot = Some(encoded);
+    }
+    Ok(parts)
+}
+
+/// Confluent ignores a schema if the media type asks for JSON or binary data. `application/json` does not say that much.
+fn refuse_unused_schema(content_type: Option<&str>) -> Result<(), Problem> {
+    if content_type.is_some_and(|media| media.to_ascii_lowercase().contains("vnd.kafka.")) {
+        return Ok(());
+    }
+    let message = "the body names a schema; send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
+                   in place of avro";
+    Err(Problem::new(Code::WrongMediaType, message))
+}

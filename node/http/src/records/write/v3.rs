@@ -1,0 +1,314 @@
+//! `POST /v3/clusters/ID/topics/T/records`: records one after the other, and a report for each.
+//!
+//! The status waits for the first records. So a request with one record gets that record's status, even in chunks.
+
+use super::input::Input;
+use super::{Destination, PARTS, Room, compute, counted, data_of, destination, reserve};
+use crate::records::caller::{Caller, Share};
+use crate::records::formats::{Encoded, Encoder};
+use crate::records::{Call, Chunks, Gateway, Response, node_stops};
+use bytes::Bytes;
+use highwater_core::time::Timestamp;
+use highwater_rest::formats::Part;
+use highwater_rest::topics::check_cluster;
+use highwater_rest::write::v3::{self, Encoding, Reporter, Request};
+use highwater_rest::write::{Draft, Outcome, memory_bytes_of};
+use highwater_rest::{Code, Problem, media};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long the refusal of a stream's first record waits for the end of the body, to become the status.
+const END_WAIT: Duration = Duration::from_secs(1);
+
+/// A request in chunks counts as an open stream after this time.
+const LASTING_AFTER: Duration = Duration::from_secs(1);
+
+/// How often a stream that waits looks whether it may go on.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) async fn answer(
+    gateway: &Arc<Gateway>,
+    mut call: Call,
+    cluster: String,
+    topic: String,
+) -> Result<Response, Problem> {
+    let caller = call.caller.clone();
+    caller.check_write(&topic)?;
+    check_cluster(&gateway.node.image(), &cluster)?;
+    media::expect_json(call.header("content-type"))?;
+    let is_stream = call.body.is_chunked();
+    let mut input = if is_stream {
+        Input::stream(gateway, &caller, call.body)?
+    } else {
+        let body = call.body.whole().await?;
+        let room = reserve(gateway, body.len()).await?;
+        let body = compute(gateway, &room, move || v3::check_syntax(&body).map(|()| body)).await?;
+        caller.admit_write(body.len()).await?;
+        Input::whole(gateway, body)
+    };
+    let reporter = Reporter::new(&cluster, &topic);
+    let mut session = Session {
+        gateway: gateway.clone(),
+        caller,
+        topic,
+        is_stream,
+        began: Instant::now(),
+        place: None,
+        reporter,
+        outage: None,
+    };
+
+    session.write_next(&mut input).await?;
+    let has_stored = session.reporter.status() == 200;
+    if !has_stored {
+        // Without an end the client is one that reads reports as it goes.
+        let _ = timeout(END_WAIT, input.wait()).await;
+    }
+    match input.end() {
+        Some(Ok(())) => {}
+        Some(Err(problem)) => session.reporter.add_failure(problem),
+        None if has_stored || is_stream => {
+            let (reports, unread) = mpsc::unbounded_channel();
+            tokio::spawn(session.run(input, reports));
+            return Ok(Response::stream(media::JSON, Box::new(Reports(unread))));
+        }
+        None => session.end_with(Problem::new(Code::BadRequest, "all records so far have failed")),
+    }
+    Ok(Response::json(media::JSON, session.reporter.take().concat()).with_status(session.reporter.status()))
+}
+
+struct Reports(mpsc::UnboundedReceiver<Bytes>);
+
+impl Chunks for Reports {
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        self.0.poll_recv(cx)
+    }
+}
+
+struct Session {
+    gateway: Arc<Gateway>,
+    caller: Caller,
+    topic: String,
+    /// The body comes in chunks.
+    is_stream: bool,
+    began: Instant,
+    /// Its place among the open streams. Many libraries send every request in chunks, so only one that lasts needs it.
+    place: Option<Share>,
+    reporter: Reporter,
+    /// What a record of the present group has waited for in vain. Those behind it do not wait again.
+    outage: Option<Problem>,
+}
+
+/// Records that are checked.
+#[derive(Default)]
+struct Checked {
+    drafts: Vec<Draft>,
+    bytes: usize,
+    /// For each record in its order: how its report describes it, or why it is not among the drafts.
+    verdicts: Vec<Result<String, Problem>>,
+}
+
+impl Session {
+    /// Serves the rest of a body whose answer has begun.
+    async fn run(mut self, mut input: Input, reports: mpsc::UnboundedSender<Bytes>) {
+        let caller = self.caller.clone();
+        let serve = async {
+            while input.end().is_none() {
+                self.send_reports(&reports).await;
+                if let Err(problem) = self.write_next(&mut input).await {
+                    return self.end_with(problem);
+                }
+            }
+            if let Some(Err(problem)) = input.end() {
+                self.reporter.add_failure(problem);
+            }
+        };
+        {
+            let serve = pin!(serve);
+            tokio::select! {
+                biased;
+                () = reports.closed() => return,
+                () = caller.metered(serve) => {}
+            }
+        }
+        self.send_reports(&reports).await;
+    }
+
+    fn end_with(&mut self, problem: Problem) {
+        let message = format!("nothing is stored from this record on: {}", problem.message);
+        self.reporter.add_failure(&Problem { message, ..problem });
+    }
+
+    /// Many libraries read nothing until they have sent the whole body. So reports pile up while the limit allows it.
+    async fn send_reports(&mut self, reports: &mpsc::UnboundedSender<Bytes>) {
+        let mut lines = self.reporter.take();
+        let bytes = lines.iter().map(|line| line.len() + 2 * size_of::<Bytes>()).sum();
+        let Some(last) = lines.pop() else { return };
+        let (unread, read) = oneshot::channel::<()>();
+        let share: Box<dyn Send> = match self.gateway.writer.unread_reports.take(&self.caller, bytes) {
+            Ok(share) => {
+                drop(unread);
+                Box::new(share)
+            }
+            Err(_) => Box::new(unread),
+        };
+        // Clients of Confluent parse each chunk as one report.
+        for line in lines.into_iter().chain([counted(last.into(), share)]) {
+            let _ = reports.send(line);
+        }
+        let _ = read.await;
+    }
+
+    /// Writes the next group of records, and reports them. After an error none of them is written or reported.
+    async fn write_next(&mut self, input: &mut Input) -> Result<(), Problem> {
+        if let Some(outage) = self.outage.take()
+            && !self.is_stream
+        {
+            return Err(outage);
+        }
+        while timeout(CHECK_INTERVAL, input.wait()).await.is_err() {
+            input.check_progress()?;
+            self.check_running()?;
+        }
+        let texts = input.take();
+        if texts.is_empty() {
+            return Ok(());
+        }
+        let mut writing = Box::pin(self.write_group(texts));
+        let written = tokio::select! {
+            biased;
+            written = &mut writing => written,
+            () = input.read_ahead() => writing.await,
+        };
+        input.release();
+        written
+    }
+
+    fn check_running(&mut self) -> Result<(), Problem> {
+        if self.is_stream && self.place.is_none() && self.began.elapsed() >= LASTING_AFTER {
+            self.place = Some(self.gateway.writer.open_streams.take(&self.caller, 1)?);
+        }
+        if self.is_stream && self.gateway.is_stopping() {
+            return Err(node_stops());
+        }
+        self.caller.check_write(&self.topic)
+    }
+
+    async fn write_group(&mut self, texts: Vec<Vec<u8>>) -> Result<(), Problem> {
+        self.check_running()?;
+        // A quota slows a stream down. A whole body was charged at once.
+        while self.is_stream && self.caller.admit_write(texts.iter().map(Vec::len).sum()).await.is_err() {
+            sleep(CHECK_INTERVAL).await;
+            self.check_running()?;
+        }
+        let room = reserve(&self.gateway, texts.iter().map(|text| memory_bytes_of(text)).sum()).await?;
+        let now = self.gateway.node.clock().timestamp();
+        let parse = move || Ok(Vec::from_iter(texts.into_iter().map(|text| v3::parse(&text, now))));
+        let requests = compute(&self.gateway, &room, parse).await?;
+        self.write_parsed(requests, &room, now).await
+    }
+
+    async fn write_parsed(
+        &mut self,
+        requests: Vec<Result<Request, Problem>>,
+        room: &Room,
+        now: Timestamp,
+    ) -> Result<(), Problem> {
+        let gateway = self.gateway.clone();
+        let caller = self.caller.clone();
+        let topic = self.topic.clone();
+        let mut encoder = Encoder::new(&gateway, &caller, &topic);
+        // Only a valid record creates the topic.
+        let mut found: Option<Arc<Destination>> = None;
+        let mut checked = Checked::default();
+        for request in requests {
+            let encoded = match (request, self.outage.clone()) {
+                (Err(problem), _) | (_, Some(problem)) => Err(problem),
+                (Ok(request), None) => encode(&mut encoder, request).await,
+            };
+            let admitted = match (encoded, &found) {
+                (Err(problem), _) => Err(problem),
+                (Ok(encoded), Some(known)) => self.admit(encoded, known, now).await,
+                (Ok(encoded), None) => {
+                    let known = found.insert(destination(&gateway, &caller, &topic).await?);
+                    self.admit(encoded, known, now).await
+                }
+            };
+            if let Err(problem @ Problem { status: 503, .. }) = &admitted {
+                self.outage = Some(problem.clone());
+            }
+            checked.verdicts.push(admitted.map(|request| {
+                let description = request.describe();
+                checked.bytes += request.draft.record.size_bytes();
+                checked.drafts.push(request.draft);
+                description
+            }));
+            // A schema's defaults can make records far larger than their JSON.
+            if checked.bytes > room.num_permits() {
+                self.store(std::mem::take(&mut checked), found.as_deref(), room).await;
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        self.store(checked, found.as_deref(), room).await;
+        Ok(())
+    }
+
+    /// Checks a record. Only one that passes registers its schemas.
+    async fn admit(
+        &self,
+        (mut request, parts): Unregistered,
+        destination: &Destination,
+        now: Timestamp,
+    ) -> Result<Request, Problem> {
+        self.caller.check_key(request.draft.record.key.as_deref())?;
+        destination.target.check(&request.draft, now)?;
+        for (part, encoded) in parts {
+            let (mut data, used) = Box::pin(encoded.register(&self.gateway, &self.caller)).await?;
+            *data_of(&mut request.draft, part) = data.pop().flatten();
+            request.encodings[part as usize] = Encoding::Used(used);
+        }
+        Ok(request)
+    }
+
+    async fn store(&mut self, checked: Checked, destination: Option<&Destination>, room: &Room) {
+        let outcomes = match destination {
+            Some(destination) => self.gateway.writer.write(destination, checked.drafts, room).await,
+            None => Vec::new(),
+        };
+        let mut outcomes = outcomes.into_iter();
+        for verdict in checked.verdicts {
+            let stored = verdict.and_then(|description| {
+                let outcome = outcomes.next().expect("each draft has an outcome");
+                if let Outcome::Unknown(why) = &outcome {
+                    self.outage = Some(Problem::new(Code::Unavailable, format!("{why}; try again")));
+                }
+                Ok((outcome.result()?, description))
+            });
+            match stored {
+                Ok((stored, description)) => self.reporter.add(stored, &description),
+                Err(problem) => self.reporter.add_failure(&problem),
+            }
+        }
+    }
+}
+
+/// A record, and those of its parts that a schema has encoded.
+type Unregistered = (Request, Vec<(Part, Encoded)>);
+
+async fn encode(encoder: &mut Encoder<'_>, mut request: Request) -> Result<Unregistered, Problem> {
+    let mut parts = Vec::new();
+    for (part, encoding) in PARTS.into_iter().zip(&request.encodings) {
+        let Encoding::Chosen(choice) = encoding else { continue };
+        let data = data_of(&mut request.draft, part);
+        let place = |_, part: Part| format!("{}.data", part.name());
+        let encoded = Box::pin(encoder.encode(part, choice, vec![data.take()], place)).await;
+        let encoded = encoded.map_err(|problem| v3::suggest_type(choice, problem))?;
+        *data = encoded.bytes_of(0).map(Bytes::copy_from_slice);
+        parts.push((part, encoded));
+    }
+    Ok((request, parts))
+}
