@@ -75,7 +75,7 @@ impl Instances {
             client: setup.new_client(client_options()),
             count: Allowance::new(
                 "consumer instances",
-                Limit { max: setup.settings.instances_max, setting: "highwater.http.max.consumers" },
+                setup.node_limit(|settings| settings.instances_max, "highwater.http.max.consumers"),
                 Limit {
                     max: setup.settings.instances_per_user_max,
                     setting: "highwater.http.max.consumers.per.user",
