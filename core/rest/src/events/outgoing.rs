@@ -18,6 +18,8 @@ const AGE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Outgoing {
     events: SortedMap<StreamId, Event>,
+    /// Room for the events that are being made.
+    reserved: SortedMap<StreamId, usize>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -32,11 +34,11 @@ struct Event {
 
 impl Outgoing {
     pub const fn new(bytes_max: usize) -> Self {
-        Self { events: SortedMap::new(), bytes: 0, bytes_max }
+        Self { events: SortedMap::new(), reserved: SortedMap::new(), bytes: 0, bytes_max }
     }
 
     /// Whether `bytes` more fit. If not, it first drops the events whose clients have taken nothing for the longest time.
-    pub fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
+    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             let old = self.events.iter().filter(|(_, event)| {
                 now.since(event.taken_at) >= STALL_MAX || now.since(event.stored_at) >= AGE_MAX
@@ -45,6 +47,17 @@ impl Outgoing {
             self.remove(slowest);
         }
         true
+    }
+
+    /// Holds room for a stream until it stores its event, or is removed. Returns whether there was any.
+    pub fn reserve(&mut self, stream: StreamId, bytes: usize, now: Instant) -> bool {
+        self.remove(stream);
+        let fits = self.make_room(bytes, now);
+        if fits {
+            self.bytes += bytes;
+            self.reserved.insert(stream, bytes);
+        }
+        fits
     }
 
     /// Keeps `text` for a stream, unless there is no room.
@@ -73,6 +86,7 @@ impl Outgoing {
     }
 
     pub fn remove(&mut self, stream: StreamId) {
+        self.bytes -= self.reserved.remove(&stream).unwrap_or(0);
         self.bytes -= self.events.remove(&stream).map_or(0, |event| event.text.len());
     }
 }

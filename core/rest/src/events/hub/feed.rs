@@ -122,6 +122,7 @@ impl Feed {
     pub(super) fn found_head(&mut self, index: PartitionIndex, head: Offset, shared: &mut Shared) {
         let partition = self.partition(index);
         if partition.head.is_none() {
+            partition.answered_at = shared.now;
             partition.move_head(head, shared);
         }
     }

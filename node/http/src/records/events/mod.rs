@@ -20,7 +20,7 @@ use highwater_rest::events::{Effect, Hub, Leadership, MemoryLimits, Outgoing};
 use link::Link;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 const PAGES: MemoryLimits = MemoryLimits { live_bytes: 32 << 20, backlog_bytes: 64 << 20 };
 const OUTGOING_BYTES_MAX: usize = 64 << 20;
@@ -35,6 +35,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct Streams {
     state: Mutex<State>,
     outgoing: Mutex<Outgoing>,
+    /// One permit, so that large records leave the port's other workers free.
+    large_record_turn: Semaphore,
     allowance: Arc<Allowance>,
     client: Client,
     started: tokio::time::Instant,
@@ -70,6 +72,7 @@ impl Streams {
         Self {
             state: Mutex::new(state),
             outgoing: Mutex::new(Outgoing::new(OUTGOING_BYTES_MAX)),
+            large_record_turn: Semaphore::new(1),
             allowance: Allowance::new("open streams", node, user),
             client: setup.new_client(ClusterOptions { client, ..ClusterOptions::default() }),
             started: tokio::time::Instant::now(),

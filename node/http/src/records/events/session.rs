@@ -11,7 +11,7 @@ use highwater_rest::events::{
     Cursor, IdScope, Notice, PATIENCE, PIECE_BYTES, Step, StreamId, WaitCause, begin_record, end_event,
     retry_after,
 };
-use highwater_rest::formats::{Showing, StoredRecord};
+use highwater_rest::formats::{DecodedRecord, Showing, StoredRecord};
 use highwater_rest::{Code, Problem};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -228,6 +228,9 @@ impl Session {
     async fn send(&mut self, partition: PartitionIndex, records: Vec<Record>, mut cursor: Cursor) -> Turn {
         let began = Instant::now();
         let prepared = self.prepare(partition, &records, &mut cursor).await;
+        if !matches!(self.phase, Phase::Large(_)) {
+            self.gateway.streams.outgoing.lock().remove(self.stream.id);
+        }
         let count = prepared.as_ref().map_or(0, |(count, _)| *count);
         if let Some(place) = records.get(count).and_then(|unsent| cursor.advance(partition, unsent.offset)) {
             self.gateway.streams.state.lock().hub.rewind(self.stream.id, partition, place);
@@ -254,11 +257,11 @@ impl Session {
             self.set_behind(true);
         }
         let streams = &self.gateway.streams;
-        // Asking first saves making an event only to drop it. Base64 and escapes make it larger than its record.
-        if size > PIECE_BYTES && !streams.outgoing.lock().make_room(2 * size, streams.now()) {
+        // Base64 and escapes make an event larger than its record.
+        if size > PIECE_BYTES && !streams.outgoing.lock().reserve(self.stream.id, 2 * size, streams.now()) {
             return Err(Problem::new(Code::Unavailable, MEMORY));
         }
-        let mut text = Vec::with_capacity(size + size / 2);
+        let mut text = Vec::with_capacity(PIECE_BYTES.min(size + size / 2));
         let mut count = 0;
         for record in records {
             let length = text.len();
@@ -296,16 +299,22 @@ impl Session {
         record: &Record,
         out: &mut Vec<u8>,
     ) -> Result<(), Problem> {
-        let stored = StoredRecord {
-            topic: &self.stream.topic,
-            partition: partition.0,
-            offset: record.offset.0,
-            timestamp: record.timestamp.0,
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
+        let showing = self.stream.showing;
+        let borrowed = stored(&self.stream.topic, partition, record);
+        if memory_of(record) <= PIECE_BYTES || borrowed.needs_schemas(showing) {
+            return formats::show(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
+        }
+        // All streams of a topic get a large record at the same moment, and would hold up every other event.
+        let _turn = self.gateway.streams.large_record_turn.acquire().await;
+        let topic = self.stream.topic.clone();
+        let record = record.clone();
+        let mut text = out.clone();
+        let write = move || {
+            stored(&topic, partition, &record).write(showing, &DecodedRecord::default(), &mut text);
+            text
         };
-        formats::show(&self.gateway, &self.stream.caller, self.stream.showing, stored, out).await
+        *out = self.gateway.apart(write).await?;
+        Ok(())
     }
 
     fn delayed(&mut self, reason: &str, pause: Duration, since: Instant) -> Turn {
@@ -334,5 +343,17 @@ impl Drop for Session {
         let mut state = streams.state.lock();
         state.wakers.remove(&self.stream.id.serial);
         state.hub.close(self.stream.id);
+    }
+}
+
+fn stored<'a>(topic: &'a str, partition: PartitionIndex, record: &'a Record) -> StoredRecord<'a> {
+    StoredRecord {
+        topic,
+        partition: partition.0,
+        offset: record.offset.0,
+        timestamp: record.timestamp.0,
+        key: record.key.as_deref(),
+        value: record.value.as_deref(),
+        headers: &record.headers,
     }
 }

@@ -47,6 +47,8 @@ fn large_events_of_clients_that_do_not_read_give_way() {
     let [slow, stalled, new] = [1, 2, 3].map(|serial| StreamId { serial, topic: TopicId::ZERO });
     let event = || vec![0; 2 * PIECE_BYTES];
     let mut outgoing = Outgoing::new(4 * PIECE_BYTES);
+    assert!(outgoing.reserve(slow, 3 * PIECE_BYTES, at(0)));
+    assert!(!outgoing.reserve(new, 2 * PIECE_BYTES, at(0)));
     assert!(outgoing.store(slow, event(), at(0)) && outgoing.store(stalled, event(), at(0)));
     assert!(!outgoing.store(new, event(), at(0)));
     assert!(outgoing.next_piece(slow, at(1)).is_some());
