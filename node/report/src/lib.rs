@@ -10,7 +10,6 @@
 pub mod access;
 pub mod client;
 pub mod configs;
-pub mod datetime;
 pub mod error;
 pub mod groups;
 pub mod letters;
@@ -19,7 +18,6 @@ pub mod offsets;
 pub mod random;
 pub mod record;
 pub mod search;
-pub mod sought;
 pub mod start;
 pub mod tiers;
 pub mod topics;
@@ -27,3 +25,5 @@ pub mod transactions;
 pub mod words;
 
 pub use error::CliError;
+pub use highwater_filter as sought;
+pub use highwater_host::datetime;
