@@ -24,8 +24,8 @@ const VERSION: u8 = 0;
 /// How long a frame waits for a link that is still opening, or full.
 const SEND_MAX: Duration = Duration::from_secs(1);
 const SEND_BACKOFF: Duration = Duration::from_millis(10);
-/// A link that is silent for so long is closed.
-const RECEIPT_MAX: Duration = Duration::from_secs(5);
+/// The caller may first send the answer to a slow client.
+const RECEIPT_MAX: Duration = Duration::from_secs(300);
 
 /// A frame's header is the number of its call, and one of these. Grows at the end only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! An instance's requests to the coordinator of its group. Each is one attempt, and may be dropped halfway.
 
 use super::messages::InstanceId;
-use super::unavailable;
+use super::{ANSWER_MAX, unavailable};
 use crate::records::Gateway;
 use highwater_client::messages::{
     ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
@@ -15,6 +15,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::millis_i32;
 use highwater_rest::{Code, Problem};
 use std::sync::Arc;
+use tokio::time::{Instant, timeout};
 
 /// The epoch with which a member joins (KIP-848).
 const JOINING: i32 = 0;
@@ -28,6 +29,8 @@ pub(super) struct Coordinator {
     gateway: Arc<Gateway>,
     group: String,
     connection: Option<Connection>,
+    /// Requests fail at once for a while after a slow failure, so that polls go on without the coordinator.
+    avoided_until: Instant,
     member_id: String,
     epoch: i32,
 }
@@ -38,7 +41,14 @@ impl Coordinator {
         let identity = principal.bytes().chain([0]).chain(name.bytes());
         let hash = identity.fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
         let member_id = format!("{name:.48}-{hash:016x}");
-        Self { gateway, group: group.clone(), connection: None, member_id, epoch: OUTSIDE }
+        Self {
+            gateway,
+            group: group.clone(),
+            connection: None,
+            avoided_until: Instant::now(),
+            member_id,
+            epoch: OUTSIDE,
+        }
     }
 
     pub(super) const fn has_joined(&self) -> bool {
@@ -169,11 +179,21 @@ impl Coordinator {
 
     /// Keeps the connection only if it has answered.
     async fn send<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, Problem> {
-        let unreached = |error| unavailable(format!("The group's coordinator cannot be reached: {error}"));
-        let connection = self.take_connection().await.map_err(unreached)?;
-        let answer = connection.send(request).await.map_err(unreached)?;
-        self.connection = Some(connection);
-        Ok(answer)
+        let began = Instant::now();
+        if began < self.avoided_until {
+            return Err(unavailable("The group's coordinator does not answer"));
+        }
+        let exchange = async {
+            let connection = self.take_connection().await?;
+            let answer = connection.send(request).await?;
+            self.connection = Some(connection);
+            Ok(answer)
+        };
+        let outcome = timeout(ANSWER_MAX, exchange).await.unwrap_or(Err(ClientError::TimedOut));
+        if outcome.is_err() {
+            self.avoided_until = Instant::now() + began.elapsed() / 2;
+        }
+        outcome.map_err(|error| unavailable(format!("The group's coordinator cannot be reached: {error}")))
     }
 
     async fn take_connection(&mut self) -> Result<Connection, ClientError> {

@@ -1,16 +1,18 @@
 //! The node that a request reaches: it creates the instance, or finds its home and passes the request on.
 
+use super::delivery::deliver;
 use super::home::Seat;
 use super::instance::Instance;
 use super::messages::{Answer, InstanceId, Question};
 use super::source::check_group;
-use super::{CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
-use crate::records::caller::{Caller, Share};
+use super::{POLL_WAIT_MAX, unavailable};
+use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
 use highwater_broker::peers::calls::{Receipt, Unanswered};
 use highwater_client::{BrokerId, Uuid};
 use highwater_core::metadata::BrokerState;
+use highwater_net_tcp::contained;
 use highwater_rest::instances::{Settings, check_body_size, check_name, created_json};
 use highwater_rest::{Code, ConsumerRoute, Format, Problem, media};
 use std::pin::pin;
@@ -23,7 +25,7 @@ use tokio::time::{Instant, timeout};
 const SURVEY_MAX: Duration = Duration::from_millis(1800);
 /// How often a question that waits looks whether the other node is still in the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// So many homes are remembered. Forgetting one costs a survey.
+/// The most homes that are remembered. Forgetting one costs a survey.
 const HOMES_MAX: usize = 8192;
 
 /// Answers a request below `/consumers`.
@@ -88,7 +90,10 @@ async fn create(
         return Err(exists());
     }
     seat.supersede_at(unasked);
-    tokio::spawn(Instance::new(gateway.clone(), owner, settings, seat).run());
+    tokio::spawn(contained(
+        "a consumer instance",
+        Instance::new(gateway.clone(), owner, settings, seat).run(),
+    ));
     Ok(name)
 }
 
@@ -148,26 +153,11 @@ async fn pass_on(
         Answer::Done { .. } if body.is_empty() => Response::no_content(),
         Answer::Done { format: None } => Response::json(media::V2, body),
         Answer::Done { format: Some(format) } => {
-            caller.check_login()?;
-            let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
             let media = Format::named(&format).map_or(media::V2, Format::media_type);
-            Response::json(media, Bytes::from_owner(CountedBody { body, _share: share }))
+            deliver(gateway, caller, media, body, receipt)?
         }
     };
-    receipt.give();
     Ok(Some(response))
-}
-
-/// Its memory counts until the socket has taken the last byte.
-struct CountedBody {
-    body: Bytes,
-    _share: Share,
-}
-
-impl AsRef<[u8]> for CountedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
 }
 
 fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {

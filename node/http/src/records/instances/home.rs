@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::{Instant, sleep};
 
-/// So many requests may wait for one instance.
+/// The most requests that wait for one instance.
 const QUEUE_MAX: usize = 64;
 const SUPERSEDE_INTERVAL: Duration = Duration::from_millis(500);
 

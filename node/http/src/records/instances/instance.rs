@@ -5,7 +5,7 @@ use super::fetches::Fetches;
 use super::home::{Request, Seat};
 use super::messages::Answer;
 use super::source::{Source, check_group, name_of, resolve};
-use super::{BACKOFF, LEAVE_MAX, unavailable};
+use super::{BACKOFF, unavailable};
 use crate::records::Gateway;
 use crate::records::caller::Caller;
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use highwater_rest::{Code, ConsumerRoute, Problem, Query, Route, media};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often an instance without requests looks after its membership.
@@ -42,6 +43,8 @@ pub(super) struct Instance {
     pub(super) progress: Progress,
     pub(super) coordinator: Coordinator,
     pub(super) fetches: Fetches,
+    /// Tells whether the answer of the last poll was sent whole.
+    pub(super) delivery: Option<JoinHandle<bool>>,
     pub(super) heartbeat_due: Instant,
     /// Whether a refused automatic commit is in the log.
     pub(super) has_warned: bool,
@@ -56,6 +59,7 @@ impl Instance {
             progress: Progress::default(),
             fetches: Fetches::default(),
             heartbeat_due: Instant::now(),
+            delivery: None,
             has_warned: false,
             gateway,
             caller,
@@ -73,6 +77,9 @@ impl Instance {
             }
             let Ok(Some((request, reply))) = timeout(UPKEEP_INTERVAL, self.seat.requests.recv()).await else {
                 self.fetches.discard_arrived();
+                if self.delivery.as_ref().is_some_and(JoinHandle::is_finished) {
+                    self.settle_delivery().await;
+                }
                 if used.elapsed() < self.gateway.settings.instance_idle_max {
                     continue;
                 }
@@ -83,6 +90,7 @@ impl Instance {
                 );
                 break;
             };
+            self.settle_delivery().await;
             match self.admit(&request) {
                 Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
                 Ok(Command::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
@@ -101,8 +109,8 @@ impl Instance {
         // A successor on another node has taken over the membership.
         let is_superseded = self.seat.is_lost() && !self.gateway.is_stopping();
         if !is_superseded {
-            // Nobody has said that the last answer is done, so it is not committed. If leaving fails, the session times out.
-            let _ = timeout(LEAVE_MAX, self.leave()).await;
+            // Nobody has said that the last answer is done, so it is not committed.
+            self.leave_if_possible().await;
         }
     }
 
@@ -163,7 +171,12 @@ impl Instance {
 
     async fn attempt(&mut self, command: &Command) -> Result<String, Problem> {
         match command {
-            Command::Delete | Command::Unsubscribe => {
+            Command::Delete => {
+                self.progress.finish_records();
+                self.commit_automatically().await?;
+                self.leave_if_possible().await;
+            }
+            Command::Unsubscribe => {
                 self.progress.finish_records();
                 self.leave().await?;
                 self.source = Source::Nothing;

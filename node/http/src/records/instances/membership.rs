@@ -6,13 +6,13 @@ use super::coordinator::Offsets;
 use super::fetches::Fetches;
 use super::instance::{Instance, Step};
 use super::source::{READING, Source, may_read, resolve};
-use super::{BACKOFF, unavailable};
+use super::{BACKOFF, LEAVE_MAX, unavailable};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedSet;
 use highwater_rest::Problem;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Shorter than a coordinator asks for: moving a partition takes a heartbeat of each of two members.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(900);
@@ -91,6 +91,16 @@ impl Instance {
             self.fetches = Fetches::default();
             Ok(())
         })
+    }
+
+    pub(super) async fn leave_if_possible(&mut self) {
+        let attempts = async {
+            while self.leave().await.is_err() {
+                sleep(BACKOFF).await;
+            }
+        };
+        // If the coordinator stays away, the member's session times out.
+        let _ = timeout(LEAVE_MAX, attempts).await;
     }
 
     fn may_use_group(&self) -> bool {

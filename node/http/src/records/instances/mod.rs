@@ -8,6 +8,7 @@
 //! coordinator, which need not have an HTTP port. Requests take the same way if entrance and home are one node.
 
 mod coordinator;
+mod delivery;
 mod entrance;
 mod fetches;
 mod home;
@@ -44,7 +45,7 @@ const POLL_WAIT_MAX: Duration = Duration::from_secs(60);
 const MEMORY_BYTES_MAX: usize = 128 << 20;
 /// One fetch or answer counts for at most this, so that a huge record cannot block its partition.
 const CHARGE_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
-/// While so many large fetches are under way, further ones are small.
+/// The most large fetches under way. Further ones are small.
 const LARGE_FETCHES_MAX: usize = 32;
 
 /// The instances of one node, and where it has found others.

@@ -18,18 +18,22 @@ use highwater_rest::formats::StoredRecord;
 use highwater_rest::instances::{NamedPartition, PollLimits};
 use highwater_rest::{Code, Problem};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// An answer ends with the record that reaches this size.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// So much of one partition is decompressed at a time.
+/// The most of one partition that is decompressed at a time.
 const DECODED_BYTES_MAX: usize = 2 << 20;
-/// After writing so much of an answer, a poll lets other tasks run.
+/// A poll lets other tasks run after writing this much of its answer.
 const TURN_BYTES: usize = 64 << 10;
 /// How often a poll that waits looks for other requests, and for its client.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// However short its timeout, a poll waits this long for records that are already there.
 const FIRST_FETCH_MAX: Duration = Duration::from_secs(1);
+/// How far the receipt for an answer may lag behind the client's next request.
+const RECEIPT_LAG_MAX: Duration = Duration::from_secs(2);
+/// What is read for each record of `max.poll.records`, and the least that is read.
+const RECORD_BYTES_USUAL: usize = 16 << 10;
 
 /// The answer of a poll, as it grows.
 struct Draft {
@@ -48,23 +52,30 @@ impl Instance {
         if !reply.is_awaited() {
             return;
         }
-        let is_delivered = match self.gather(limits, &reply).await {
+        match self.gather(limits, &reply).await {
             Ok(mut draft) => {
                 draft.json.push(b']');
                 draft.json.shrink_to_fit();
                 if draft.records > 0 {
                     self.caller.charge_read(draft.json.len());
                 }
-                Answer::records(self.settings.format).send(reply, draft.json.into()).await
+                self.delivery =
+                    Some(tokio::spawn(Answer::records(self.settings.format).send(reply, draft.json.into())));
             }
             Err(problem) => {
+                self.progress.take_back();
                 Answer::from(problem).post(reply, Bytes::new());
-                false
             }
-        };
-        if is_delivered {
+        }
+    }
+
+    /// Decides whether the last poll's records were returned. In doubt they were not.
+    pub(super) async fn settle_delivery(&mut self) {
+        let Some(mut delivery) = self.delivery.take() else { return };
+        if matches!(timeout(RECEIPT_LAG_MAX, &mut delivery).await, Ok(Ok(true))) {
             self.progress.hand_out();
         } else {
+            delivery.abort();
             self.progress.take_back();
         }
     }
@@ -86,13 +97,18 @@ impl Instance {
         let mut waits = false;
         loop {
             group_problem = self.keep_up().await.err().or(group_problem);
-            let is_throttled = !self.caller.read_pause().is_zero();
-            if !is_throttled {
-                self.begin_fetches(limits.bytes_max, waits);
+            if self.progress.has_lost_records_in_hand() {
+                return Err(unavailable(
+                    "The group has taken this instance's partitions away during the poll",
+                ));
+            }
+            if self.caller.read_pause().is_zero() {
+                self.begin_fetches(self.bytes_to_read(&draft), waits);
             }
             let arrived =
                 self.fetches.next(wait.saturating_sub(began.elapsed()).clamp(BACKOFF, LOOK_INTERVAL)).await;
             self.check_permissions()?;
+            let is_throttled = !self.caller.read_pause().is_zero();
             let has_advanced = !is_throttled && self.take_arrived(arrived, &mut draft).await;
             waits = !is_throttled && !has_advanced;
 
@@ -154,6 +170,13 @@ impl Instance {
         }
         self.fetches.discard_arrived();
         Ok(())
+    }
+
+    /// What a small poll does not take would be read in vain.
+    fn bytes_to_read(&self, draft: &Draft) -> usize {
+        let for_records = self.settings.poll_records_max.saturating_mul(RECORD_BYTES_USUAL);
+        // A decoded record takes more than its key and its value.
+        for_records.min(draft.bytes_max.saturating_mul(2)).clamp(RECORD_BYTES_USUAL, DECODED_BYTES_MAX)
     }
 
     fn check_permissions(&self) -> Result<(), Problem> {
@@ -236,11 +259,10 @@ impl Instance {
         let aborted = data.aborted_transactions.unwrap_or_default();
         let aborted =
             aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
-        draft.count_memory(DECODED_BYTES_MAX)?;
-        let fetched = self
-            .gateway
-            .apart(move || read_committed_within(batches, position, aborted, DECODED_BYTES_MAX))
-            .await?;
+        let bytes_max = self.bytes_to_read(draft);
+        draft.count_memory(bytes_max)?;
+        let fetched =
+            self.gateway.apart(move || read_committed_within(batches, position, aborted, bytes_max)).await?;
         let fetched = fetched.map_err(|error| unreadable(named, position, &error.to_string()))?;
         self.take_records(at, named, fetched, draft).await
     }

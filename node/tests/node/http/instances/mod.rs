@@ -108,7 +108,7 @@ impl Instance {
         reply.ok().as_array().unwrap().iter().map(|record| record["value"].as_i64().unwrap()).collect()
     }
 
-    /// At least so many values, sorted.
+    /// At least `count` values, sorted.
     #[track_caller]
     fn read(&self, count: usize) -> Vec<i64> {
         let mut values = Vec::new();

@@ -98,6 +98,27 @@ fn a_poll_whose_client_hangs_up_loses_nothing() {
 }
 
 #[test]
+fn an_answer_that_was_not_sent_whole_is_neither_skipped_nor_committed() {
+    let (_broker, http) = start(&serve().set("message.max.bytes=10000000"));
+    // As Base64 it is more than the buffers of both sockets hold.
+    http.post(
+        "/topics/t/partitions/0",
+        JSON,
+        format!(r#"{{"records": [{{"value": "{}"}}]}}"#, "x".repeat(6 << 20)),
+    )
+    .ok();
+    let reader = Instance::subscriber(&http, &json!({"format": "binary"}));
+    let mut stream = http.connect();
+    write!(stream, "GET {}/records?{LONG} HTTP/1.1\r\nHost: localhost\r\n\r\n", reader.path).unwrap();
+    stream.read_exact(&mut [0; 1000]).unwrap();
+    drop(stream);
+    assert!(reader.get(&format!("records?{LONG}")).body.len() > 8 << 20);
+    assert_eq!(reader.committed(0), Some(0));
+    assert!(reader.poll("timeout=1").is_empty());
+    assert_eq!(reader.committed(0), Some(1));
+}
+
+#[test]
 fn mistakes_are_refused_with_their_place_and_change_nothing() {
     let (_broker, http) = start(&serve().set("highwater.http.max.consumers=1"));
     let check = |reply: Reply, code: i64, part: &str| {

@@ -1,0 +1,61 @@
+//! The answer of a poll on its way to the client. Its records count as returned only when the connection has taken it.
+
+use super::CHARGE_BYTES_MAX;
+use crate::records::caller::{Caller, Share};
+use crate::records::{Chunks, Gateway, Response};
+use bytes::Bytes;
+use highwater_broker::peers::calls::Receipt;
+use highwater_rest::Problem;
+use std::task::{Context, Poll};
+
+/// A connection takes an answer of this size at once.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn deliver(
+    gateway: &Gateway,
+    caller: &Caller,
+    media: &'static str,
+    body: Bytes,
+    receipt: Receipt,
+) -> Result<Response, Problem> {
+    caller.check_login()?;
+    let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
+    let body = Bytes::from_owner(CountedBody { body, _share: share });
+    if body.len() > SMALL_BYTES_MAX {
+        return Ok(Response::stream(
+            media,
+            Box::new(LargeAnswer { body: Some(body), receipt: Some(receipt) }),
+        ));
+    }
+    receipt.give();
+    Ok(Response::json(media, body))
+}
+
+/// Its memory counts until the socket has taken the last byte.
+struct CountedBody {
+    body: Bytes,
+    _share: Share,
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+/// One chunk. The connection asks for another only when it has room again, and drops this if the client leaves first.
+struct LargeAnswer {
+    body: Option<Bytes>,
+    receipt: Option<Receipt>,
+}
+
+impl Chunks for LargeAnswer {
+    fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if self.body.is_none()
+            && let Some(receipt) = self.receipt.take()
+        {
+            receipt.give();
+        }
+        Poll::Ready(self.body.take())
+    }
+}
