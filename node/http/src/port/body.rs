@@ -9,7 +9,6 @@ use std::fmt;
 use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// How long a body may take to arrive.
@@ -23,12 +22,6 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 pub(crate) trait Chunks: Send {
     /// `None` ends the body.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>>;
-}
-
-impl Chunks for mpsc::Receiver<Bytes> {
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.poll_recv(cx)
-    }
 }
 
 /// The body of a response.

@@ -15,6 +15,7 @@ mod instances;
 mod origins;
 mod request_body;
 mod topics;
+mod workers;
 mod write;
 
 pub(crate) use crate::port::body::Chunks;
@@ -28,7 +29,7 @@ use highwater_broker::node::Node;
 use highwater_broker::runtime::counters::HttpCounters;
 use highwater_broker::security::{HTTP_CLIENT_ID, HttpClient};
 use highwater_client::{Cluster, ClusterOptions};
-use highwater_net_tcp::{Listen, contain};
+use highwater_net_tcp::Listen;
 use highwater_rest::{Code, Problem};
 use request_body::BodyMemory;
 use std::fmt;
@@ -36,15 +37,16 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use workers::Workers;
 
 /// How long a client may read nothing of its response.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long a node that stops waits for the requests under way. The broker needs the rest of Docker's 10 seconds.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
-/// A consumer instance is connected to its coordinator and to each leader. This allows for three brokers.
-const CONNECTIONS_PER_INSTANCE: usize = 4;
+/// A consumer instance is connected to its coordinator and to each leader. This allows for three brokers, and counts both ends:
+/// the other one takes a descriptor from the clients of Kafka's protocol.
+const DESCRIPTORS_PER_INSTANCE: usize = 8;
 
 /// A client of the node's own cluster.
 pub(crate) type Client = Cluster<BoxedDial>;
@@ -73,8 +75,6 @@ pub struct Gateway {
     /// All callers share its connections, so it is only for requests that do not wait.
     client: Client,
     counters: Arc<HttpCounters>,
-    /// Where the handlers run.
-    runtime: Handle,
     /// Where all that takes a cell's lock must run.
     node_runtime: Handle,
     writer: write::Writer,
@@ -87,8 +87,7 @@ pub struct Gateway {
     /// The most connections of clients.
     connections_max: usize,
     bodies: BodyMemory,
-    /// A permit for each thread of [`Self::apart`].
-    workers: Arc<Semaphore>,
+    workers: Workers,
 }
 
 /// What the parts of a [`Gateway`] are made from.
@@ -131,7 +130,6 @@ impl Gateway {
         let connections_max = share_descriptors(connections_max, &mut settings);
         let options = ClusterOptions { call_max: settings.request_timeout, ..ClusterOptions::default() };
         let client = new_client(dial, &bootstrap, options);
-        let runtime = Handle::current();
         let counters = node.counters().open_http();
         Arc::new_cyclic(|gateway| {
             let setup = Setup { node, settings, counters, gateway: gateway.clone(), client };
@@ -142,15 +140,13 @@ impl Gateway {
                 formats: formats::Formats::default(),
                 port: Port::new("the HTTP port", STALL_MAX),
                 bodies: BodyMemory::new(setup.settings.request_bytes_max),
-                // With one, a large body would hold up all others.
-                workers: Arc::new(Semaphore::new(runtime.metrics().num_workers().max(2))),
+                workers: Workers::new(Handle::current()),
                 node: setup.node,
                 settings: setup.settings,
                 client: setup.client,
                 counters: setup.counters,
                 access: entry.access,
                 is_local: entry.is_local,
-                runtime,
                 node_runtime,
                 has_tls,
                 connections_max,
@@ -192,27 +188,6 @@ impl Gateway {
     fn new_client(&self, options: ClusterOptions) -> Client {
         new_client(self.client.dialer().clone(), &self.client.bootstrap()[0].to_string(), options)
     }
-
-    /// Runs costly work on another thread, in the order of arrival, so that it delays no event.
-    async fn apart<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Problem> {
-        let (tell, outcome) = tokio::sync::oneshot::channel();
-        self.start_apart(Box::new(move || drop(tell.send(work())))).await;
-        outcome.await.map_err(|_| {
-            Problem::new(Code::Internal, "The work on this request has failed. See the node's log.")
-        })
-    }
-
-    #[allow(clippy::disallowed_methods, reason = "the simulator has no HTTP port")]
-    async fn start_apart(&self, work: Box<dyn FnOnce() + Send>) {
-        let permit = self.workers.clone().acquire_owned().await;
-        self.runtime.spawn_blocking(move || {
-            contain("work for an HTTP request", work);
-            drop(permit);
-        });
-    }
 }
 
 fn new_client(dial: BoxedDial, bootstrap: &str, mut options: ClusterOptions) -> Client {
@@ -230,7 +205,7 @@ fn share_descriptors(descriptors: usize, settings: &mut HttpSettings) -> usize {
     let clients = descriptors - to_brokers;
     // Streams never give way, so they must leave room for writers.
     let streams = clients - clients.div_ceil(8);
-    let instances = to_brokers.div_ceil(CONNECTIONS_PER_INSTANCE);
+    let instances = to_brokers.div_ceil(DESCRIPTORS_PER_INSTANCE);
     if streams < settings.streams_max || instances < settings.instances_max {
         settings.streams_max = settings.streams_max.min(streams);
         settings.instances_max = settings.instances_max.min(instances);

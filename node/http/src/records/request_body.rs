@@ -208,7 +208,8 @@ impl Sender {
         if !is_gzip || counted.bytes.is_empty() {
             return Ok(Bytes::from_owner(counted));
         }
-        self.gateway.clone().apart(move || self.inflate(&counted)).await?
+        let sender = self.clone();
+        self.gateway.apart_for(&self.caller, move || sender.inflate(&counted)).await?
     }
 
     fn inflate(&self, compressed: &Counted) -> Result<Bytes, Problem> {
