@@ -18,7 +18,7 @@ pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     text(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
 }
 
-/// Whether DNS rebinding may have made a port on loopback part of a page's own site. Clients other than browsers may use any
+/// Whether DNS rebinding may have made the port part of a page's own site. Clients other than browsers may use any
 /// name, such as that of a container's host.
 pub(crate) fn may_be_rebound(headers: &HeaderMap) -> bool {
     is_browser(headers) && !names_this_machine(text(headers, "host").unwrap_or_default())

@@ -5,7 +5,7 @@ use super::{
     Call, Gateway, RequestBody, Response, caller, events, instances, node_stops, origins, topics, write,
 };
 use crate::port::body::{self, Content};
-use crate::port::headers::{BASIC_CHALLENGE, credentials, text};
+use crate::port::headers::{BASIC_CHALLENGE, credentials, is_browser, text};
 use crate::port::{Boxed, Port, Service, Visit};
 use highwater_rest::{Code, Problem, Query, Route, media};
 use hyper::body::Incoming;
@@ -58,7 +58,7 @@ async fn exchange(
     let response = match outcome {
         Ok(response) => response,
         // EventSource gives up for good after any status but 200, and reconnects after a stream that ends.
-        Err(problem) if is_stream && problem.is_retriable() && is_reconnecting(&head) => {
+        Err(problem) if is_stream && problem.is_retriable() && is_event_source(&head) => {
             Response::json(media::EVENTS, highwater_rest::events::retry_later(&problem))
         }
         Err(problem) => problem.into(),
@@ -81,7 +81,7 @@ async fn answer(
     route: Result<Route, Problem>,
     body: Unread,
 ) -> Result<Response, Problem> {
-    origins::check(&gateway.settings, &head.headers, gateway.is_local)?;
+    origins::check(gateway, &head.headers)?;
     // A preflight has no credentials. It passes for any path, so that the page can read the refusal of a wrong one.
     if head.method == Method::OPTIONS {
         return Ok(Response::no_content());
@@ -129,11 +129,11 @@ fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Resul
     }
 }
 
-/// Whether an `EventSource` resumes its stream.
-fn is_reconnecting(request: &Parts) -> bool {
+/// Whether a browser's `EventSource` asks, or another client that resumes as it does.
+fn is_event_source(request: &Parts) -> bool {
     let takes_events =
         text(&request.headers, "accept").is_some_and(|accept| media::lists(accept, media::EVENTS));
-    takes_events && request.headers.contains_key("last-event-id")
+    takes_events && (is_browser(&request.headers) || request.headers.contains_key("last-event-id"))
 }
 
 fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content> {

@@ -3,6 +3,7 @@
 //! Any page can make a browser send requests to any address. CORS only hides the responses, so a page of another origin is refused
 //! before its request has an effect. `Access-Control-Allow-Credentials` is never sent: a page must bring its own token.
 
+use super::Gateway;
 use crate::port::headers::{is_browser, may_be_rebound, text};
 use highwater_broker::config::HttpSettings;
 use highwater_rest::{Code, Problem};
@@ -11,10 +12,10 @@ use hyper::Method;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 
-/// Refuses a request of a page whose origin is not named. `is_local` says that the port is bound to loopback.
-pub(super) fn check(settings: &HttpSettings, headers: &HeaderMap, is_local: bool) -> Result<(), Problem> {
+/// Refuses a request of a page whose origin is not named.
+pub(super) fn check(gateway: &Gateway, headers: &HeaderMap) -> Result<(), Problem> {
     let require = |origin: &str| {
-        if settings.allows_origin(origin) {
+        if gateway.settings.allows_origin(origin) {
             return Ok(());
         }
         let message = format!(
@@ -37,10 +38,13 @@ pub(super) fn check(settings: &HttpSettings, headers: &HeaderMap, is_local: bool
         let host = text(headers, "host").unwrap_or_default();
         require(&format!("https://{host}")).or_else(|_| require(&format!("http://{host}")))
     };
+    // Without a login, DNS rebinding reaches any address. Some tools pose as browsers, but they name no language.
+    let fears_rebinding =
+        gateway.is_local || (!gateway.access.needs_login && headers.contains_key(header::ACCEPT_LANGUAGE));
     match text(headers, "sec-fetch-site") {
         Some("same-origin") => require_host(),
+        None if fears_rebinding && may_be_rebound(headers) => require_host(),
         // A program, or an address that somebody has typed.
-        None | Some("none") if is_local && may_be_rebound(headers) => require_host(),
         None | Some("none") => Ok(()),
         Some(_) => Err(Problem::new(
             Code::Forbidden,

@@ -28,8 +28,13 @@ fn streams_and_idle_connections_leave_room_for_writers() {
     let refused = http.get("/topics/t/events");
     assert!(refused.status == 503 && refused.message().contains("ulimit -n"), "{refused:?}");
     let resuming = http.with_header("Last-Event-ID", streams[0].last_id.as_ref().unwrap());
-    let reply = resuming.with_header("Accept", "text/event-stream").get("/topics/t/events");
-    assert!(reply.status == 200 && reply.body.contains("retry:"), "EventSource must try again: {reply:?}");
+    for source in [resuming, http.with_header("User-Agent", "Mozilla/5.0")] {
+        let reply = source.with_header("Accept", "text/event-stream").get("/topics/t/events");
+        assert!(
+            reply.status == 200 && reply.body.contains("retry:"),
+            "EventSource must try again: {reply:?}"
+        );
+    }
 
     let mut idle = Vec::new();
     for _ in 0..40 {
