@@ -20,8 +20,9 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-/// How long a connection may be idle, and then take for the head of its next request.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a connection may be idle, and then take for the head of its next request. Load balancers keep theirs for
+/// 60 seconds, and a request fails if the server closes first.
+const IDLE_MAX: Duration = Duration::from_secs(75);
 /// The longest head of a request.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long a client may go on sending after its last response.
