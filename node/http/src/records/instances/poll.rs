@@ -261,8 +261,10 @@ impl Instance {
             aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
         let bytes_max = self.bytes_to_read(draft);
         draft.count_memory(bytes_max)?;
-        let fetched =
-            self.gateway.apart(move || read_committed_within(batches, position, aborted, bytes_max)).await?;
+        let fetched = self
+            .gateway
+            .apart_for(&self.caller, move || read_committed_within(batches, position, aborted, bytes_max))
+            .await?;
         let fetched = fetched.map_err(|error| unreadable(named, position, &error.to_string()))?;
         self.take_records(at, named, fetched, draft).await
     }

@@ -66,7 +66,7 @@ impl Source {
             Self::Nothing | Self::Partitions(_) => return Ok(Vec::new()),
             Self::Topics(names) => &*names,
             Self::Pattern(matches) => {
-                Box::pin(matches.update(gateway)).await?;
+                Box::pin(matches.update(gateway, caller)).await?;
                 &matches.topics
             }
         };
@@ -76,7 +76,7 @@ impl Source {
 
 impl Matches {
     /// Looks at the topics that are new. A compiled pattern may take a megabyte, so it is not kept.
-    async fn update(&mut self, gateway: &Gateway) -> Result<(), Problem> {
+    async fn update(&mut self, gateway: &Gateway, caller: &Caller) -> Result<(), Problem> {
         let image = gateway.node.image();
         if self.seen.as_ref().is_some_and(|seen| seen.offset() == image.offset()) {
             return Ok(());
@@ -90,7 +90,8 @@ impl Matches {
             .collect();
         if self.seen.is_none() || !names.is_empty() {
             let text = self.pattern.clone();
-            let compiled = gateway.apart(move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
+            let compiled =
+                gateway.apart_for(caller, move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
             let invalid = |error| {
                 Problem::new(
                     Code::Invalid,
@@ -100,7 +101,8 @@ impl Matches {
             let pattern = Arc::new(compiled.map_err(invalid)?);
             while !names.is_empty() {
                 let pattern = pattern.clone();
-                let (found, rest) = gateway.apart(move || (match_some(&pattern, &mut names), names)).await?;
+                let (found, rest) =
+                    gateway.apart_for(caller, move || (match_some(&pattern, &mut names), names)).await?;
                 self.topics.extend(found);
                 names = rest;
             }
