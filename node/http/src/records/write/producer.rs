@@ -176,14 +176,14 @@ async fn identify(client: Client, events: mpsc::UnboundedSender<Event>) {
 
 async fn produce(client: Client, shipment: Shipment, events: mpsc::UnboundedSender<Event>) {
     let answered = exchange(&client, &shipment).await;
-    let is_unreached = answered.is_err();
     let replies = answered.unwrap_or_else(|error| {
         let why = format!("its leader, broker {}, does not answer ({error})", shipment.link.broker);
         vec![Reply::Failed(ErrorCode::NetworkException, why); shipment.attempts.len()]
     });
+    let is_all_failed = replies.iter().all(|reply| matches!(reply, Reply::Failed(..)));
     let _ = events.send(Event::Replied(shipment, replies));
-    if is_unreached {
-        // The broker may have a new address. If this fails too, the next attempt asks again.
+    if is_all_failed {
+        // The broker may have a new address, and another broker its old one. If this fails too, the next attempt asks again.
         let _ = client.refresh(Some(&[])).await;
     }
 }
