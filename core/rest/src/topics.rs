@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The topic of this name, or 404.
 pub fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<Topic>, Problem> {
     image.topic(name).ok_or_else(|| {
-        let message = format!("topic {} does not exist; GET /topics lists the topics", shortened(name));
+        let message = format!("Topic {} does not exist. GET /topics lists the topics.", shortened(name));
         Problem::new(Code::TopicNotFound, message)
     })
 }
@@ -22,7 +22,7 @@ pub fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<To
 pub fn find_partition(topic: &Topic, index: PartitionIndex) -> Result<&PartitionState, Problem> {
     topic.partitions.get(&index).ok_or_else(|| {
         let last = topic.partition_count() - 1;
-        let message = format!("topic {} has no partition {index}; name one from 0 to {last}", topic.name);
+        let message = format!("Topic {} has no partition {index}. Name one from 0 to {last}.", topic.name);
         Problem::new(Code::PartitionNotFound, message)
     })
 }
@@ -34,7 +34,7 @@ pub fn check_cluster(image: &MetadataImage, named: &str) -> Result<(), Problem> 
         return Ok(());
     }
     let message = format!(
-        "this is cluster {id}, not {}; check the address, or use /v3/clusters/{id}",
+        "This is cluster {id}, not {}. Check the address, or use /v3/clusters/{id}.",
         shortened(named)
     );
     Err(Problem::new(Code::NotFound, message))

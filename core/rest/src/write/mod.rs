@@ -19,13 +19,13 @@ pub use queues::{Leaders, Leadership, Link, Queues, STALLED_BYTES_MAX, Shipment,
 pub use splitter::Splitter;
 pub use target::Target;
 
-use crate::Problem;
+use crate::{Code, Problem};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// The most records in a request of version 2.
+/// The most records in a request that is no chunked stream.
 pub const RECORDS_MAX: usize = 100_000;
 
 /// The most headers in a request of version 2, or in a record of version 3.
@@ -49,6 +49,10 @@ pub fn memory_bytes_of(text: &[u8]) -> usize {
     text.len() + objects.min(RECORDS_MAX + HEADERS_MAX) * ITEM_BYTES
 }
 
+fn too_many_records() -> Problem {
+    Problem::new(Code::TooLarge, format!("a request may have {RECORDS_MAX} records; send fewer at once"))
+}
+
 /// Where a record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
@@ -65,7 +69,7 @@ pub struct Stored {
 pub enum Outcome {
     /// All in-sync replicas have it.
     Stored(Stored),
-    /// It is not stored, and would be refused again.
+    /// It is not stored, for this reason.
     Refused(Arc<Problem>),
     /// It is not stored, because an earlier record of its request and partition was refused.
     Skipped,
@@ -80,10 +84,10 @@ impl Outcome {
             Self::Stored(stored) => return Ok(*stored),
             Self::Refused(problem) => return Err(Problem::clone(problem)),
             Self::Skipped => {
-                "the record is not stored, because one before it was refused; send it again".to_owned()
+                "The record is not stored, because one before it was refused. Send it again.".to_owned()
             }
             Self::Unknown(why) => format!("{why}; send the record again, which may store it twice"),
         };
-        Err(Problem::new(crate::Code::Unavailable, message))
+        Err(Problem::new(Code::Unavailable, message))
     }
 }

@@ -260,7 +260,12 @@ impl Queues {
         }
         let mut stalled_bytes = 0;
         for (token, request) in self.requests.open.iter().rev() {
-            let bytes = if stalled.contains(token) { request.submission.memory_bytes } else { 0 };
+            // A single request may wait, however large it is.
+            let bytes = if stalled.contains(token) {
+                request.submission.memory_bytes.min(STALLED_BYTES_MAX)
+            } else {
+                0
+            };
             if request.deadline <= now || stalled_bytes + bytes > STALLED_BYTES_MAX {
                 ending.insert(*token);
             } else {

@@ -26,7 +26,7 @@ type Read<T = ()> = Result<T, Problem>;
 impl<'a> Reader<'a> {
     pub(super) fn new(body: &'a [u8], wrong_form: Code) -> Read<Self> {
         let text = std::str::from_utf8(body).map_err(|error| {
-            let message = format!("byte {} is not UTF-8; send JSON in UTF-8", error.valid_up_to() + 1);
+            let message = format!("Byte {} is not UTF-8. Send JSON in UTF-8.", error.valid_up_to() + 1);
             Problem::new(Code::BadRequest, message)
         })?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -43,13 +43,19 @@ impl<'a> Reader<'a> {
         read.map_err(|problem| self.locate(problem))
     }
 
-    /// Checks that the whole text is JSON values, one after the other.
-    pub(super) fn sequence(mut self) -> Read {
+    /// Checks that the whole text is JSON objects, one after the other, and counts them.
+    pub(super) fn sequence(mut self) -> Read<usize> {
+        let mut count = 0;
         while let Some(first) = self.peek() {
-            let read = if first == b'{' { self.json() } else { Err(self.expected(super::splitter::RECORD)) };
+            let read = match first {
+                b'{' if count == super::RECORDS_MAX => Err(super::too_many_records()),
+                b'{' => self.json(),
+                _ => Err(self.expected(super::splitter::RECORD)),
+            };
             read.map_err(|problem| self.locate(problem))?;
+            count += 1;
         }
-        Ok(())
+        Ok(count)
     }
 
     fn locate(&self, problem: Problem) -> Problem {

@@ -95,7 +95,7 @@ impl Splitter {
             return Err(self.broken("the body ends before its closing brace"));
         }
         if self.records == 0 {
-            let message = format!("the body is empty; send a record such as {}", super::v3::EXAMPLE);
+            let message = format!("The body is empty. Send a record such as {}.", super::v3::EXAMPLE);
             return Err(Problem::with_code(422, 42206, message));
         }
         Ok(())

@@ -23,7 +23,7 @@ impl Target {
         // Records wait for a promotion that is under way.
         if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {
             let message = format!(
-                "topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`",
+                "Topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`.",
                 topic.name, mirror.name
             );
             return Err(Problem::with_code(409, 409, message));
@@ -37,7 +37,7 @@ impl Target {
             crate::topics::find_partition(&self.topic, *partition)?;
         }
         if self.rules.is_compacted && record.key.is_none() {
-            let message = format!("topic {} is compacted, so each record needs a key", self.topic.name);
+            let message = format!("Topic {} is compacted, so each record needs a key.", self.topic.name);
             return Err(Problem::new(Code::Invalid, message));
         }
         if self.rules.timestamp_type == TimestampType::CreateTime {
@@ -55,8 +55,8 @@ impl Target {
             return Ok(());
         }
         let message = format!(
-            "the timestamp is {ms} ms {side} the broker's time, and message.timestamp.{side}.max.ms of topic {} is \
-             {ms_max}; correct the timestamp or leave it out",
+            "The timestamp is {ms} ms {side} the broker's time, and message.timestamp.{side}.max.ms of topic {} is \
+             {ms_max}. Correct the timestamp or leave it out.",
             self.topic.name
         );
         Err(Problem::new(Code::Invalid, message))
@@ -78,8 +78,8 @@ impl Target {
         let setting = if bytes_max == rules.batch_bytes_max { "max.message.bytes" } else { "segment.bytes" };
         let growth = if bytes <= bytes_max { " and more with the topic's compression" } else { "" };
         let message = format!(
-            "the record takes {bytes} bytes{growth}, and {setting} of topic {} is {bytes_max}; send a smaller record or \
-             raise that setting",
+            "The record takes {bytes} bytes{growth}, and {setting} of topic {} is {bytes_max}. Send a smaller record or \
+             raise that setting.",
             self.topic.name
         );
         Err(Problem::new(Code::TooLarge, message))

@@ -1,7 +1,7 @@
 //! The body and the answer of `POST /topics/T`.
 
 use super::reader::Reader;
-use super::{Draft, Outcome, RECORDS_MAX, Stored};
+use super::{Draft, Outcome, RECORDS_MAX, Stored, too_many_records};
 use crate::formats::{Kind, SchemaChoice};
 use crate::{Code, Format, Problem};
 use highwater_core::ids::PartitionIndex;
@@ -10,6 +10,9 @@ use highwater_schema::json::write_string;
 use std::fmt::Write;
 
 const EXAMPLE: &str = r#"a body such as {"records": [{"key": ..., "value": ...}]}"#;
+
+/// About what the answer has for each record.
+pub const OFFSET_BYTES: usize = 64;
 
 /// What a request asks for.
 #[derive(Debug)]
@@ -37,7 +40,7 @@ pub fn parse(
     partition: Option<i32>,
     now: Timestamp,
 ) -> Result<Request, Problem> {
-    let no_records = || Problem::new(Code::Invalid, format!("the request has no records; send {EXAMPLE}"));
+    let no_records = || Problem::new(Code::Invalid, format!("The request has no records. Send {EXAMPLE}."));
     let mut reader = Reader::new(body, Code::Invalid)?;
     if matches!(reader.peek(), None | Some(b'[')) {
         return Err(no_records());
@@ -49,8 +52,7 @@ pub fn parse(
         match field {
             "records" => reader.array(&mut |reader| {
                 if drafts.len() == RECORDS_MAX {
-                    let message = format!("a request may have {RECORDS_MAX} records; send fewer at once");
-                    return Err(Problem::new(Code::TooLarge, message));
+                    return Err(too_many_records());
                 }
                 draft(reader, format, partition, now).map(|draft| drafts.push(draft))
             })?,
@@ -104,7 +106,7 @@ pub fn in_record(index: usize, problem: Problem) -> Problem {
 /// 4xx only if none is.
 pub fn answer(outcomes: &[Outcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
     let problem = problem_of(outcomes);
-    let mut out = String::with_capacity(64 * (outcomes.len() + 1));
+    let mut out = String::with_capacity(OFFSET_BYTES * (outcomes.len() + 1));
     out.push('{');
     if let Some(problem) = &problem {
         let _ = write!(out, r#""error_code":{},"message":"#, problem.error_code);

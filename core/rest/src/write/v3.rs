@@ -13,6 +13,9 @@ use std::fmt::Write;
 /// How a record looks, for messages.
 pub const EXAMPLE: &str = r#"{"value": {"type": "JSON", "data": ...}}"#;
 
+/// About the length of a report.
+pub const REPORT_BYTES: usize = 200;
+
 /// One record.
 #[derive(Debug)]
 pub struct Request {
@@ -35,8 +38,8 @@ pub enum Encoding {
     Used(UsedSchema),
 }
 
-/// Checks that a body which has arrived whole is neither cut off nor malformed, before any of its records is written.
-pub fn check_syntax(body: &[u8]) -> Result<(), Problem> {
+/// Counts the records of a body that has arrived whole. One that is cut off or malformed fails here, before anything is written.
+pub fn count_records(body: &[u8]) -> Result<usize, Problem> {
     Reader::new(body, Code::BadRequest)?.sequence()
 }
 
@@ -191,19 +194,21 @@ impl Reporter {
             let _ = write!(line, r#","timestamp":"{time:.digits$}""#);
         }
         self.lines.push((line + description + "}\r\n").into());
-        self.status = Some(200);
+        if !matches!(self.status, Some(500..)) {
+            self.status = Some(200);
+        }
     }
 
     /// Reports a record that is not, or why the stream ends.
     pub fn add_failure(&mut self, problem: &Problem) {
         self.lines.push((problem.json() + "\r\n").into());
-        // A 4xx promises that nothing is stored.
-        if matches!((self.status, problem.status), (None, _) | (Some(400..500), 500..)) {
+        if matches!((self.status, problem.status), (None, _) | (Some(..500), 500..)) {
             self.status = Some(problem.status);
         }
     }
 
-    /// The status of an answer that has only the reports so far: 200 if a record is stored.
+    /// The status of an answer that has only the reports so far: a 5xx if any record is to be sent again, and a 4xx only if
+    /// none is stored.
     pub fn status(&self) -> u16 {
         self.status.unwrap_or(200)
     }

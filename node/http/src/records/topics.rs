@@ -87,7 +87,7 @@ async fn offsets(gateway: &Gateway, lane: &Lane) -> Result<String, Problem> {
     timeout(gateway.settings.request_timeout, attempts).await.unwrap_or_else(|_| {
         let Lane { topic, partition } = lane;
         let message =
-            format!("no leader of partition {partition} of topic {topic} has answered ({why}); try again");
+            format!("No leader of partition {partition} of topic {topic} has answered ({why}). Try again.");
         Err(Problem::new(Code::Unavailable, message))
     })
 }

@@ -122,6 +122,11 @@ impl Input {
         share.resize(bytes.saturating_sub(FREE_BYTES))
     }
 
+    /// The time in which the node has not read does not count against the client.
+    pub(super) fn resume(&mut self) {
+        self.progress.0 = Instant::now();
+    }
+
     /// Refuses a record that arrives too slowly. Between records a stream may pause.
     pub(super) fn check_progress(&self) -> Result<(), Problem> {
         if self.splitter.partial_bytes() == 0 || self.progress.0.elapsed() < PROGRESS_TIME_MAX {

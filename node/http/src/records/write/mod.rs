@@ -10,7 +10,7 @@ mod v3;
 pub(crate) use v2::answer as v2;
 pub(crate) use v3::answer as v3;
 
-use super::caller::{Allowance, Caller, Limit};
+use super::caller::{Allowance, Caller, Limit, Share};
 use super::{Gateway, Setup};
 use bytes::Bytes;
 use highwater_broker::node::Node;
@@ -62,6 +62,7 @@ pub(crate) struct Writer {
     open_streams: Arc<Allowance>,
     arriving_records: Arc<Allowance>,
     unread_reports: Arc<Allowance>,
+    large_answers: Arc<Allowance>,
 }
 
 /// Resolving a topic's settings costs more than a small request, so it is done once for each state of the metadata.
@@ -91,7 +92,21 @@ impl Writer {
             open_streams: allowance("open streams of version 3", streams_max),
             arriving_records: allowance("bytes in unfinished requests", bytes_max),
             unread_reports: allowance("bytes of unread reports", bytes_max),
+            large_answers: allowance("bytes of unread answers", LARGE_MEMORY_BYTES),
         }
+    }
+
+    /// The memory for a request of this size, and its share. That is at most half, so that it can always be [enlarged](enlarge).
+    fn memory_for(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
+        let memory = if bytes <= SMALL_BYTES_MAX { &self.small_memory } else { &self.large_memory };
+        let permits =
+            u32::try_from(bytes.min(LARGE_MEMORY_BYTES / 2)).expect("the memory is less than 4 GiB");
+        (memory.clone(), permits)
+    }
+
+    /// An answer can be far longer than its request, and its client can read slowly. So it is counted before anything is written.
+    fn reserve_answer(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, Problem> {
+        if bytes <= SMALL_BYTES_MAX { Ok(None) } else { self.large_answers.take(caller, bytes).map(Some) }
     }
 
     fn look_up(&self, node: &Node, name: &str) -> Result<Arc<Destination>, Problem> {
@@ -135,22 +150,32 @@ async fn destination(gateway: &Gateway, caller: &Caller, topic: &str) -> Result<
 
 /// Waits for so many bytes of memory. Requests get them in the order of their arrival.
 async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, Problem> {
-    let Writer { small_memory, large_memory, .. } = &gateway.writer;
-    let memory = if bytes <= SMALL_BYTES_MAX { small_memory } else { large_memory };
-    let permits = u32::try_from(bytes.min(LARGE_MEMORY_BYTES)).expect("the memory is less than 4 GiB");
-    match timeout(gateway.settings.request_timeout, memory.clone().acquire_many_owned(permits)).await {
+    let (memory, permits) = gateway.writer.memory_for(bytes);
+    match timeout(gateway.settings.request_timeout, memory.acquire_many_owned(permits)).await {
         Ok(Ok(room)) => Ok(Arc::new(room)),
-        _ => {
-            let message =
-                "this node gets records faster than it can store them; try again, or at another node";
-            Err(Problem::new(Code::Unavailable, message))
-        }
+        _ => Err(overloaded()),
     }
+}
+
+/// A schema's defaults can make records larger than their JSON. It does not wait, since requests that hold memory would wait for
+/// each other.
+fn enlarge(gateway: &Gateway, room: &mut Room, bytes: usize) -> Result<(), Problem> {
+    if bytes > room.num_permits() {
+        let (memory, permits) = gateway.writer.memory_for(bytes);
+        *room = Arc::new(memory.try_acquire_many_owned(permits).map_err(|_| overloaded())?);
+    }
+    Ok(())
+}
+
+fn overloaded() -> Problem {
+    let message = "This node gets records faster than it can store them. Try again, or at another node.";
+    Problem::new(Code::Unavailable, message)
 }
 
 /// Does the work of a small request at once, and that of a large one on a worker.
 async fn compute<T: Send + 'static>(
     gateway: &Gateway,
+    caller: &Caller,
     room: &Room,
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -158,7 +183,7 @@ async fn compute<T: Send + 'static>(
         return work();
     }
     let room = room.clone();
-    gateway.apart(move || (work(), room).0).await?
+    gateway.apart_for(caller, move || (work(), room).0).await?
 }
 
 fn bytes_of(drafts: &[Draft]) -> usize {

@@ -1,6 +1,6 @@
 //! `POST /topics/T`: every record is checked before the first is written.
 
-use super::{PARTS, SMALL_BYTES_MAX, bytes_of, compute, counted, data_of, destination, reserve};
+use super::{PARTS, bytes_of, compute, counted, data_of, destination, enlarge, reserve};
 use crate::records::caller::Caller;
 use crate::records::formats::{self, Encoded};
 use crate::records::{Call, Gateway, Response};
@@ -21,14 +21,15 @@ pub(crate) async fn answer(
     caller.check_write(&topic)?;
     let format = media::format_of_records(call.header("content-type"))?;
     let body = call.body.whole().await?;
-    let room = reserve(gateway, memory_bytes_of(&body)).await?;
+    let mut room = reserve(gateway, memory_bytes_of(&body)).await?;
     let now = gateway.node.clock().timestamp();
     let Request { mut drafts, schemas } =
-        compute(gateway, &room, move || v2::parse(&body, format, partition, now)).await?;
+        compute(gateway, &caller, &room, move || v2::parse(&body, format, partition, now)).await?;
 
     let mut encoded = [None, None];
     if v2::kind_of(format).is_some() {
         encoded = Box::pin(encode(gateway, &caller, &topic, &schemas, &mut drafts)).await?;
+        enlarge(gateway, &mut room, bytes_of(&drafts))?;
     } else if schemas != [None, None] {
         refuse_unused_schema(call.header("content-type"))?;
     }
@@ -49,11 +50,13 @@ pub(crate) async fn answer(
             Ok(drafts)
         }
     };
-    let mut drafts = compute(gateway, &room, check).await?;
+    let mut drafts = compute(gateway, &caller, &room, check).await?;
+    let share = gateway.writer.reserve_answer(&caller, drafts.len() * v2::OFFSET_BYTES)?;
     caller.admit_write(bytes_of(&drafts)).await?;
 
     let mut schema_ids = [None; 2];
-    for ((part, encoded), id) in PARTS.into_iter().zip(encoded).zip(&mut schema_ids) {
+    // The value's schema is the one that changes. If the registry refuses it, the key's is not left behind.
+    for ((part, encoded), id) in PARTS.into_iter().zip(encoded).zip(&mut schema_ids).rev() {
         let Some(encoded) = encoded else { continue };
         let (data, used) = Box::pin(encoded.register(gateway, &caller)).await?;
         drafts.iter_mut().zip(data).for_each(|(draft, data)| *data_of(draft, part) = data);
@@ -61,11 +64,8 @@ pub(crate) async fn answer(
     }
 
     let outcomes = gateway.writer.write(&destination, drafts, &room).await;
-    let (status, text) = compute(gateway, &room, move || Ok(v2::answer(&outcomes, schema_ids))).await?;
-    if text.len() <= SMALL_BYTES_MAX {
-        return Ok(Response::json(media::V2, text).with_status(status));
-    }
-    let share = Arc::into_inner(room).and_then(|mut room| room.split(text.len()));
+    let (status, text) =
+        compute(gateway, &caller, &room, move || Ok(v2::answer(&outcomes, schema_ids))).await?;
     Ok(Response::json(media::V2, counted(text.into_bytes(), Box::new(share))).with_status(status))
 }
 
@@ -101,7 +101,7 @@ fn refuse_unused_schema(content_type: Option<&str>) -> Result<(), Problem> {
     if content_type.is_some_and(|media| media.to_ascii_lowercase().contains("vnd.kafka.")) {
         return Ok(());
     }
-    let message = "the body names a schema; send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
-                   in place of avro";
+    let message = "The body names a schema. Send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
+                   in place of avro.";
     Err(Problem::new(Code::WrongMediaType, message))
 }

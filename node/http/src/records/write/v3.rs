@@ -3,10 +3,10 @@
 //! The status waits for the first records. So a request with one record gets that record's status, even in chunks.
 
 use super::input::Input;
-use super::{Destination, PARTS, Room, compute, counted, data_of, destination, reserve};
+use super::{Destination, PARTS, Room, compute, counted, data_of, destination, enlarge, reserve};
 use crate::records::caller::{Caller, Share};
 use crate::records::formats::{Encoded, Encoder};
-use crate::records::{Call, Chunks, Gateway, Response, node_stops};
+use crate::records::{Call, Chunks, Gateway, RequestBody, Response, node_stops};
 use bytes::Bytes;
 use highwater_core::time::Timestamp;
 use highwater_rest::formats::Part;
@@ -41,17 +41,8 @@ pub(crate) async fn answer(
     check_cluster(&gateway.node.image(), &cluster)?;
     media::expect_json(call.header("content-type"))?;
     let is_stream = call.body.is_chunked();
-    let mut input = if is_stream {
-        Input::stream(gateway, &caller, call.body)?
-    } else {
-        let body = call.body.whole().await?;
-        let room = reserve(gateway, body.len()).await?;
-        let body = compute(gateway, &room, move || v3::check_syntax(&body).map(|()| body)).await?;
-        caller.admit_write(body.len()).await?;
-        Input::whole(gateway, body)
-    };
     let reporter = Reporter::new(&cluster, &topic);
-    let mut session = Session {
+    let session = Session {
         gateway: gateway.clone(),
         caller,
         topic,
@@ -61,24 +52,11 @@ pub(crate) async fn answer(
         reporter,
         outage: None,
     };
-
-    session.write_next(&mut input).await?;
-    let has_stored = session.reporter.status() == 200;
-    if !has_stored {
-        // Without an end the client is one that reads reports as it goes.
-        let _ = timeout(END_WAIT, input.wait()).await;
+    if is_stream {
+        session.answer_stream(call.body).await
+    } else {
+        session.answer_whole(call.body.whole().await?).await
     }
-    match input.end() {
-        Some(Ok(())) => {}
-        Some(Err(problem)) => session.reporter.add_failure(problem),
-        None if has_stored || is_stream => {
-            let (reports, unread) = mpsc::unbounded_channel();
-            tokio::spawn(session.run(input, reports));
-            return Ok(Response::stream(media::JSON, Box::new(Reports(unread))));
-        }
-        None => session.end_with(Problem::new(Code::BadRequest, "all records so far have failed")),
-    }
-    Ok(Response::json(media::JSON, session.reporter.take().concat()).with_status(session.reporter.status()))
 }
 
 struct Reports(mpsc::UnboundedReceiver<Bytes>);
@@ -99,7 +77,7 @@ struct Session {
     /// Its place among the open streams. Many libraries send every request in chunks, so only one that lasts needs it.
     place: Option<Share>,
     reporter: Reporter,
-    /// What a record of the present group has waited for in vain. Those behind it do not wait again.
+    /// What a record has waited for in vain. The rest of its group, or of a whole body, does not wait again.
     outage: Option<Problem>,
 }
 
@@ -113,29 +91,58 @@ struct Checked {
 }
 
 impl Session {
-    /// Serves the rest of a body whose answer has begun.
-    async fn run(mut self, mut input: Input, reports: mpsc::UnboundedSender<Bytes>) {
-        let caller = self.caller.clone();
-        let serve = async {
-            while input.end().is_none() {
-                self.send_reports(&reports).await;
-                if let Err(problem) = self.write_next(&mut input).await {
-                    return self.end_with(problem);
-                }
+    /// A body with a length is answered when all its records are done.
+    async fn answer_whole(mut self, body: Bytes) -> Result<Response, Problem> {
+        let room = reserve(&self.gateway, body.len()).await?;
+        let text = body.clone();
+        let records = compute(&self.gateway, &self.caller, &room, move || v3::count_records(&text)).await?;
+        drop(room);
+        let share = self.gateway.writer.reserve_answer(&self.caller, records * v3::REPORT_BYTES)?;
+        self.caller.admit_write(body.len()).await?;
+        let mut input = Input::whole(&self.gateway, body);
+        self.write_next(&mut input).await?;
+        self.write_rest(&mut input, None).await;
+        Ok(self.into_response(share))
+    }
+
+    async fn answer_stream(mut self, body: RequestBody) -> Result<Response, Problem> {
+        let mut input = Input::stream(&self.gateway, &self.caller, body)?;
+        self.write_next(&mut input).await?;
+        if self.reporter.status() != 200 {
+            // Without an end the client is one that reads reports as it goes.
+            let _ = timeout(END_WAIT, input.wait()).await;
+        }
+        if input.end().is_some() {
+            self.write_rest(&mut input, None).await;
+            return Ok(self.into_response(None));
+        }
+        let (reports, unread) = mpsc::unbounded_channel();
+        // What has arrived is written even if the client leaves after the status.
+        tokio::spawn(async move {
+            self.caller.clone().metered(pin!(self.write_rest(&mut input, Some(&reports)))).await;
+            self.send_reports(&reports).await;
+        });
+        Ok(Response::stream(media::JSON, Box::new(Reports(unread))))
+    }
+
+    fn into_response(mut self, share: Option<Share>) -> Response {
+        let text = counted(self.reporter.take().concat(), Box::new(share));
+        Response::json(media::JSON, text).with_status(self.reporter.status())
+    }
+
+    /// Writes all groups after the first. Reports leave between them if the answer has begun.
+    async fn write_rest(&mut self, input: &mut Input, reports: Option<&mpsc::UnboundedSender<Bytes>>) {
+        while input.end().is_none() {
+            if let Some(reports) = reports {
+                self.send_reports(reports).await;
             }
-            if let Some(Err(problem)) = input.end() {
-                self.reporter.add_failure(problem);
-            }
-        };
-        {
-            let serve = pin!(serve);
-            tokio::select! {
-                biased;
-                () = reports.closed() => return,
-                () = caller.metered(serve) => {}
+            if let Err(problem) = self.write_next(input).await {
+                return self.end_with(problem);
             }
         }
-        self.send_reports(&reports).await;
+        if let Some(Err(problem)) = input.end() {
+            self.reporter.add_failure(problem);
+        }
     }
 
     fn end_with(&mut self, problem: Problem) {
@@ -165,11 +172,10 @@ impl Session {
 
     /// Writes the next group of records, and reports them. After an error none of them is written or reported.
     async fn write_next(&mut self, input: &mut Input) -> Result<(), Problem> {
-        if let Some(outage) = self.outage.take()
-            && !self.is_stream
-        {
-            return Err(outage);
+        if self.is_stream {
+            self.outage = None;
         }
+        input.resume();
         while timeout(CHECK_INTERVAL, input.wait()).await.is_err() {
             input.check_progress()?;
             self.check_running()?;
@@ -208,7 +214,7 @@ impl Session {
         let room = reserve(&self.gateway, texts.iter().map(|text| memory_bytes_of(text)).sum()).await?;
         let now = self.gateway.node.clock().timestamp();
         let parse = move || Ok(Vec::from_iter(texts.into_iter().map(|text| v3::parse(&text, now))));
-        let requests = compute(&self.gateway, &room, parse).await?;
+        let requests = compute(&self.gateway, &self.caller, &room, parse).await?;
         self.write_parsed(requests, &room, now).await
     }
 
@@ -257,7 +263,7 @@ impl Session {
         Ok(())
     }
 
-    /// Checks a record. Only one that passes registers its schemas.
+    /// Checks a record. Only one that passes registers its schemas, the value's first.
     async fn admit(
         &self,
         (mut request, parts): Unregistered,
@@ -266,7 +272,7 @@ impl Session {
     ) -> Result<Request, Problem> {
         self.caller.check_key(request.draft.record.key.as_deref())?;
         destination.target.check(&request.draft, now)?;
-        for (part, encoded) in parts {
+        for (part, encoded) in parts.into_iter().rev() {
             let (mut data, used) = Box::pin(encoded.register(&self.gateway, &self.caller)).await?;
             *data_of(&mut request.draft, part) = data.pop().flatten();
             request.encodings[part as usize] = Encoding::Used(used);
@@ -275,9 +281,13 @@ impl Session {
     }
 
     async fn store(&mut self, checked: Checked, destination: Option<&Destination>, room: &Room) {
-        let outcomes = match destination {
-            Some(destination) => self.gateway.writer.write(destination, checked.drafts, room).await,
-            None => Vec::new(),
+        let mut room = room.clone();
+        let outcomes = match (destination, enlarge(&self.gateway, &mut room, checked.bytes)) {
+            (Some(destination), Ok(())) => {
+                self.gateway.writer.write(destination, checked.drafts, &room).await
+            }
+            (_, Err(problem)) => vec![Outcome::Refused(Arc::new(problem)); checked.drafts.len()],
+            (None, _) => Vec::new(),
         };
         let mut outcomes = outcomes.into_iter();
         for verdict in checked.verdicts {

@@ -104,6 +104,8 @@ fn a_dead_partition_gives_503_with_the_offsets_of_the_others_and_recovers() {
     let reply = post_until_stored(2);
     assert_eq!(reply.refusal(), (503, 50003));
     assert!(reply.message().starts_with(&format!("partition {dead} of topic t: ")), "{reply:?}");
+    let in_version_3 = r#"{"partition_id": 0} {"partition_id": 1} {"partition_id": 2}"#;
+    assert_eq!(site.http.post(&site.v3_path("t"), "application/json", in_version_3).status, 503);
     assert_eq!(site.http.get(&format!("/topics/t/partitions/{dead}/offsets")).status, 503);
 
     site.cluster.restart(3).unwrap();

@@ -134,3 +134,12 @@ fn only_a_valid_record_creates_its_topic() {
     assert_eq!(site.http.get("/topics/new").status, 404);
     assert_eq!(fields(&post(&format!("{BAD}{}", record(1))), "error_code"), [400, 200]);
 }
+
+#[test]
+fn a_body_with_a_length_is_answered_when_all_its_records_are_done() {
+    let site = Site::start(1, &[]);
+    site.cluster.create_topic("t", 1).unwrap();
+    let reply = site.http.post(&site.v3_path("t"), PLAIN_JSON, BAD.repeat(1200) + &record(1));
+    assert_eq!((reply.status, reply.header("transfer-encoding")), (200, None));
+    assert_eq!(fields(&reply, "error_code")[1199..], [400, 200]);
+}
